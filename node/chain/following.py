@@ -15,7 +15,7 @@ import trio
 from consensus.blocks.actions import BeginsLater, BuildPayload, ExecutePayload, NewBlock
 from consensus.blocks.block import FIRST, read_block
 from consensus.encoding import Malformed
-from consensus.ids import Address, Digest, NodeId
+from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.reasons import Acceptance
 from node.chain import contract_facts
@@ -36,6 +36,10 @@ MINT_FEE_WEI: Final = 1_000_000 * BASE_FEE
 """The most that a publisher pays for gas to mint: without it its block is none."""
 LOOK_S: Final = 1.0
 """How often votes may have moved the head without a block."""
+AGAIN_SLOTS: Final = 32
+"""What was submitted here and still waits is spread again after 2, 4, 8 … slots, and then once in so many."""
+AGAIN_MOST: Final = 64
+"""Transactions at a time: this node's votes leave by the same queue."""
 
 
 class AccountBalance(NamedTuple):
@@ -71,6 +75,10 @@ class Chain:
         self.head_slot = 0
         self.head: Digest = FIRST
         """The payload of the head, once it is executed."""
+        self.final_number, self._final = 0, FIRST
+        """The last final payload below it. The participant's can be on a branch that the executor does not follow yet."""
+        self._submitted: dict[bytes, int] = {}
+        """For how many slots transactions have waited that came in here, by their hashes."""
         self._asked, self._asks = trio.open_memory_channel[ExecutePayload | BuildPayload](float("inf"))
         self._stirred = trio.Event()
         self._moved = trio.Event()
@@ -93,6 +101,7 @@ class Chain:
             nursery.start_soon(self._answer)
             nursery.start_soon(self._follow)
             nursery.start_soon(self._learn)
+            nursery.start_soon(self._spread_again)
 
     def _tell_of_window(self, fact: BeginsLater) -> None:
         """No peer has the blocks that this node lacks."""
@@ -192,12 +201,14 @@ class Chain:
             self._stirred = trio.Event()
             if self.participant.head().payload != self.head:
                 await self._settle()
+            else:
+                self.final_number, self._final = self._last_final()
             with trio.move_on_after(LOOK_S):
                 await self._stirred.wait()
 
     async def _settle(self) -> None:
         """Follow the participant's head, and let go of what it has of the transactions that wait."""
-        head = self.participant.head()
+        head, final = self.participant.head(), self._last_final()
         name = head.payload
         try:
             await self.executor.follow(name)
@@ -211,8 +222,12 @@ class Chain:
         self.balance = AccountBalance(self._account, found[self._account].wei, lucid)
         self._tell_of_mempool()
         self.head, self.head_slot = name, head.slot
+        self.final_number, self._final = final
         moved, self._moved = self._moved, trio.Event()
         moved.set()
+
+    def _last_final(self) -> tuple[int, Digest]:
+        return self.participant.finalised.past.height, self.tags["finalized"]
 
     # ------------------------------------------------------------------ transactions
 
@@ -251,6 +266,19 @@ class Chain:
             for sender, known in zip(whose, await self.executor.accounts(self.head, whose), strict=True):
                 self.mempool.learn(sender, *known)
 
+    async def _spread_again(self) -> None:
+        """Gossip says a thing once: no peer may have listened, or all let go of it for a block that did not stay."""
+        while True:
+            await trio.sleep(self.executor.law.slot_s)
+            self._submitted = {one: slots + 1 for one, slots in self._submitted.items() if one in self.mempool}
+            due = {
+                self.mempool.get(one)
+                for one, slots in self._submitted.items()
+                if slots > 1 and (slots.bit_count() == 1 or slots % AGAIN_SLOTS == 0)
+            }
+            for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:AGAIN_MOST]:
+                self._host.tell(Publish(TOPIC, data))
+
     @property
     def tags(self) -> dict[str, Digest]:
         """The payloads of the last justified and the last final checkpoint, as Ethereum's tags."""
@@ -272,10 +300,15 @@ class Chain:
         found: list[Any] = await self.executor.ask("rpc", method, params, dict(self.tags))
         return found
 
-    @property
-    def final_number(self) -> int:
-        """The number of the last final payload."""
-        return self.participant.finalised.past.height
+    async def final_nonce(self, address: Address) -> int:
+        """An account's number after the last final payload."""
+        return (await self.executor.account(self._final, address)).nonce
+
+    async def has_since(self, time: Millis) -> bool:
+        """Whether all payloads since a time are here: a node that began at a checkpoint lacks those before it."""
+        slot_began = time // 1000 - self.executor.law.slot_s
+        first, _, _, whole = await self.executor.ask("between", slot_began, slot_began)
+        return bool(whole <= 1 or whole < first)
 
     async def account_of(self, address: Address) -> tuple[int, int]:
         """An account's number and coins at the head."""
@@ -295,6 +328,7 @@ class Chain:
         if not self.mempool.knows(one.sender):
             self.mempool.learn(one.sender, *await self.account_of(one.sender))
         self.mempool.take(one, data)
+        self._submitted[one.hash] = 0
         self._tell_of_mempool()
         self._host.tell(Publish(TOPIC, data))
         return one

@@ -5,6 +5,9 @@
 Whatever happens meanwhile is looked at whenever the head moves: a call that another branch had, or whose number something
 else used, is signed anew, and all that follow it, so that they stay in their order. A call that is wanted twice is one.
 
+Contracts refuse a call that comes twice, but nothing refuses a transfer, and a branch may take all that was ever signed. So a
+transfer keeps its number until final blocks show that something else has used it.
+
 Source: docs/architecture.md.
 """
 
@@ -18,7 +21,8 @@ import trio
 from consensus.encoding import Malformed
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
-from node.chain.contract_calls import Order
+from node.chain.contract_calls import Order, pay
+from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import FEE_WEI, TIP_WEI, Transaction, hash_of, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.mempool import Known
@@ -63,7 +67,13 @@ class ChainPort(Protocol):
 
     @property
     def final_number(self) -> int:
-        """The number of the last final payload."""
+        """The number of the last final payload that the head is known to descend from."""
+
+    async def final_nonce(self, address: Address) -> int:
+        """An account's number after that payload."""
+
+    async def has_since(self, time: Millis) -> bool:
+        """Whether all payloads since a time are here."""
 
     async def account_of(self, address: Address) -> tuple[int, int]:
         """An account's number and coins at the head."""
@@ -96,6 +106,10 @@ class Outbox:
         """The account's number for what is wanted next; None until it was looked at, and while something cannot be sent."""
         self._looked: Digest | None = None
         """The head at which it was."""
+        self._nonce = 0
+        """The account's number at that head."""
+        self._transfers: dict[Key, int] = {}
+        """The numbers with which transfers are signed that are not final."""
         self._adopted: dict[Key, bytes] = {}
         """The hashes of transactions that were found to have made calls, until their rows have them."""
         self.on_refused: Callable[[Key], None] = lambda _key: None
@@ -113,7 +127,7 @@ class Outbox:
             self._last = max(self._last, call.number)
             self._set(key, _finally(call) if call.name else CallStatus(CallState.WAITING))
             if not call.name:
-                self._calls[key] = call
+                self._note(key, call)
 
     def wants(self, key: Key) -> bool:
         """Whether a call is wanted, or was."""
@@ -194,26 +208,60 @@ class Outbox:
 
     async def settle(self) -> None:
         """Look where each call is, and sign and send what is nowhere."""
-        head = self._chain.head
+        # What is final comes first: the branch in which calls are looked for afterwards has all of it.
+        head, final = self._chain.head, self._chain.final_number
+        passed = await self._passed()
         nonce, wei = await self._chain.account_of(self.address)
         asked = [one for call in self._calls.values() for one in call.hashes] + [*self._adopted.values()]
         found = dict(zip(asked, await self._chain.places_of(asked), strict=True))
         async with self._lock:  # from here on nobody is asked: who wants a call waits for the disk alone
-            self.wei, self._next, self._looked = wei, nonce, head
+            self.wei, self._nonce, self._next, self._looked = wei, nonce, nonce, head
             for key, call in sorted(self._calls.items(), key=lambda one: one[1].number):
                 # One that is on its way keeps its number until a block has it, or those behind it would be sent twice.
                 if key in self._adopted and not (call.signed and self._chain.waits(hash_of(call.signed))):
                     earlier = (self._adopted.pop(key), *call.hashes)[:EARLIER_MAX]
                     await self._keep(key, replace(call, signed=b"", earlier=earlier))
-                if not await self._is_in(key, self._calls[key], found):
-                    await self._send_next(key)
+                if await self._is_in(key, self._calls[key], found, final):
+                    continue
+                if call.signed in passed:
+                    if not passed[call.signed]:
+                        reason = "it may have been made in blocks that this node does not have, so it is not sent again"
+                        self._log.warning("transfer.unknown", reason=reason, mend="look at `lucid-node account`")
+                        await self._end(key, replace(call, name=head, block=final))
+                        continue
+                    await self._keep(key, _unsigned(call))
+                await self._send_next(key)
+
+    async def _passed(self) -> dict[bytes, bool]:
+        """The transfers whose numbers are used in final blocks, and whether all blocks are here that could have them."""
+        used = await self._chain.final_nonce(self.address) if self._transfers else 0
+        calls = [self._calls[key] for key, nonce in self._transfers.items() if nonce < used]
+        return {call.signed: await self._chain.has_since(call.wanted) for call in calls}
 
     async def _send_next(self, key: Key) -> None:
         """Send a call with the account's next number; after one that cannot be sent none is, so that they stay in their order."""
-        if self._next is not None:
-            self._next = self._next + 1 if await self._send(key, self._next) else None
+        if self._next is None:
+            return
+        nonce = self._number_for(key, self._next)
+        if nonce < self._nonce:
+            self._set(key, CallStatus(CallState.SENT))  # a transfer that another branch may have
+            return
+        for free in sorted({*range(self._next, nonce)} - {*self._transfers.values()}):
+            await self._spread(key, sign(self._secret, self._chain_id, free, *pay(self.address)))
+        self._next = max(self._next, nonce + 1) if await self._send(key, nonce) else None
 
-    async def _is_in(self, key: Key, call: WantedCall, found: Mapping[bytes, TransactionAt | None]) -> bool:
+    def _number_for(self, key: Key, least: int) -> int:
+        """The number to send a call with; those that it leaves out are used by transactions that do nothing."""
+        if key in self._transfers:
+            return self._transfers[key]
+        call = self._calls[key]
+        if _is_transfer(call) and call.value + 2 * call.gas * FEE_WEI <= self.wei:
+            least = max(least, self._nonce + 1)  # the next block may be ours, and mint with the next number
+        while least in self._transfers.values():
+            least += 1
+        return least
+
+    async def _is_in(self, key: Key, call: WantedCall, found: Mapping[bytes, TransactionAt | None], final: int) -> bool:
         """Whether a call is on the head's branch, and need not be sent."""
         if not call.signed and not all(one in found for one in call.earlier):
             return True  # it was adopted after the chain was asked: the next look tells
@@ -221,17 +269,14 @@ class Outbox:
         if not places:
             return False
         name, number, time, ok = max(places, key=lambda one: (one.ok, -one.number))  # the first that its contract took
-        if not ok and len(places) < TRIES:
+        if not ok and len(places) < TRIES and not _is_transfer(call):
             if call.signed and found.get(hash_of(call.signed)) is not None:
                 self._log.warning("call.refused", key="/".join(map(_word, key)), block=number)
                 await self._keep(key, _unsigned(call))
                 self.on_refused(key)
             return False
-        if number <= self._chain.final_number:
-            last = replace(call, name=name, block=number, ok=ok)
-            await self._keep(key, last)
-            del self._calls[key]
-            self._set(key, _finally(last)._replace(time=time))
+        if number <= final:
+            await self._end(key, replace(call, name=name, block=number, ok=ok), time)
         else:
             state = CallState.INCLUDED if ok else CallState.FAILED
             self._set(key, CallStatus(state, number, name, time))
@@ -251,9 +296,12 @@ class Outbox:
             call = replace(_unsigned(call), signed=data)
             await self._keep(key, call)
         self._set(key, CallStatus(CallState.SENT))
-        if not self._chain.waits(hash_of(call.signed)):
+        return await self._spread(key, call.signed)
+
+    async def _spread(self, key: Key, signed: bytes) -> bool:
+        if not self._chain.waits(hash_of(signed)):
             try:
-                await self._chain.submit(call.signed)
+                await self._chain.submit(signed)
             except Known:
                 pass
             except Malformed as error:
@@ -262,8 +310,23 @@ class Outbox:
         return True
 
     async def _keep(self, key: Key, call: WantedCall) -> None:
-        self._calls[key] = call
         await self._store.commit([Put(OUTBOX, key, pack(call))])
+        self._note(key, call)
+
+    def _note(self, key: Key, call: WantedCall) -> None:
+        self._calls[key] = call
+        self._transfers.pop(key, None)
+        if _is_transfer(call) and call.signed and not call.name:
+            self._transfers[key] = read(call.signed, self._chain_id).nonce
+
+    async def _end(self, key: Key, call: WantedCall, time: int | None = None) -> None:
+        await self._keep(key, call)
+        del self._calls[key]
+        self._set(key, _finally(call)._replace(time=time))
+
+
+def _is_transfer(call: WantedCall) -> bool:
+    return call.value > 0 or call.to == PLACES["LucidToken"]
 
 
 def _unsigned(call: WantedCall) -> WantedCall:

@@ -70,7 +70,7 @@ def _plain(amount: int | str) -> str:
 
 def _sent(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int:
     what = _plain(amount) + (" LUCID" if is_lucid else " coins")
-    console.say(f"Sending {what} to 0x{to}: it takes until the next block …")
+    console.say(f"Sending {what} to 0x{to}: as a rule it takes until the next block …")
     says = {"to": to, "amount": str(amount), "lucid": is_lucid, "name": os.urandom(16).hex()}
     home.check()
     block: int = ask(home.path, "send_coins", says)["block"]

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import trio
 
 from consensus.blocks.actions import BuildPayload, ExecutePayload
 from consensus.blocks.block import Block, BlockBody, block_id
@@ -21,7 +22,7 @@ from node.chain.executor import PayloadRefused
 from node.chain.following import TOPIC, Chain
 from node.log import EventLog
 from node.overlay.consensus.agreement import MempoolChanged, PayloadJudged
-from node.overlay.pubsub.topics import Delivered
+from node.overlay.pubsub.topics import Delivered, Publish
 from node.secp256k1 import address_of
 from tests.consensus.worlds import NETWORK, Village, named
 
@@ -138,3 +139,16 @@ async def test_the_account_with_which_a_node_is_registered_mints(scene: Scene, m
         terms = PayloadTerms(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
         await scene.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]
         assert [read(one, scene.law.chain_id).sender for one in scene.built] == [address_of(payer)]
+
+
+async def test_what_was_submitted_here_is_spread_ever_more_rarely_until_a_block_has_it(scene, autojump_clock, nursery):
+    ours, theirs = (sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
+    scene.chain.mempool.learn(address_of(SECRET), 0, 10**18)
+    scene.tell = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
+    await scene.chain.submit(ours)
+    scene.chain._delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
+    nursery.start_soon(scene.chain._spread_again)
+    await trio.sleep(500)
+    scene.chain.mempool.settle({address_of(SECRET): (1, 10**18)})
+    await trio.sleep(500)
+    assert scene.told == [(slot, ours) for slot in (0, 2, 4, 8, 16, 32, 64, 96)]

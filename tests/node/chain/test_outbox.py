@@ -10,10 +10,20 @@ import trio
 from consensus.encoding import encode
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack, to_value
-from node.chain.contract_calls import Closed, Headed, Opened, anchor_head, close_session, open_session, pay, said
+from node.chain.contract_calls import (
+    Closed,
+    Headed,
+    Opened,
+    anchor_head,
+    close_session,
+    open_session,
+    pay,
+    pay_lucid,
+    said,
+)
 from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.transactions import Transaction, read, sign
+from node.chain.execution.transactions import FEE_WEI, Transaction, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.mempool import Known, Mempool
 from node.chain.outbox import TRIES, CallState, Outbox
@@ -42,6 +52,8 @@ class Branches:
         self.head = self.evm.genesis
         self.final_number = 0
         self.slot = 0
+        self.spread = list[bytes]()
+        self.is_whole = True
         self._moved = trio.Event()
         self.grant(Grant(ME, 10**8)) if grant else self.grant()
 
@@ -75,6 +87,12 @@ class Branches:
         view = self.evm.at(self.head)
         return view.nonce(address), view.balance(address)
 
+    async def final_nonce(self, address: Address) -> int:
+        return self.evm.at(self.evm.numbered(self.final_number)).nonce(address)
+
+    async def has_since(self, _time: Millis) -> bool:
+        return self.is_whole
+
     async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
         return [*map(self._place, transactions)]
 
@@ -93,7 +111,20 @@ class Branches:
         one = read(data, LAW.chain_id)
         self.mempool.learn(one.sender, *await self.account_of(one.sender))
         self.mempool.take(one, data)
+        self.spread.append(data)
         return one
+
+    def mint(self) -> None:
+        """A block of our own, whose first call takes the account's next number."""
+        nonce = self.evm.at(self.head).nonce(ME)
+        self.block(sign(SECRET, LAW.chain_id, nonce, Address(b"\x66" * 20), b"", 21_000), empty=True)
+
+    def remember(self, dice: Random) -> None:
+        """A block of somebody who has kept whatever was spread, and takes any of it that fits."""
+        nonce, taken = self.evm.at(self.head).nonce(ME), []
+        while fitting := [one for one in self.spread if read(one, LAW.chain_id).nonce == nonce + len(taken)]:
+            taken.append(dice.choice(fitting))
+        self.block(*taken, empty=True)
 
     async def moved(self) -> None:
         await self._moved.wait()
@@ -216,6 +247,96 @@ def test_coins_go_once_although_something_else_takes_their_number() -> None:
         assert status.state is CallState.INCLUDED
 
     tried(work)
+
+
+PAYEE = Address(b"\x77" * 20)
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_on_no_branch_is_anybody_paid_twice_and_in_the_end_everybody_once(seed: int) -> None:
+    dice, chain, store = Random(seed), Branches(), MemoryStore()
+    box, forks, payees = outbox(store, chain), [chain.head], list[Address]()
+    for step in range(30):
+        match dice.randrange(9):
+            case 0 | 1:
+                payees.append(Address(bytes([100 + step]) * 20))
+                await box.want(("coins", step), pay(payees[-1]), Millis(1), 1)
+            case 2:
+                await box.want(("s", step), open_session(bytes([step]) * 16, KEY, bytes(32)), Millis(1))
+            case 3 | 4:
+                chain.mint()
+            case 5 | 6:
+                chain.move(dice.choice(forks))
+            case 7:
+                chain.remember(dice)
+            case _:
+                box, chain.mempool = outbox(store, chain), Mempool()
+                await box.load()
+        await box.settle()
+        forks.append(chain.head)
+        assert all(chain.evm.at(chain.head).balance(one) <= 1 for one in payees)
+    chain.remember(dice)
+    for _ in range(5):
+        await box.settle()
+        chain.block()
+        chain.finalise()
+    assert [chain.evm.at(chain.head).balance(one) for one in payees] == [1] * len(payees)
+    assert {one.state for what in box.subjects() for one in box.beginning((what,))} == {CallState.FINAL}
+
+
+@pytest.mark.parametrize(("is_whole", "state"), [(True, CallState.INCLUDED), (False, CallState.FAILED)])
+async def test_a_transfer_gets_another_number_once_final_blocks_show_that_it_was_not_made(is_whole, state) -> None:
+    chain = Branches()
+    box, chain.is_whole = outbox(MemoryStore(), chain), is_whole
+    await box.want(("coins",), pay(PAYEE), Millis(1), 7)
+    chain.mint()
+    chain.mint()
+    await box.want(("s",), OPEN, Millis(1))
+    chain.block()
+    assert (len(chain.events()), chain.evm.at(chain.head).balance(PAYEE)) == (1, 0)
+    chain.finalise()
+    await box.settle()
+    chain.block()
+    await box.settle()
+    assert (box.status(("coins",)).state, chain.evm.at(chain.head).balance(PAYEE)) == (state, 7 * is_whole)
+
+
+async def test_all_coins_can_be_sent() -> None:
+    chain = Branches()
+    most = chain.evm.at(chain.head).balance(ME) - 21_000 * FEE_WEI
+    await outbox(MemoryStore(), chain).want(("coins",), pay(PAYEE), Millis(1), most)
+    chain.block()
+    assert chain.evm.at(chain.head).balance(PAYEE) == most
+
+
+async def test_a_refused_transfer_of_lucid_is_signed_no_second_time() -> None:
+    chain = Branches()
+    box, order = outbox(MemoryStore(), chain), pay_lucid(PAYEE, 1)
+    await box.want(("coins",), order, Millis(1))
+    for _ in range(3):
+        chain.block()
+        await box.settle()
+    assert box.status(("coins",)).state is CallState.FAILED
+    assert [read(one, LAW.chain_id).data for one in chain.spread].count(order.data) == 1
+
+
+async def test_a_call_is_not_final_because_another_branch_became_so_while_it_was_looked_for() -> None:
+    class Overtaken(Branches):
+        async def places_of(self, transactions):
+            found = await super().places_of(transactions)
+            if any(found) and not self.final_number:
+                self.move(fork)
+                self.block(empty=True)
+                self.finalise()
+            return found
+
+    chain = Overtaken()
+    box, fork = outbox(MemoryStore(), chain), chain.head
+    await box.want(("s",), OPEN, Millis(1))
+    for _ in range(3):
+        chain.block()
+        await box.settle()
+    assert [type(one) for one in chain.events()] == [Opened]
 
 
 def test_a_row_of_version_1_is_read_as_a_call_without_coins() -> None:
