@@ -18,7 +18,7 @@ import trio
 
 from consensus.blocks.actions import DoubleHeard, NewFinal, RecordRefused, Silent
 from consensus.calendar import Timeline
-from consensus.ids import Address, Millis, NodeId, SessionId
+from consensus.ids import Address, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.machine.signatory import Own
 from consensus.reasons import Acceptance
@@ -265,7 +265,7 @@ class Daemon:
     def _control(self) -> Control:
         """What this node answers to its owner's commands."""
         control, store, now = Control(self.desk.home.path, self.log), self.desk.store, self.host.clock.now
-        Keeping(store, self._kept).offer(control)
+        Keeping(store, self.sessions.sealed).offer(control)
         Calls(self).offer(control)
         Leaving(self.offering, self.sessions).offer(control)
         if self.chain is not None and self.anchoring is not None:
@@ -342,12 +342,6 @@ class Daemon:
         if self.chain is None or self.anchoring is None:
             return None
         return Vouching(self.me, self.host, self.chain, inventory, self.anchoring.outboxes.get)
-
-    def _kept(self, session: SessionId) -> None:
-        """A recorder has given us a record."""
-        self.sessions.sealed(session)
-        if self.anchoring is not None:
-            self.anchoring.stir(session)
 
     def _judge_transaction(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
         return Acceptance.IGNORE if self.chain is None else self.chain.judge(topic, author, data)
@@ -436,6 +430,7 @@ class Daemon:
                 for outbox in self.anchoring.outboxes.values():
                     await outbox.load()
                     keep("outbox", outbox.run)
+                self.sessions.on_sealed = self.anchoring.stir
                 keep("anchoring", self.anchoring.run)
             if self.vouching is not None:
                 keep("vouching", self.vouching.run)

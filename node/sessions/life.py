@@ -8,7 +8,7 @@
 Source: docs/architecture.md.
 """
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import lru_cache
 from typing import Any, Final
@@ -65,6 +65,8 @@ class Sessions:
         look_s: float = LOOK_S,
     ) -> None:
         self._look_s = look_s
+        self.on_sealed: Callable[[SessionId], None] = lambda _session: None
+        """Told of new records, whether a recorder gave them, they had waited, or they close a session whose recorder died."""
         self._desk, self._host, self._replication, self._restore = desk, host, replication, restore
         self._index, self._annotations, self._log = index, annotations, log
         self._stirred, self._learned = trio.Event(), trio.Event()
@@ -91,6 +93,7 @@ class Sessions:
         """Take note that a chunk of a session was sealed, or that it was closed."""
         self._open[session] = None
         self._replication.sealed(session)
+        self.on_sealed(session)
         self._stir(session)
 
     def _stir(self, session: SessionId) -> None:
