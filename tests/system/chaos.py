@@ -1,8 +1,8 @@
 """A network under random faults, which follow from a seed, and what it promised, looked at once they are over.
 
-Each of some nodes keeps, records, and votes while their programs are killed or stand still, disks are full or lost, packets are lost, clocks are
+Each of some nodes records, pays, and votes while their programs are killed or stand still, disks are full or lost, packets are lost, clocks are
 set, and programs are updated, also to releases that crash. Then: nothing that was sealed is lost, every session verifies and is final on
-the chain, all nodes have one final chain, which goes on, and as many LUCID are there as slots have earned.
+the chain, all nodes have one final chain, which goes on, no transfer came twice, and as many LUCID are there as slots have earned.
 
 `./lucid chaos [MINUTES] [SEED]` runs it, in namespaces of its own, so that disk and packets are those of these nodes alone.
 """
@@ -11,7 +11,6 @@ import argparse
 import json
 import os
 import random
-import re
 import shutil
 import signal
 import subprocess
@@ -31,20 +30,19 @@ from node.backup.places import FolderPlace
 from node.backup.restoring import OpenedSeries, restore
 from node.backup.series import CopySeries
 from node.config import Home
-from node.control.client import NoDaemon, ask
-from node.exits import DONE, UNAVAILABLE, Ended
+from node.exits import DONE, UNAVAILABLE
 from node.testbed.as_user import command
 from node.tor.network import TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
 from pipeline.child import Child
 from tests.system.breaking import NodeDisk, lossy, refusal, within_namespaces
 from tests.system.exchanges import ROOT, Exchanges, Judged
-from tests.system.homes import Facts, Homes, typed
+from tests.system.homes import Homes, free_port, typed
+from tests.system.promises import PATIENCE_S, Promises
 from tests.system.waiting import awaited, within
 
 NODES: Final = 4
 """One that records, and three who hold."""
-PATIENCE_S: Final = 600
 QUICK: Final = ("slot_s=1", "hour_slots=3", "era_hours=100", "month_hours=100", "rank_ms=100", "vote_ms=650")
 """HOURs of 3 s, where no Tor network is between the nodes."""
 ENCLOSED: Final = "--enclosed"
@@ -75,11 +73,8 @@ class Chaos:
         self._draw = random.Random(seed)
         self._disks = dict[int, NodeDisk]()
         self.running: dict[int, Child] = {}
-        self.sealed: list[tuple[int, str]] = []
-        """The sessions whose `record` ended well, with their node."""
+        self.promises = Promises(homes, range(NODES), tell)
         self.befell = Counter[str]()
-        self.final = 0
-        """The last HOUR that all nodes had for final at the end."""
         self.faults: Final[dict[str, Callable[[int], Awaitable[None]]]] = {
             "killed": self._killed,
             "a process of it killed": self._child_killed,
@@ -101,6 +96,8 @@ class Chaos:
                 self._until.callback(self._disks[number].remove)
         with open(os.devnull, "w") as nowhere, redirect_stdout(nowhere):
             self.homes.make(range(NODES), *timing)
+        with (self.homes.path(0) / "config.toml").open("a") as settings:
+            settings.write(f'rpc = "127.0.0.1:{free_port()}"\n')
         self.releases = await trio.to_thread.run_sync(Exchanges, self.homes.folder / "releases")
         self.homes.programs = {number: self.releases.begin(number) for number in range(NODES)}
         for number in range(NODES):
@@ -128,6 +125,7 @@ class Chaos:
         if what == "disk lost" and owner == number:  # what is in no backup and with no holder yet goes with it
             owner = (owner + 1) % NODES
         self.befell[what] += 1
+        self.promises.send(self._draw.choice([number, owner]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._record, owner, what != "disk full" or owner != number)
             await self.faults[what](number)
@@ -145,7 +143,7 @@ class Chaos:
         said = done.stderr.decode()
         assert done.returncode == DONE or (done.returncode == UNAVAILABLE and not has_room), f"node {number}: {said}"
         if done.returncode == DONE:
-            self.sealed.append((number, json.loads(done.stdout.splitlines()[-1])["session"]))
+            self.promises.sealed.append((number, json.loads(done.stdout.splitlines()[-1])["session"]))
 
     # ------------------------------------------------------------------ faults
 
@@ -165,6 +163,7 @@ class Chaos:
                 os.kill(pid, signal.SIGKILL)
         await self.running[number].wait()
         await trio.run_process(["find", home.path, "-mindepth", "1", "-delete"])
+        self.promises.disk_lost(number)
         secrets = open_vault(vault, None)
         found = OpenedSeries(CopySeries.of(secrets), secrets, vault)
         await trio.to_thread.run_sync(restore, home, found, place, found.series.copies(place)[-1], lambda *_: None)
@@ -245,70 +244,6 @@ class Chaos:
             await trio.to_thread.run_sync(self._disks[number].fill)
             await trio.sleep(0.2)
 
-    # ------------------------------------------------------------------ promises
-
-    async def check(self) -> list[str]:
-        """The promises that do not hold, once what they take time for had it."""
-        broken = []
-        over = max(
-            [facts["chain"]["final_hour"] for number in range(NODES) for facts in await self.homes.until(number, bool)]
-        )
-        for number in range(NODES):
-            await self._become(
-                number, f"an HOUR after {over} final", lambda facts: facts["chain"]["final_hour"] > over + 2
-            )
-        self.final = over + 3
-        for number, session in self.sealed:
-            home = self.homes.path(number)
-            with within(lambda home=home, session=session: f"{session} of {home} is not final", PATIENCE_S):
-                while (verdict := await typed(home, "verify", session))["anchored"] != "final" and verdict["valid"]:
-                    await trio.sleep(0.5)
-            if not (verdict["valid"] and verdict["complete"]):
-                broken.append(f"{session} of node {number}: {verdict['faults']}")
-        for number in range(NODES):
-            await typed(self.homes.path(number), "scrub")
-        return [*broken, *self._histories(), *await self._paid()]
-
-    async def _become(self, number: int, what: str, holds: Callable[[Facts], bool]) -> None:
-        with within(lambda: f"node {number}: still not {what}", PATIENCE_S):
-            while True:
-                with suppress(NoDaemon, Ended):
-                    if holds(await trio.to_thread.run_sync(ask, self.homes.path(number), "status")):
-                        return
-                await trio.sleep(0.3)
-
-    def _histories(self) -> list[str]:
-        """HOURs of which nodes hold different blocks for final."""
-        known = dict[str, set[str]]()
-        for number in range(NODES):
-            log = (self.homes.path(number) / "log").read_text()
-            for hour, block in re.findall(r"chain\.final +hour=(\d+) block=(\w+)", log):
-                known.setdefault(hour, set()).add(block)
-        assert known
-        return [
-            f"HOUR {hour} became final with {' and '.join(blocks)}" for hour, blocks in known.items() if len(blocks) > 1
-        ]
-
-    async def _paid(self) -> list[str]:
-        """Slots that were paid for twice, and whether there are other LUCID than slots earned."""
-        now = time.time_ns() // 1_000_000
-        (all_of_it,) = (await self._asked(0, "holdings", {"times": [now]}))["holdings"]
-        slots, earned = list[int](), 0
-        for number in range(NODES):
-            first: int | None = 0
-            while first is not None:
-                page = await self._asked(number, "rewards", {"first": first})
-                found = [one for one in page["rewards"] if one["block"] <= all_of_it["block"]]
-                slots, first = [*slots, *(one["slot"] for one in found)], page["next"]
-                earned += sum(one["lucid"] for one in found)
-        broken = [f"slot {slot} was paid for twice" for slot in {*slots} if slots.count(slot) > 1]
-        if earned * 10**18 != int(all_of_it["supply"]):
-            broken.append(f"slots earned {earned} LUCID, and there are {int(all_of_it['supply']) / 10**18}")
-        return broken
-
-    async def _asked(self, number: int, call: str, args: Facts) -> Facts:
-        return await trio.to_thread.run_sync(ask, self.homes.path(number), call, args)
-
 
 def children(pid: int) -> list[int]:
     """The processes that a process has started."""
@@ -338,12 +273,14 @@ async def chaos(
                 while goes_on(count):
                     tell(await net.fault(count))
                     count += 1
-                broken = await net.check()
+                broken = await net.promises.broken()
             finally:
                 if broken:
                     keep(homes)
             tell(f"{count} faults: {', '.join(f'{what} {times}' for what, times in sorted(net.befell.items()))}")
-            tell(f"sessions sealed: {len(net.sealed)}, HOURs final: {net.final}")
+            kept = net.promises
+            tell(f"sessions sealed: {len(kept.sealed)}, HOURs final: {kept.final}")
+            tell(f"transfers asked for: {len(kept.transfers)}, made once: {kept.arrived}")
             return broken
 
 

@@ -18,8 +18,9 @@ from node.appliance.updates.building import own_wheel, version_of
 from node.appliance.updates.switching import ProgramAlone, switch
 from node.appliance.updates.versions import UpdateState, Versions
 from node.config import Home
-from node.control.judging import TOR_S, ServedNode, watched
+from node.control.judging import ServedNode, watched
 from node.testbed.drill_releases import renamed
+from tests.system.homes import TOGETHER_S
 
 ROOT: Final = Path(__file__).parents[2]
 WELL_S: Final = 3
@@ -42,9 +43,11 @@ class Judged(ServedNode):
         def state() -> dict[str, str]:
             return {"ActiveState": "active" if self._runs() else "failed"}
 
-        return ProgramAlone.trouble(self, version) or watched(
-            state, self._answer, WELL_S, TOR_S, time.monotonic, time.sleep
+        why = ProgramAlone.trouble(self, version) or watched(
+            state, self._answer, WELL_S, TOGETHER_S, time.monotonic, time.sleep
         )
+        assert not (why and self._runs()), f"{why}: {self._answer()}"  # a bad release of ours ends, it does not ail
+        return why
 
 
 class Exchanges:
