@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from node.appliance import service
 from node.appliance.unit import NAME
-from node.appliance.updates.switching import ProgramAlone
+from node.appliance.updates.switching import OFFLINE, ProgramAlone
 from node.appliance.updates.versions import Versions
 from node.config import Home
 from node.control.client import ask
@@ -77,7 +77,7 @@ def watched(
             well = None
             if now() - up > tor_s:
                 state_of_tor = "it does not answer" if tor is None else f"its tor is {tor['state']}"
-                return f"the node did not come back into its network within {tor_s / 60:g} minutes: {state_of_tor}"
+                return f"{OFFLINE} within {tor_s / 60:g} minutes: {state_of_tor}"
             continue
         well = well or now()
         if now() - well >= well_s:

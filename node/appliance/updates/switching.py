@@ -6,13 +6,16 @@ was, and ends at a version that runs: the wanted one, else the last that did wel
 
 import subprocess
 from dataclasses import replace
-from typing import Protocol
+from typing import Final, Protocol
 
 from consensus.ids import Millis
 from node.appliance.updates.releases import NEVER
 from node.appliance.updates.versions import HISTORY_MAX, KEPT, Switch, Trial, Versions
 
 WHY_MAX = 400
+OFFLINE: Final = "the node did not come back into its network"
+"""So a trouble begins that may be the line's as well as the version's."""
+OFFLINE_TRIES: Final = 3
 
 
 class JudgedNode(Protocol):
@@ -48,10 +51,12 @@ def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
             versions.keep(replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX])))
             continue
         versions.point(versions.proven, left[0])
-        proven = (left[0], *(one for one in state.proven if one != left[0] and one not in trial.failed))
+        tries = 1 + sum(trial.wanted in one.failed for one in state.history)
+        blamed = () if trial.why.startswith(OFFLINE) and tries < OFFLINE_TRIES else trial.failed
+        proven = (left[0], *(one for one in state.proven if one != left[0] and one not in blamed))
         done = Switch(now, trial.before, left[0], trial.failed, trial.why)
         number = trial.number if left[0] == trial.wanted else state.number
-        bad = dict.fromkeys([*(one for one in state.bad if one != left[0]), *trial.failed])
+        bad = dict.fromkeys([*(one for one in state.bad if one != left[0]), *blamed])
         versions.keep(
             replace(
                 state,

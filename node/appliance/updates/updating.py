@@ -23,7 +23,7 @@ from node.sessions.open_home import is_recording
 PATIENCE_MS: Final = 72 * HOUR_MS
 """So long a release waits for recordings to end. A recorder outlives the daemon's restart, but a guest's desktop does not."""
 PAUSE_MS: Final = 24 * HOUR_MS
-"""After no version did well, before the next try."""
+"""After a trial for which no version was blamed, before the next try."""
 
 Tell = Callable[[int, int], None]
 
@@ -88,7 +88,7 @@ class Updating:
             wanted = choose(state, wish, releases, now)
             if wanted is not None:
                 self._install(wanted, tell)
-                if waits := self._waits(now, at_once=wish.now > state.asked):
+                if waits := self._waits(wanted.version, now, at_once=wish.now > state.asked):
                     self.versions.keep(replace(state, waits=waits, waits_since=min(state.waits_since or now, now)))
                     return
                 switch(self.versions, self.node, wanted.version, wanted.number, now)
@@ -125,11 +125,12 @@ class Updating:
             wheels = self._source(self.versions.state()).wheels(names, tell)
             self.versions.install(wanted.version, wheels)
 
-    def _waits(self, now: Millis, *, at_once: bool) -> str:
+    def _waits(self, wanted: str, now: Millis, *, at_once: bool) -> str:
         """Why the switch has to wait; empty if it need not."""
         state = self.versions.state()
         last = state.history[0] if state.history else None
-        if last and last.why and not last.failed and 0 <= now - last.at < PAUSE_MS and not at_once:
+        is_again = last is not None and (wanted in last.failed or not last.failed)
+        if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
             return f"{last.why}; it is tried again after {moment(last.at + PAUSE_MS)}"
         session = next((one.name for one in self.home.journal_folders() if is_recording(one)), None)
         end = (state.waits_since or now) + PATIENCE_MS

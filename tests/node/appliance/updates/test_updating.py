@@ -21,9 +21,9 @@ from hypothesis import strategies as st
 from consensus.ids import Millis, SessionId
 from node.alerts import kept
 from node.appliance.updates.releases import HOUR_MS, Release, RolloutStage
-from node.appliance.updates.switching import ProgramAlone, settle, switch
+from node.appliance.updates.switching import OFFLINE, ProgramAlone, settle, switch
 from node.appliance.updates.telling import told, updates
-from node.appliance.updates.updating import PATIENCE_MS, Updating
+from node.appliance.updates.updating import PATIENCE_MS, PAUSE_MS, Updating
 from node.appliance.updates.versions import Versions
 from node.appliance.updates.wishes import UpdateWish, wish
 from node.config import Home
@@ -170,6 +170,20 @@ def node(tmp_path: Path, by: Publishers) -> Updating:
     versions.root.write_bytes(by.root)
     versions.keep(replace(versions.state(), source=str(by.folder.path)))
     return Updating(home, versions, ProgramAlone(versions), None, lambda: NODE)
+
+
+@pytest.mark.parametrize(("days", "ends", "bad"), [(2, "1.1", ()), (3, "1.0", ("1.1",))])
+def test_a_release_under_which_the_line_was_down_is_tried_on_three_days(by, node, days, ends, bad) -> None:
+    by.release("1.0")
+    assert node.run(NOW)
+    by.release("1.1")
+    cut_off = Judging(node.versions)
+    cut_off.trouble = lambda version: OFFLINE if version == "1.1" else ""
+    for half_day in range(2 * days):
+        assert not replace(node, node=cut_off).run(NOW + half_day * PAUSE_MS // 2)
+    assert cut_off.ran == ["1.1", "1.0"] * days
+    node.run(NOW + days * PAUSE_MS)
+    assert (node.versions.running, node.versions.state().bad) == (ends, bad)
 
 
 def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Publishers, node: Updating) -> None:
