@@ -1,5 +1,6 @@
 """What the last backup and the last try to restore it came to, kept in the home for `status` and `doctor`."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
@@ -40,9 +41,10 @@ def account_of(home: Home) -> BackupAccount:
 
 
 def keep_account(home: Home, account: BackupAccount) -> None:
-    """Keep it; raises OSError."""
-    home.backups.mkdir(mode=0o700, exist_ok=True)
-    durable.replace(_file(home), pack(account))
+    """Keep it, if the disk takes it: a backup of one that does not is a backup all the same."""
+    with suppress(OSError):
+        home.backups.mkdir(mode=0o700, exist_ok=True)
+        durable.replace(_file(home), pack(account))
 
 
 def late(account: BackupAccount, now: Millis) -> str | None:

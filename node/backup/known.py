@@ -51,8 +51,9 @@ class KnownCopies:
         return now, self._place.names(f"{self._series.name}/")
 
     def keep_objects(self, asked: Millis, found: Mapping[str, int]) -> None:
-        """Note what is there now; raises OSError."""
-        durable.replace(self._objects, json.dumps({"asked": asked, "objects": found}).encode())
+        """Note what is there now, if the disk takes it."""
+        with suppress(OSError):
+            durable.replace(self._objects, json.dumps({"asked": asked, "objects": found}).encode())
 
     def ask_again(self) -> None:
         """Have the next run ask the place for what is there."""
@@ -67,16 +68,18 @@ class KnownCopies:
         return found
 
     def keep(self, name: str, copy: HomeCopy) -> None:
-        """Note what a copy holds; raises OSError."""
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        durable.replace(self._file(name), pack(copy))
+        """Note what a copy holds, if the disk takes it."""
+        with suppress(OSError):
+            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            durable.replace(self._file(name), pack(copy))
 
     def forget_others(self, names: Collection[str]) -> None:
         """Only these are there any more."""
         kept = {self._file(name) for name in names}
         for file in self._folder.glob(COPIES):
             if file not in kept:
-                file.unlink(missing_ok=True)
+                with suppress(OSError):
+                    file.unlink()
 
     def _file(self, name: str) -> Path:
         return self._folder / name.replace("/", "-")

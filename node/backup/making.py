@@ -37,9 +37,11 @@ from node.store.reading import Reader, has_store
 from node.store.tiers import ChunksAway
 from node.wallet.vault import Secrets, needs_passphrase
 from pipeline.proofs.manifest import Chunk
+from pipeline.stores import free_bytes
 
 SENDERS: Final = 4
 """Objects on their way at once: as many pieces are in memory."""
+SPOOL_FREE_BYTES: Final = 256 << 20
 Told = Callable[[int, int], None]
 """Is told how many bytes of how many are there."""
 
@@ -90,8 +92,9 @@ _Formers = list[tuple[CopySeries, dict[str, int]]]
 @contextmanager
 def alone(home: Home) -> Iterator[None]:
     """One run at a time; raises Unavailable while there is another."""
-    home.backups.mkdir(mode=0o700, exist_ok=True)
-    lock = os.open(home.backups / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    with suppress(OSError):
+        home.backups.mkdir(mode=0o700, exist_ok=True)
+    lock = os.open(home.version, os.O_RDONLY | os.O_CLOEXEC)  # which is there on a disk that takes no new file, too
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
@@ -101,10 +104,18 @@ def alone(home: Home) -> Iterator[None]:
         os.close(lock)
 
 
+def _spool(home: Home) -> BinaryIO:
+    """Where pieces wait. In memory where the home's disk is full or has turned read-only: keys are among them, so on no other disk."""
+    with suppress(OSError):
+        if free_bytes(home.path) >= SPOOL_FREE_BYTES:
+            return TemporaryFile(dir=home.backups)
+    return os.fdopen(os.memfd_create("backup"), "w+b")
+
+
 def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
     """Make a copy of a home, also beside a running node; raises Unavailable, Usage, Refuted, OSError."""
     series = CopySeries.of(secrets)
-    with alone(home), TemporaryFile(dir=home.backups) as spool:
+    with alone(home), _spool(home) as spool:
         at = Millis(time.time_ns() // 1_000_000)
         known = KnownCopies(home, series, place)
         (asked, there), formers = known.objects(at), _formers(secrets, place)
