@@ -16,7 +16,7 @@ any bandwidth: all paths then end at it, and those that would begin there too ar
 a relay that carried nothing counts for nothing, so each is given some traffic at the start.
 
 Its clients have the constants of the public network. tor's own test mode is for relays alone: in a client it moves introduction
-points every thirty seconds instead of every day, and descriptors every two hours, so that nobody is dialled at an old one.
+points every thirty seconds instead of every day, so that nobody is dialled at an old one.
 
 Each network has a 127.a.b.0/24 of its own, one address a node, so that fixed ports do for any number of networks at once.
 """
@@ -54,6 +54,9 @@ _VOTE_S: Final = 20.0
 _ATTEMPTS: Final = 4
 _INTERVAL_S: Final = 300
 """Between consensuses; clients take none that lasts shorter."""
+_PERIOD: Final = f"hsdir_interval={24 * _INTERVAL_S // 60}"
+"""Minutes for which a descriptor has its key. Its revision counts seconds, and begins anew every 24 consensuses: under a key that
+lasts longer, directories refuse each new descriptor as older than theirs. Source: rend-spec, "Managing revision counters"."""
 _CIRCUITS: Final = 40
 """That go over each relay at the start: some 50 KB, of which tor measures the speed in ten seconds, in whole KB a second."""
 _STEP_S: Final = 0.1
@@ -123,7 +126,7 @@ TestingMinFastFlagThreshold 0
 TestingAuthDirTimeToLearnReachability 0
 MinUptimeHidServDirectoryV2 0
 AuthDirMaxServersPerAddr 0
-ConsensusParams cbtdisabled=1 cbtinitialtimeout=10000 vanguards-lite-enabled=0
+ConsensusParams cbtdisabled=1 cbtinitialtimeout=10000 vanguards-lite-enabled=0 {_PERIOD}
 """
 _CLIENT: Final = """\
 ClientOnly 1
@@ -348,9 +351,9 @@ async def _begun(net: TorNetwork) -> bool:
 
 
 def _is_ours(folder: Path) -> bool:
-    """Whether clients take the consensus that is in there: one that was made with shorter intervals they refuse."""
+    """Whether clients take the consensus that is in there: one that was made with other intervals is of no use."""
     made = folder / "authority" / "torrc"
-    return not made.exists() or f"InitialVotingInterval {_INTERVAL_S}\n" in made.read_text()
+    return not made.exists() or f"{_PERIOD}\n" in made.read_text()
 
 
 def _forget(folder: Path) -> None:

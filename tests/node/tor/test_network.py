@@ -1,12 +1,14 @@
 """The private network with real tors: onions are published, found and dialled, and nothing outlives its owner."""
 
 import json
+import re
 import secrets
 import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -205,3 +207,10 @@ async def test_a_folder_too_deep_for_sockets_and_a_missing_tor_are_told_at_once(
     with pytest.raises(NoTorNetwork, match="apt-get install tor"):
         async with tor_network(tmp_path):
             pass
+
+
+async def test_descriptors_get_another_key_as_often_as_their_revisions_begin_anew(private_tor: PrivateTor) -> None:
+    async with open_control(private_tor.controls[0]) as control:
+        consensus = await control.info("dir/status-vote/current/consensus-microdesc")
+    begins, ends = map(datetime.fromisoformat, re.findall(r"(?:valid-after|fresh-until) (.{19})", consensus))
+    assert timedelta(minutes=int(re.findall(r"hsdir_interval=(\d+)", consensus)[0])) == 24 * (ends - begins)
