@@ -187,11 +187,11 @@ async def test_a_network_whose_consensus_no_client_takes_is_made_anew_with_its_k
 
     monkeypatch.setattr(TorNetwork, "begin", begin)
     with tempfile.TemporaryDirectory(prefix="tn") as place:
-        for interval in (20, 300):
+        for interval in (1440, 120):
             authority = Path(place, "authority")
             (authority / "keys").mkdir(parents=True, exist_ok=True)
             (authority / "cached-consensus").touch()
-            (authority / "torrc").write_text(f"TestingV3AuthInitialVotingInterval {interval}\n")
+            (authority / "torrc").write_text(f"ConsensusParams hsdir_interval={interval}\n")
             async with tor_network(Path(place)):
                 pass
     assert found == [{"keys"}, {"keys", "cached-consensus", "torrc"}]
