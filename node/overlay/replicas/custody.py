@@ -246,7 +246,7 @@ class DepositRefused(NamedTuple):
 
 
 class Untimely(NamedTuple):
-    """Fact, noted by the owner: nobody holds the chunk, and no node with our clock will under its deposit any more.
+    """Fact, noted by the owner: nobody holds the chunk, a candidate has refused its deposit, and so will all with our clock.
 
     Host: Place it again with a slot and seed of now, if the chunk is here; until then the old deposit is tried each HOUR.
     """

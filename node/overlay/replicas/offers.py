@@ -173,9 +173,6 @@ class Taking:
             return Answered.YES if (under_way.leader, under_way.j) == (peer, j) else Answered.BUSY
         if not register.takes(self._me, deposit, j):
             return Answered.NOT_PLACED
-        untimely = self._untimely(deposit, holders, slot)
-        if untimely is not None:
-            return untimely
         entity = register.entity(self._me)
         others = [deposit.owner, *(receipt.holder for receipt, _ in holders)]
         if any(register.entity(other) == entity for other in others):
@@ -187,6 +184,9 @@ class Taking:
             or not self._has_room(deposit.size + sum(one.deposit.size for one in self._transfers.values()))
         ):
             return Answered.FULL
+        untimely = self._untimely(deposit, holders, slot)  # only now: its owner makes a new deposit for that
+        if untimely is not None:
+            return untimely
         from_peer = sum(1 for one in self._transfers.values() if one.leader == peer)
         if len(self._transfers) >= limits.incoming_max or from_peer >= limits.incoming_peer_max:
             return Answered.BUSY

@@ -1,7 +1,8 @@
 """Getting a replica onto a holder: one job for each, from the placement order's best candidate to the first that signs.
 
-    (waiting) → asking the owner → offered → copying → receipt, or the next candidate
-                 only a repair by another holder
+    (waiting) → asking the owner → queued → offered → copying → receipt, or the next candidate
+                 only a repair by     while the candidate fetches as many of ours as it takes at once
+                 another holder
 
 The owner encodes the replica that is missing. While it is away a holder passes on its own replica, byte for byte, to the
 next in that replica's order: three copies on three entities again, if not three encodings until the owner is back.
@@ -9,6 +10,7 @@ next in that replica's order: three copies on three entities again, if not three
 Source: docs/protocol.md §4, docs/architecture.md.
 """
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Final, TypeAlias
@@ -33,6 +35,10 @@ JobKey: TypeAlias = tuple[Digest, int]
 NEVER: Final = Millis(1 << 62)
 ERAS_KEPT: Final = 3
 """Registries: a receipt that counts began in this ERA or the one before, and is judged by that and the one before it."""
+RECEIPT_MS: Final = 10_000
+"""For the receipt that a candidate sends with its word that it holds the chunk already."""
+REMINDERS_MAX: Final = 3
+"""Offers that a job makes again, each of which gives the candidate its whole time anew."""
 
 
 class Register:
@@ -91,12 +97,14 @@ class _Stage(Enum):
     ASKING = 1
     OFFERED = 2
     COPYING = 3
+    QUEUED = 4
+    CLAIMED = 5
 
 
 class _Job:
     """One replica that is looking for a holder."""
 
-    __slots__ = ("candidate", "deadline", "exchange", "old", "ranks", "refused", "stage")
+    __slots__ = ("candidate", "deadline", "exchange", "offered", "old", "ranks", "refused", "reminders", "stage")
 
     def __init__(self, old: NodeId | None) -> None:
         self.old = old
@@ -104,6 +112,8 @@ class _Job:
         self.candidate: NodeId | None = None
         self.exchange = 0
         self.deadline = NEVER
+        self.offered = Millis(0)
+        self.reminders = 0
         self.ranks: tuple[NodeId, ...] = ()
         self.refused: dict[NodeId, None] = {}
 
@@ -125,6 +135,12 @@ class Placing:
         self._jobs: dict[JobKey, _Job] = {}
         self._waiting: dict[JobKey, NodeId | None] = {}
         self._exchanges: dict[int, JobKey] = {}
+        self._queue_ms = max(limits.accept_ms, limits.hour_ms // 4)
+        """So long a job waits behind others, and a transfer that may have got stuck holds others up."""
+        self._declined: dict[Digest, None] = {}
+        """Chunks under way whose deposit a candidate has refused."""
+        self._claimed: dict[Digest, Millis] = {}
+        """When a candidate first said that it holds a chunk already."""
         self.slot = 0
         """The current HOUR's first: receipts that have lapsed are not passed on."""
 
@@ -149,11 +165,16 @@ class Placing:
 
     def _pump(self, now: Millis) -> list[Action]:
         actions: list[Action] = []
+        occupied = self._occupied(now)
+        for key, job in self._jobs.items():
+            if job.stage is _Stage.QUEUED and occupied[job.candidate] < self._limits.incoming_peer_max:
+                occupied[job.candidate] += 1
+                actions.append(self._offered(now, key, job))
         while self._waiting and len(self._jobs) < self._limits.jobs_max:
             key = next(iter(self._waiting))
             old = self._waiting.pop(key)
             custody = self._custodies.get(key[0])
-            if custody is None:
+            if custody is None or (custody.owned and key[1] not in custody.lacking()):
                 continue
             job = self._jobs[key] = _Job(old)
             if custody.owned or old is None:
@@ -162,6 +183,12 @@ class Placing:
                 job.stage, job.candidate = _Stage.ASKING, custody.deposit.owner
                 actions.append(self._exchange(now, key, job, frames.missing(key[0], old)))
         return actions
+
+    def _occupied(self, now: Millis) -> Counter[NodeId | None]:
+        """How many replicas each candidate was offered lately, and has neither refused nor signed for."""
+        return Counter(
+            job.candidate for job in self._jobs.values() if job.offered and now - job.offered < self._queue_ms
+        )
 
     def _exchange(self, now: Millis, key: JobKey, job: _Job, frame: bytes) -> Send:
         assert job.candidate is not None
@@ -187,24 +214,36 @@ class Placing:
             for number in range(REPLICAS)
             if number != j and (other := self._jobs.get((chunk, number))) is not None and other.candidate is not None
         }
-        job.stage = _Stage.OFFERED
+        job.stage, job.offered, job.deadline = _Stage.QUEUED, Millis(0), Millis(now + self._queue_ms)
         job.candidate = next_holder(job.ranks, register.entities, taken, {**job.refused, **custody.left})
         if job.candidate is None:
             job.candidate = next_holder(job.ranks, register.entities, taken, job.refused)
         if job.candidate is None:
             del self._jobs[key]
             actions.append(Noted(Unplaced(chunk, j)))
-            if custody.owned and not custody.ring and not self.under_way(chunk) and self._untimely(deposit):
-                actions.append(Noted(Untimely(chunk)))
-            return actions
+            if chunk in self._declined and not self.under_way(chunk):
+                del self._declined[chunk]
+                if custody.owned and self._is_unheld(now, custody) and self._untimely(deposit):
+                    actions.append(Noted(Untimely(chunk)))
+        elif self._occupied(now)[job.candidate] < self._limits.incoming_peer_max:
+            actions.append(self._offered(now, key, job))
+        return actions
+
+    def _offered(self, now: Millis, key: JobKey, job: _Job) -> Send:
+        custody = self._custodies[key[0]]
+        job.stage, job.offered = _Stage.OFFERED, now
         receipts = [
             holding.signed for holding in custody.holders.values() if holding.live and holding.until > self.slot
         ]
         if custody.signed is not None:
             receipts.append(custody.signed)
-        frame = frames.offer(ReplicaOffer(custody.packed, custody.signature, j, tuple(receipts)))
-        actions.append(self._exchange(now, key, job, frame))
-        return actions
+        frame = frames.offer(ReplicaOffer(custody.packed, custody.signature, key[1], tuple(receipts)))
+        return self._exchange(now, key, job, frame)
+
+    def _is_unheld(self, now: Millis, custody: Custody) -> bool:
+        """An owner who lost his disk knows no holder: who says that it is one has as long to show it as any holder."""
+        claimed = self._claimed.get(custody.deposit.chunk)
+        return not custody.ring and (claimed is None or now - claimed >= self._limits.repair_ms)
 
     def _untimely(self, deposit: Deposit) -> bool:
         """Whether nobody with our clock and our chain would be the first to hold anything of this deposit."""
@@ -214,13 +253,22 @@ class Placing:
 
     def _next(self, now: Millis, key: JobKey) -> list[Action]:
         """Go on to another candidate: this one refused, failed or took too long."""
+        return self._pass_over(now, key) + self._pump(now)
+
+    def _unanswered(self, now: Millis, key: JobKey) -> list[Action]:
+        """Go on without a candidate that is silent, with all that is queued for it."""
+        silent = self._jobs[key].candidate
+        behind = [one for one, job in self._jobs.items() if job.stage is _Stage.QUEUED and job.candidate == silent]
+        return [action for one in (key, *behind) for action in self._pass_over(now, one)] + self._pump(now)
+
+    def _pass_over(self, now: Millis, key: JobKey) -> list[Action]:
         job = self._jobs[key]
         self._exchanges.pop(job.exchange, None)
         if job.stage is not _Stage.ASKING and job.candidate is not None:
             job.refused[job.candidate] = None
         custody = self._custodies[key[0]]
         forgotten: list[Action] = [] if custody.copying.pop(key[1], None) is None else [custody.persist()]
-        return forgotten + self._offer(now, key, job) + self._pump(now)
+        return forgotten + self._offer(now, key, job)
 
     def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: Answered) -> list[Action]:
         """What a candidate says to our offer, or the owner to our notice."""
@@ -233,7 +281,13 @@ class Placing:
             custody.owner_until = Millis(now + self._limits.transfer_ms)
             return self.drop(now, key)
         if job.stage is _Stage.OFFERED and answer in {Answered.LATE, Answered.EARLY, Answered.OTHER_SEED}:
+            self._declined[key[0]] = None
             return [Noted(DepositRefused(*key, peer, answer)), *self._next(now, key)]
+        if answer is Answered.HELD:
+            self._claimed.setdefault(key[0], now)
+            del self._exchanges[exchange]
+            job.stage, job.offered, job.deadline = _Stage.CLAIMED, Millis(0), Millis(now + RECEIPT_MS)
+            return self._pump(now)
         if job.stage is _Stage.ASKING or answer is not Answered.YES:
             return self._next(now, key)
         custody.copying[key[1]] = peer
@@ -256,7 +310,16 @@ class Placing:
     def on_failed(self, now: Millis, exchange: int) -> list[Action]:
         """Our exchange broke off; nothing when it is not ours."""
         key = self._exchanges.get(exchange)
-        return [] if key is None else self._next(now, key)
+        return [] if key is None else self._unanswered(now, key)
+
+    def on_peer_up(self, now: Millis, peer: NodeId) -> list[Action]:
+        """Offer again what a peer was fetching when the connection ended: its receipt may have been lost with that, or its disk."""
+        actions: list[Action] = []
+        for key, job in self._jobs.items():
+            if job.stage is _Stage.COPYING and job.candidate == peer and job.reminders < REMINDERS_MAX:
+                job.reminders += 1
+                actions.append(self._offered(now, key, job))
+        return actions
 
     def on_undone(self, now: Millis, peer: NodeId, key: JobKey) -> list[Action]:
         """The candidate could not fetch the replica."""
@@ -268,8 +331,13 @@ class Placing:
     def on_deadline(self, now: Millis) -> list[Action]:
         """Go on with every job whose time is up."""
         actions: list[Action] = []
-        for key in [key for key, job in self._jobs.items() if job.deadline <= now]:
-            actions += self._next(now, key)
+        for key, job in [*self._jobs.items()]:
+            if self._jobs.get(key) is not job or job.deadline > now:
+                continue
+            if job.stage is _Stage.QUEUED:
+                actions.append(self._offered(now, key, job))
+            else:
+                actions += self._next(now, key) if job.stage is _Stage.CLAIMED else self._unanswered(now, key)
         return actions
 
     def expects(self, key: JobKey, holder: NodeId) -> bool:
@@ -284,6 +352,8 @@ class Placing:
     def cancel(self, key: JobKey) -> None:
         """Forget a job whose chunk we let go."""
         self._waiting.pop(key, None)
+        self._declined.pop(key[0], None)
+        self._claimed.pop(key[0], None)
         job = self._jobs.pop(key, None)
         if job is not None:
             self._exchanges.pop(job.exchange, None)

@@ -156,10 +156,10 @@ class Replicate:
             actions += self._mend(now, chunk)
         return self._armed_for(actions + self._yielding.on_hour(now))
 
-    def on_peer_up(self, _now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
+    def on_peer_up(self, now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
         """Somebody is connected: what others miss from now on is their fault, not ours."""
         self._watch.up[peer] = None
-        return []
+        return self._armed_for(self._placing.on_peer_up(now, peer))
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
         """Nothing follows: challenges have deadlines, exchanges fail."""

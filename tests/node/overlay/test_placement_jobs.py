@@ -1,5 +1,7 @@
 """The seed of a deposit is that of its time: who asks a holder too late, too early or under another seed is told so."""
 
+from dataclasses import replace
+
 import pytest
 from blake3 import blake3
 from hypothesis import given
@@ -149,10 +151,8 @@ def late_owner() -> tuple[World, Site, Place]:
     world.run(PLACING_HOURS + 0.5)
     site = world.sites[OWNER]
     assert len(site.facts_of(Unplaced)) > PLACING_HOURS
-    assert site.facts_of(Untimely) == []
-    world.run(1)
-    assert site.facts_of(Untimely)[0] == Untimely(chunk)
-    world.run(SKEW_HOURS)
+    world.run(1 + SKEW_HOURS)
+    assert site.facts_of(Untimely) == []  # a new deposit would find nobody either
     deposit = custody(site, chunk).deposit
     for node in others:
         world.restart(node)
@@ -169,7 +169,7 @@ def test_a_depositor_that_is_late_is_told_so_and_its_later_deposit_is_held_by_th
     answers = [fact.answer for fact in site.facts_of(DepositRefused)]
     assert answers
     assert set(answers) == {Answered.LATE}
-    assert len(site.facts_of(Untimely)) > 4  # each HOUR, until the host opens it anew
+    assert len(site.facts_of(Untimely)) >= 4  # each HOUR, until the host opens it anew
     assert world.holders(place.chunk) == {}
     later = reopened(place, world.now // HOUR_MS * HOUR_SLOTS)
     world.step(site, "on_command", 8, later)
@@ -304,3 +304,79 @@ def test_an_owner_keeps_its_chunk_though_another_deposited_under_its_digest_befo
     assert custody(site, chunk).owned
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
     assert len(site.finished) == 1
+
+
+def backlog(size: int, chunks: int) -> tuple[World, list[Digest]]:
+    world = World(size)
+    world.strike()
+    return world, [world.place(OWNER, b"chunk %d" % number, number) for number in range(chunks)]
+
+
+def wipe(world: World, node: NodeId) -> None:
+    """The node begins anew as from a backup: with its own chunks and their placements, and nothing else."""
+    site = world.sites[node]
+    deposits = [custody(site, chunk).deposit for chunk in site.own]
+    site.rows, site.disk = {}, {}
+    world.restart(node)
+    for one in deposits:
+        world.step(site, "on_command", 7, Place(one.chunk, one.size, one.roots, one.opened, one.seed))
+
+
+def copies(world: World, chunks: list[Digest]) -> set[tuple[int, int]]:
+    """How many there are, and how many their owner counts."""
+    return {(len(world.holders(one)), len(custody(world.sites[OWNER], one).ring)) for one in chunks}
+
+
+@pytest.mark.parametrize("away", [0, 1])
+def test_few_holders_take_a_backlog_as_fast_as_they_fetch_it(away: int) -> None:
+    world, chunks = backlog(4 + away, 100)
+    if away:
+        world.kill(node_id(4))
+    world.run(0.5)  # four at a time, in 30 s each
+    assert copies(world, chunks) == {(3, 3)}
+    assert world.rejections() == []
+
+
+@pytest.mark.parametrize("size", [4, 12])
+def test_an_owner_who_was_restored_finds_the_holders_of_old_chunks_and_places_nothing_anew(size: int) -> None:
+    world, chunks = backlog(size, 4)
+    world.run(PLACING_HOURS + SKEW_HOURS + 2.5)
+    wipe(world, OWNER)
+    world.run(2)
+    assert world.sites[OWNER].facts_of(Untimely) == []
+    assert copies(world, chunks) == {(3, 3)}
+
+
+def test_who_says_that_it_holds_a_chunk_and_never_shows_it_puts_a_new_deposit_off_for_a_day() -> None:
+    world, _, (chunk, *_) = late_owner()
+    world.sites[node_id(1)].machine._taking._answer = lambda *_: Answered.HELD
+    world.run(23)
+    assert world.sites[OWNER].facts_of(Untimely) == []
+    world.run(3)
+    assert {*world.sites[OWNER].facts_of(Untimely)} == {Untimely(chunk)}
+
+
+def test_a_holder_that_lost_its_disk_holds_again_where_there_is_no_other() -> None:
+    world, chunks = backlog(4, 4)
+    world.run(3)
+    wipe(world, node_id(1))
+    world.run(30)
+    assert copies(world, chunks) == {(3, 3)}
+
+
+def test_no_new_deposit_is_made_for_nodes_that_have_no_room_anyway() -> None:
+    world = World(4, limits=replace(FAST, quota_bytes=0))
+    world.place(OWNER, DATA)
+    world.run(2 * PLACING_HOURS)
+    assert world.sites[OWNER].facts_of(Untimely) == []
+
+
+def test_a_transfer_that_a_lost_disk_ended_begins_anew_when_that_node_is_back() -> None:
+    world, chunks = backlog(4, 1)
+    world.run(0.003)
+    world.kill(node_id(1))
+    world.run(0.02)
+    wipe(world, node_id(1))
+    world.step(world.sites[OWNER], "on_peer_up", node_id(1), True)
+    world.run(0.02)
+    assert copies(world, chunks) == {(3, 3)}
