@@ -142,7 +142,12 @@ def run(package: Path, *, kvm: bool) -> int:
         words = f"-accel {'kvm' if kvm else 'tcg'} -cpu max -m 4G -smp 2 -nodefaults -nographic -no-reboot -nic none"
         command = ["qemu-system-x86_64", *words.split(), "-device", "virtio-rng-pci", "-serial", f"file:{console}"]
         command += ["-kernel", str(KEPT / "vmlinuz"), "-initrd", str(KEPT / "initrd")]
-        command += ["-append", "console=ttyS0 apparmor=0 ds=nocloud", "-drive", f"file={seed},format=raw,if=virtio"]
+        command += [
+            "-append",
+            "console=ttyS0 apparmor=0 ds=nocloud systemd.journald.forward_to_console=1",
+            "-drive",
+            f"file={seed},format=raw,if=virtio",
+        ]
         command += ["-drive", f"file={state},format=raw,if=virtio"]
         for path in SHARED:
             share = f"local,path={path},mount_tag={Path(path).name},security_model=none,readonly=on,multidevs=remap"
@@ -154,7 +159,9 @@ def run(package: Path, *, kvm: bool) -> int:
             except subprocess.TimeoutExpired:
                 machine.kill()
         said = console.read_text(errors="replace")
+    (KEPT / "console").write_text(said)
     print(said[-20_000:])
+    print(f"all that it said is in {KEPT / 'console'}")
     print(f"{time.monotonic() - began:.0f} s from switching it on to switching it off")
     return 0 if "This Lucid node runs." in said else 1
 

@@ -1,7 +1,7 @@
 """A network under random faults, which follow from a seed, and what it promised, looked at once they are over.
 
 Each of some nodes records, pays, and votes while their programs are killed or stand still, disks are full or lost, packets are lost, clocks are
-set, and programs are updated, also to releases that crash. Then: nothing that was sealed is lost, every session verifies and is final on
+set, and programs are updated, also to releases that crash. Then: nothing that was sealed is lost, every session verifies, has three holders and is final on
 the chain, all nodes have one final chain, which goes on, no transfer came twice, and as many LUCID are there as slots have earned.
 
 `./lucid chaos [MINUTES] [SEED]` runs it, in namespaces of its own, so that disk and packets are those of these nodes alone.
@@ -153,6 +153,7 @@ class Chaos:
 
     async def _disk_lost(self, number: int) -> None:
         """A moment after its backup, from which the home comes back."""
+        await self.promises.agreed()  # the chain is in no backup: it does not outlive all its copies
         home, place = Home(self.homes.path(number)), FolderPlace(self.homes.folder / "backups")
         place.root.mkdir(exist_ok=True)
         await typed(home.path, "backup", "--chunks", "--to", place.title)

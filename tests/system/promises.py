@@ -56,6 +56,19 @@ class Promises:
         for one in self.transfers:
             one.is_remembered &= one.sender != number
 
+    async def agreed(self, more: int = 0) -> None:
+        """Returns when all nodes have for final what any has now, and so many HOURs more."""
+
+        async def finals() -> list[int]:
+            return [(await self.homes.until(one, bool))[-1]["chain"]["final_hour"] for one in self._nodes]
+
+        found = await finals()
+        self.final = max(found) + more
+        with within(lambda: f"HOUR {self.final} is not final for all: {found}", PATIENCE_S):
+            while min(found) < self.final:
+                await trio.sleep(1)
+                found = await finals()
+
     async def broken(self) -> list[str]:
         """Those that do not hold, once what they take time for had it."""
         with within(lambda: "a transfer is in no block", PATIENCE_S):
@@ -63,16 +76,14 @@ class Promises:
                 for one in self.transfers:
                     if one.is_remembered:  # as whoever got no answer does
                         nursery.start_soon(self._asked, one.sender, "send_coins", one.asked)
-        self.final = 3 + max([(await self.homes.until(one, bool))[-1]["chain"]["final_hour"] for one in self._nodes])
-        for number in self._nodes:
-            await self.homes.until(number, lambda facts: facts["chain"]["final_hour"] >= self.final)
+        await self.agreed(3)
         broken, left = list[str](), self.sealed[::-1]
         async with trio.open_nursery() as nursery:
             for _ in range(2):
                 nursery.start_soon(self._verify, left, broken)
         for number in self._nodes:
             await typed(self.homes.path(number), "scrub")
-        return [*broken, *self._histories(), *await self._paid(), *await self._transferred()]
+        return [*broken, *await self._replicated(), *self._histories(), *await self._paid(), *await self._transferred()]
 
     async def _verify(self, left: list[tuple[int, str]], broken: list[str]) -> None:
         ends = trio.current_time() + PATIENCE_S
@@ -87,6 +98,18 @@ class Promises:
                 await trio.sleep(0.5)
             if not (verdict["valid"] and verdict["complete"] and verdict["anchored"] == "final"):
                 broken.append(f"{session} of node {number}: {verdict['faults'] or verdict['anchored_why']}")
+
+    async def _replicated(self) -> list[str]:
+        """Sessions that the others do not hold."""
+        ends = trio.current_time() + PATIENCE_S
+        while True:
+            rows = [row for number in self._nodes for row in (await self._asked(number, "sessions", {}))["sessions"]]
+            known = {row["session"]: row for row in rows}
+            lacking = [(number, one) for number, one in self.sealed if known[one]["state"] != "replicated"]
+            if not lacking or trio.current_time() > ends:
+                return [f"a session of node {number} is not replicated: {known[one]}" for number, one in lacking]
+            self._tell(f"{len(lacking)} sessions are not replicated yet")
+            await trio.sleep(min(20, len(lacking)))
 
     async def _transferred(self) -> list[str]:
         """Transfers that came twice, or not at all from a node that knows of them."""
