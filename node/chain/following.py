@@ -276,6 +276,8 @@ class Chain:
                 for one, slots in self._submitted.items()
                 if slots > 1 and (slots.bit_count() == 1 or slots % AGAIN_SLOTS == 0)
             }
+            if not due:
+                continue
             for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:AGAIN_MOST]:
                 self._host.tell(Publish(TOPIC, data))
 

@@ -93,7 +93,7 @@ class Promises:
             number, session = left.pop()
             while True:
                 verdict = await typed(self.homes.path(number), "verify", session)
-                if verdict["anchored"] == "final" or trio.current_time() > ends:
+                if verdict["anchored"] == "final" or not verdict["valid"] or trio.current_time() > ends:
                     break
                 await trio.sleep(0.5)
             if not (verdict["valid"] and verdict["complete"] and verdict["anchored"] == "final"):

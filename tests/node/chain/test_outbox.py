@@ -234,8 +234,7 @@ def test_coins_go_once_although_something_else_takes_their_number() -> None:
     async def work(chain: Branches, store: MemoryStore, box: Outbox) -> None:
         to = Address(b"\x77" * 20)
         await box.want(("coins", b"1"), pay(to), Millis(5), 1_000)
-        own = sign(SECRET, LAW.chain_id, 0, Address(b"\x66" * 20), b"", 21_000)  # as a publisher's minting does it
-        chain.block(own, empty=True)
+        chain.mint()
         again = outbox(store, chain)  # and the program dies before it looks
         await again.load()
         for _ in range(3):
@@ -351,8 +350,7 @@ def test_a_number_that_something_else_used_moves_all_that_follow_and_they_stay_i
         session = session_of()
         await box.want(("s", "open"), OPEN, Millis(1))
         await box.want(("s", "head", 0), anchor_head(session, 0, named(7)), Millis(2))  # type: ignore[arg-type]
-        foreign = sign(SECRET, LAW.chain_id, 0, Address(b"\x77" * 20), b"", 21_000)
-        chain.block(foreign, empty=True)
+        chain.mint()
         await settled(box)
         chain.block()
         await settled(box)
@@ -413,8 +411,7 @@ def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -
                 case 1:
                     chain.move(dice.choice(forks))
                 case 2:
-                    nonce = (await chain.account_of(ME))[0]
-                    chain.block(sign(SECRET, LAW.chain_id, nonce, Address(b"\x77" * 20), b"", 21_000), empty=True)
+                    chain.mint()
                 case 3:
                     box = outbox(store, chain)
                     await box.load()

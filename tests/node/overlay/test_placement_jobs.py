@@ -169,7 +169,7 @@ def test_a_depositor_that_is_late_is_told_so_and_its_later_deposit_is_held_by_th
     answers = [fact.answer for fact in site.facts_of(DepositRefused)]
     assert answers
     assert set(answers) == {Answered.LATE}
-    assert len(site.facts_of(Untimely)) >= 4  # each HOUR, until the host opens it anew
+    assert len(site.facts_of(Untimely)) == 4  # each HOUR, until the host opens it anew
     assert world.holders(place.chunk) == {}
     later = reopened(place, world.now // HOUR_MS * HOUR_SLOTS)
     world.step(site, "on_command", 8, later)
