@@ -89,11 +89,11 @@ def leaks(daemon: int) -> Iterator[Finding]:
     try:
         yield from _leaks(f"the daemon ({daemon})", sockets(daemon), may_connect=False)
         for child in _children(daemon):
-            yield from _leaks(f"its child ({child})", sockets(child), may_connect=True)
+            with suppress(FileNotFoundError, ProcessLookupError):  # ended meanwhile
+                yield from _leaks(f"its child ({child})", sockets(child), may_connect=True)
     except OSError as error:
-        yield Finding(
-            "leak.unknown", f"the daemon's sockets cannot be seen ({error.strerror}): run this as its user or root"
-        )
+        mend = "ask again while it answers, or see them by `sudo ss -tuwap`"
+        yield Finding("leak.unknown", f"the daemon's sockets cannot be seen ({error.strerror}): {mend}")
 
 
 def _leaks(whose: str, found: Iterable[Open], *, may_connect: bool) -> Iterator[Finding]:

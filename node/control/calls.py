@@ -3,13 +3,16 @@
 `Shown` is the part of the daemon that they look at; they hold nothing of their own.
 """
 
+import os
 from collections.abc import Mapping
+from dataclasses import asdict
 from functools import partial
 from typing import Any, Protocol
 
 from consensus.calendar import Timeline
 from consensus.ids import Network, NodeId, SessionId
 from node.alerts.watched import watched
+from node.appliance import exposure
 from node.chain.following import Chain
 from node.chain.jsonrpc.server import RpcServer
 from node.config import Home
@@ -79,6 +82,7 @@ class Calls:
     def offer(self, control: Control) -> None:
         """Add the calls to the table."""
         control.add("status", self._status)
+        control.add("leaks", self._leaks)
         control.add("explain", self._explain)
         control.add("sessions", self._sessions)
         control.add("anchors", self._anchors)
@@ -88,6 +92,9 @@ class Calls:
 
     async def _status(self, _request: Request) -> Mapping[str, Any]:
         return await self._facts()
+
+    async def _leaks(self, _request: Request) -> Mapping[str, Any]:
+        return {"findings": [asdict(one) for one in exposure.leaks(os.getpid())]}
 
     async def _facts(self) -> Mapping[str, Any]:
         daemon, agreement = self._daemon, self._daemon.peer.agreement

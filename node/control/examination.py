@@ -1,6 +1,7 @@
 """What is looked at to tell whether this machine and this home are well, each matter with the check for it."""
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from node.appliance import exposure, firewall, machine, network
@@ -70,7 +71,16 @@ def daemon(home: Home) -> Iterator[Finding]:
         return
     else:
         yield from told(facts)
-    yield from exposure.leaks(pid)
+    yield from _leaks(home, pid)
+
+
+def _leaks(home: Home, pid: int) -> list[Finding]:
+    """The kernel hides the sockets of a service from its own user, who is in another namespace: then the daemon looks."""
+    found = list(exposure.leaks(pid))
+    if any(one.code == "leak.unknown" for one in found):
+        with suppress(Ended, TimeoutError):
+            return [Finding(**one) for one in ask(home.path, "leaks", patience_s=PATIENCE_S)["findings"]]
+    return found
 
 
 def told(facts: Mapping[str, Any]) -> Iterator[Finding]:

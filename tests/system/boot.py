@@ -61,6 +61,7 @@ cd /new/etc; rm -rf systemd/system fstab machine-id apt/sources.list.d; mkdir -p
 for unit in cloud-init-local cloud-init cloud-config cloud-final; do
     ln -s /lib/systemd/system/$unit.service systemd/system/cloud-init.target.wants/
 done
+echo 'locale: false' >cloud/cloud.cfg.d/99-trial.cfg  # this machine may have none
 cp /asked /new/asked; mkdir -p systemd/system/multi-user.target.wants; cp /asked.service systemd/system/; ln -s ../asked.service systemd/system/multi-user.target.wants/
 chroot /new install -d -o debian-tor -g debian-tor -m 2700 /var/lib/tor /var/log/tor
 umount /proc /sys

@@ -150,6 +150,21 @@ def test_a_node_with_a_tor_of_its_own_lives_in_its_unit(machine: Booted, confine
     assert _status(machine, confined)["sessions"] == 1
 
 
+def test_doctor_sees_the_sockets_of_a_service(machine: Booted, confined: Path) -> None:
+    """Others are nobody here: the machine has a network of its own."""
+
+    def leaks() -> list[str]:
+        said = machine.run("sh", "-c", '"$0" -P -m node doctor --json --home "$1" || true', sys.executable, confined)
+        return re.findall(r'"code": ?"(leak\.\w+)"', said)
+
+    assert leaks() == []
+    kept = machine.run("cat", confined / "torrc")
+    for torrc, found in ((f"{kept}\nHTTPTunnelPort 0.0.0.0:9080\n", ["leak.listening"]), (kept, [])):
+        _write(machine, confined / "torrc", torrc)
+        machine.run("systemctl", "restart", NAME)
+        machine.until(lambda found=found: leaks() == found)
+
+
 def test_a_node_that_was_killed_or_is_stuck_is_started_again(machine: Booted, confined: Path) -> None:
     first = _main(machine)
     machine.run("kill", "-KILL", first)
