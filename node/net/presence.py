@@ -108,12 +108,17 @@ class Presence:
             self._changed.set()
 
     async def _keep_time(self) -> None:
-        """Begin each HOUR with its seed; the present one right away."""
-        calendar = self._calendar
-        self._enter()
+        """Begin each HOUR with its seed, and each ERA with a registry; the present ones right away.
+
+        Receipts are judged by the registry of their own ERA: without it nobody takes a chunk for repair.
+        """
+        calendar, era = self._calendar, None
         while True:
             now = self._host.clock.now()
             hour = calendar.hour(now)
+            if calendar.era(now) != era:
+                era = calendar.era(now)
+                self._enter()
             seed = interim_seed(self._network, hour * calendar.hour_slots)
             self._host.step(lambda at, hour=hour, seed=seed: self._peer.on_seed(at, hour, seed))  # type: ignore[misc]
             await self._until(calendar.starts(hour + 1))
@@ -132,5 +137,5 @@ class Presence:
 
     def _enter(self) -> None:
         listed = registry(self.adverts())
-        era = self._calendar.hour(self._host.clock.now()) // self._calendar.era_hours
+        era = self._calendar.era(self._host.clock.now())
         self._host.step(lambda at: self._peer.on_registry(at, era, listed))
