@@ -15,7 +15,7 @@ from typing import Final
 
 from consensus.blocks.actions import Keep
 from consensus.blocks.block import Block
-from consensus.blocks.checkpoint import Constitution
+from consensus.blocks.checkpoint import Checkpoint, Constitution
 from consensus.blocks.finality import Point
 from consensus.blocks.state import State
 from consensus.encoding import Malformed
@@ -38,7 +38,7 @@ class Succession:
 
     def __init__(self, law: Constitution, root: State, stored: Stored) -> None:
         self._trust = genesis_trust(law)
-        self._known = _known(self._trust.voters, spell_voters(root.checkpoint.voters), stored)
+        self._known = _known(self._trust.voters, root.checkpoint, stored)
         """None where a row is lost: then nothing can be shown any more."""
         self._wanted: Digest | None = None
         """The first block on top of the snapshot, while it is not shown to be final."""
@@ -80,14 +80,17 @@ class Succession:
         self._wanted, self._unshown = (None, []) if is_done else (wanted, chain[:past])
 
 
-def _known(founders: bytes, voters: bytes, stored: Stored) -> list[HandOver] | None:
-    """The hand-overs from the founders to a set of voters, of those that were kept; None if they do not lead there."""
+def _known(founders: bytes, root: Checkpoint, stored: Stored) -> list[HandOver] | None:
+    """The hand-overs that began before a checkpoint, of those that were kept; None if they do not lead to its voters.
+
+    A hand-over takes two HOURs or more: the last one may be under way, and its first votes lie in blocks that are not read again.
+    """
     found: list[HandOver] = []
     try:
         while (row := stored(HAND_OVERS, key_of(len(found)))) is not None:
             found.append(unpack(HandOver, row))
     except Malformed:
         pass  # a damaged row: what follows leads from nowhere
-    while found and found[-1].successors != voters:
-        found.pop()  # it was made after the root, and will be again
-    return found if found or founders == voters else None
+    before = [one for one in found if one.finality.point.hour < root.hour]  # later ones will be made again
+    sets = [founders, *(one.successors for one in before)]
+    return before if spell_voters(root.voters) in sets[-2:] else None

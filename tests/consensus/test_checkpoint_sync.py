@@ -12,6 +12,7 @@ from consensus.blocks.actions import FetchBlocks, Keep
 from consensus.blocks.block import read_block
 from consensus.blocks.checkpoint import Constitution
 from consensus.encoding import Malformed, decode, encode
+from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import MAGIC, Offered, accept, sections, spell, split
 from consensus.history.proof import HandOver, ProofWrong, read_proof
 from consensus.history.snapshot import SNAPSHOT_HOURS, VERSION, credits_row
@@ -127,6 +128,20 @@ def test_each_era_hands_over_once_and_a_start_finds_where_it_was(stay: Stay) -> 
         town.start(1)
     assert kept(town.up[1].rows) == kept(town.up[0].rows)
     assert len(kept(town.up[1].rows)) == 2
+
+
+def test_who_starts_at_a_snapshot_within_a_hand_over_goes_on_showing_what_is_final() -> None:
+    """Voters are named in HOUR 5 and hand over in HOURs 5 and 6: the votes of the first lie before the snapshot of HOUR 6."""
+    town = Town(3, replace(ERAS, era_hours=5), work=FULL)
+    town.run(8 * ERAS.hour_slots + 2)
+    assert unpack(HandOver, town.up[1].rows["handovers", (key_of(0),)]).finality.point.hour == 5
+    town.stop(1)
+    town.start(1)
+    assert town.up[1].participant.finalised.snapshots.point.hour == 6
+    town.run(14 * ERAS.hour_slots + 2)
+    steady, restarted = (town.up[number].rows["proof", (NEWEST,)] for number in (0, 1))
+    assert read_proof(restarted).finality.point.hour == 12
+    assert restarted == steady
 
 
 def test_without_its_hand_overs_nothing_is_offered_and_all_else_goes_on() -> None:
