@@ -12,6 +12,7 @@ from consensus.encoding import Malformed, decode, encode
 from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import Offered, accept, sections, spell, split
 from consensus.history.proof import ProofWrong
+from consensus.history.succession import HAND_OVERS
 from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import ChainRows, MemoryRows
@@ -65,24 +66,29 @@ def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node checkpoint load`: this home's node begins there when it starts next; its keys and sessions stay."""
     offered, taken = _read(law_of(_terms(home)), Path(args.file))
     try:
-        trio.run(_keep, home, offered)
+        done = trio.run(_keep, home, offered)
     except Busy:
         raise Unavailable(f"a node runs in {home.path}: stop it first") from None
     except OSError as error:
         raise Unavailable(f"{home.store} cannot be written: {error.strerror or error}") from error
-    console.say(
-        f"The node of {home.path} will begin at HOUR {offered.point.hour} and ask its peers for what came since."
-    )
+    console.say(f"The node of {home.path} {done}.")
     return _show(offered, console, Path(args.file), taken)
 
 
-async def _keep(home: Home, offered: Offered) -> None:
+async def _keep(home: Home, offered: Offered) -> str:
+    """Take what the home lacks of a file; what follows from that for its node."""
+    begins = f"will begin at HOUR {offered.point.hour} and ask its peers for what came since"
     home.store.mkdir(mode=0o700, parents=True, exist_ok=True)
     async with engine(home) as store:
         newest = [key async for key, _ in store.scan("chain", reverse=True, limit=1)]
         if newest and newest[0] >= (key_of(offered.state.height),):
+            steps = [Put(one.table, one.key, one.value or b"") for one in offered.rows if one.table == HAND_OVERS]
+            if lacks_steps := len(steps) > store.count(HAND_OVERS):
+                await store.commit(steps)
             if await trio.to_thread.run_sync(_restored, home, offered):
-                return
+                return begins
+            if lacks_steps:
+                return f"stays where it is, and knows again who voted after whom up to HOUR {offered.point.hour}"
             raise Refuted(
                 f"this home knows the chain beyond HOUR {offered.point.hour} already: nothing was changed; a younger file is of "
                 "use to it"
@@ -91,11 +97,12 @@ async def _keep(home: Home, offered: Offered) -> None:
         new = {(one.table, one.key) for one in offered.rows}
         gone = [
             Delete(table, key)
-            for table in ("branches", "credits", "handovers")
+            for table in ("branches", "credits", HAND_OVERS)
             async for key, _ in store.scan(table)
             if (table, key) not in new
         ]
         await store.commit([*gone, *(Put(one.table, one.key, one.value or b"") for one in offered.rows)])
+    return begins
 
 
 def _restored(home: Home, offered: Offered) -> bool:

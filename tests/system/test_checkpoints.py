@@ -7,6 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from consensus.history.succession import HAND_OVERS
+from node.config import Home
+from node.sessions.storing import engine
+from node.store import Delete
 from tests.system.crash import answer, lucid
 from tests.system.homes import Facts, Homes, told, typed
 from tests.system.waiting import awaited
@@ -81,6 +85,14 @@ async def test_a_newcomer_begins_at_a_file_and_has_the_chain_of_the_others() -> 
             assert f"chain.final hour={saved['hour']} " not in log  # it was final before the node began
 
         await typed(first, "checkpoint", "load", str(file), "--json", expected=1)  # it knows more itself
+        async with engine(Home(first)) as store:
+            steps = [row async for row in store.scan(HAND_OVERS)]
+            await store.commit([Delete(HAND_OVERS, key) for key, _ in steps])
+        await typed(first, "checkpoint", "load", str(file), "--json")  # it brings lost hand-overs back
+        async with engine(Home(first)) as store:
+            back = [row async for row in store.scan(HAND_OVERS)]
+        assert back
+        assert back == steps[: len(back)]
         damaged = bytearray(file.read_bytes())
         damaged[len(damaged) // 2] ^= 1
         for other in (bytes(damaged), bytes(damaged[:-9]), b"something else"):

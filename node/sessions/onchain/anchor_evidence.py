@@ -29,6 +29,9 @@ from node.sessions.records import Reading
 EVIDENCE: Final = "evidence"
 LATER: Final = 256
 """Blocks after a session's last anchor in which something becomes final, as a rule."""
+STUCK: Final = (
+    "this node has lost who voted after whom; stop it, and `lucid-node checkpoint load` a new file of another node"
+)
 
 
 class NotAnchored(Exception):
@@ -57,9 +60,10 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
     height = _height(rows, newest)
     final = [one for one in found if one.number <= height]
     if not any(one.what == "open" for one in final):
+        is_stuck = rows.get("chain", (key_of(height + LATER),)) is not None
         raise NotAnchored(
             f"its opening is in block {found[0].number}, and what is shown to be final ends at block {height}: "
-            "ask again in an HOUR or two"
+            + (STUCK if is_stuck else "ask again in an HOUR or two")
         )
     first, last = final[0].number, final[-1].number
     if height - first < HEADERS_MAX:

@@ -14,7 +14,7 @@ from consensus.blocks.state import State
 from consensus.blocks.transition import extend
 from consensus.encoding import Malformed
 from consensus.history.ancestry import key_of
-from consensus.history.proof import ChainProof, ProofWrong, TrustPoint, genesis_trust
+from consensus.history.proof import ChainProof, ProofWrong, TrustPoint, genesis_trust, read_proof
 from consensus.history.prover import prove
 from consensus.history.snapshot import PROOF
 from consensus.history.succession import NEWEST
@@ -201,6 +201,17 @@ def test_it_is_gathered_from_what_a_node_keeps_however_long_ago_it_was_and_stays
     assert told.judged(found).heads == told.judged().heads
     left = {(anchor_evidence.EVIDENCE, (SESSION,)): anchor_evidence.kept_row(found)}
     assert anchor_evidence.gather(SESSION, KeptRows(left), MemoryRows().get, told.trust) == found
+
+
+@pytest.mark.parametrize(("later", "mend"), [(256, "ask again in an HOUR"), (6, "checkpoint load")])
+def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
+    told: Told, later: int, mend: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(anchor_evidence, "LATER", later)
+    shown = read_proof(told.rows[PROOF, (NEWEST,)]).finality.point.block
+    rows = KeptRows({**told.rows, ("heights", (shown,)): key_of(2)})
+    with pytest.raises(anchor_evidence.NotAnchored, match=f"ends at block 2: .*{mend}"):
+        anchor_evidence.gather(SESSION, rows, told.executed.get, told.trust)
 
 
 def test_without_a_close_it_says_so_and_without_an_opening_there_is_nothing(told: Told) -> None:
