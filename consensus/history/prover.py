@@ -14,6 +14,7 @@ from consensus.blocks.block import Block, BlockHeader, block_id
 from consensus.blocks.finality import Point, SignedVote, Vote, Voter, is_quorum
 from consensus.blocks.state import State
 from consensus.history.proof import (
+    HAND_OVERS_MAX,
     Certificate,
     ChainProof,
     Finality,
@@ -119,7 +120,7 @@ class _Gathered:
 def prove(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], block: Digest, known: Sequence[HandOver] = ()
 ) -> ChainProof | None:
-    """The proof of a block; None for one that is not there, or that no final checkpoint follows yet.
+    """The proof of a block; None for one that is not there, that no final checkpoint follows yet, or beyond what a proof holds.
 
     chain is one branch from the trust point on, each block with the state after it; known are the hand-overs that are known
     from a proof before, from the same trust point; then the branch may begin with the checkpoint of the last of them.
@@ -134,7 +135,7 @@ def prove(
             return None
         return ChainProof(trust.hour, trust.block, (), found.until(trust.block), None)
     steps, finality = _walk(found, trust, known)
-    if finality is None:
+    if finality is None or len(steps) > HAND_OVERS_MAX:
         return None
     return ChainProof(trust.hour, trust.block, steps, found.until(finality.point.block), finality)
 

@@ -12,6 +12,7 @@ from consensus.blocks.actions import FetchBlocks, Keep
 from consensus.blocks.block import read_block
 from consensus.blocks.checkpoint import Constitution
 from consensus.encoding import Malformed, decode, encode
+from consensus.history import prover
 from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import MAGIC, Offered, accept, sections, spell, split
 from consensus.history.proof import HandOver, ProofWrong, read_proof
@@ -142,6 +143,15 @@ def test_who_starts_at_a_snapshot_within_a_hand_over_goes_on_showing_what_is_fin
     steady, restarted = (town.up[number].rows["proof", (NEWEST,)] for number in (0, 1))
     assert read_proof(restarted).finality.point.hour == 12
     assert restarted == steady
+
+
+def test_after_more_hand_overs_than_a_proof_holds_the_chain_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(prover, "HAND_OVERS_MAX", 1)
+    town = Town(3, replace(ERAS, era_hours=3), work=FULL)
+    town.run(11 * ERAS.hour_slots + 2)
+    newest = read_proof(town.up[0].rows["proof", (NEWEST,)])
+    assert (len(newest.hand_overs), newest.finality.point.hour) == (1, 6)
+    assert min(town.finals()) >= 9
 
 
 def test_without_its_hand_overs_nothing_is_offered_and_all_else_goes_on() -> None:

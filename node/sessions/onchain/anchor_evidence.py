@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from consensus.blocks.block import Block, read_block
 from consensus.encoding import Malformed
 from consensus.history.ancestry import key_of
-from consensus.history.proof import HEADERS_MAX, ChainProof, HandOver, TrustPoint
+from consensus.history.proof import HAND_OVERS_MAX, HEADERS_MAX, ChainProof, HandOver, TrustPoint
 from consensus.history.prover import prove_old, steps_to
 from consensus.history.snapshot import PROOF
 from consensus.history.succession import HAND_OVERS, NEWEST
@@ -29,9 +29,6 @@ from node.sessions.records import Reading
 EVIDENCE: Final = "evidence"
 LATER: Final = 256
 """Blocks after a session's last anchor in which something becomes final, as a rule."""
-STUCK: Final = (
-    "this node has lost who voted after whom; stop it, and `lucid-node checkpoint load` a new file of another node"
-)
 
 
 class NotAnchored(Exception):
@@ -60,10 +57,9 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
     height = _height(rows, newest)
     final = [one for one in found if one.number <= height]
     if not any(one.what == "open" for one in final):
-        is_stuck = rows.get("chain", (key_of(height + LATER),)) is not None
         raise NotAnchored(
             f"its opening is in block {found[0].number}, and what is shown to be final ends at block {height}: "
-            + (STUCK if is_stuck else "ask again in an HOUR or two")
+            + _way_on(rows, newest, height)
         )
     first, last = final[0].number, final[-1].number
     if height - first < HEADERS_MAX:
@@ -72,6 +68,17 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
     else:
         whole = _longer_ago(rows, first, last, trust)
     return AnchorEvidence(whole, tuple(_anchor(one, rows, chain) for one in final))
+
+
+def _way_on(rows: Reading, newest: ChainProof, height: int) -> str:
+    """What has to happen for more to be shown final."""
+    if rows.get("chain", (key_of(height + LATER),)) is None:
+        return "ask again in an HOUR or two"
+    if len(newest.hand_overs) == HAND_OVERS_MAX:
+        return f"a proof holds {HAND_OVERS_MAX} changes of voters, and this network has had more"
+    return (
+        "this node has lost who voted after whom; stop it, and `lucid-node checkpoint load` a new file of another node"
+    )
 
 
 def kept_row(evidence: AnchorEvidence) -> bytes:

@@ -203,11 +203,14 @@ def test_it_is_gathered_from_what_a_node_keeps_however_long_ago_it_was_and_stays
     assert anchor_evidence.gather(SESSION, KeptRows(left), MemoryRows().get, told.trust) == found
 
 
-@pytest.mark.parametrize(("later", "mend"), [(256, "ask again in an HOUR"), (6, "checkpoint load")])
+@pytest.mark.parametrize(
+    ("later", "most", "mend"), [(256, 9, "ask again in an HOUR"), (6, 9, "checkpoint load"), (6, 0, "has had more")]
+)
 def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
-    told: Told, later: int, mend: str, monkeypatch: pytest.MonkeyPatch
+    told: Told, later: int, most: int, mend: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "LATER", later)
+    monkeypatch.setattr(anchor_evidence, "HAND_OVERS_MAX", most)
     shown = read_proof(told.rows[PROOF, (NEWEST,)]).finality.point.block
     rows = KeptRows({**told.rows, ("heights", (shown,)): key_of(2)})
     with pytest.raises(anchor_evidence.NotAnchored, match=f"ends at block 2: .*{mend}"):
