@@ -24,7 +24,7 @@ from tuf.api.serialization import DeserializationError
 from tuf.api.serialization.json import JSONSerializer
 
 from consensus.records import pack, unpack
-from node.appliance.updates.releases import LISTED, Release, Releases
+from node.appliance.updates.releases import LISTED, RELEASES_MAX, Release, Releases
 from node.exits import Unavailable, Usage, reason
 from pipeline import durable
 
@@ -91,8 +91,8 @@ class ReleaseFolder:
     def list_releases(
         self, change: Callable[[tuple[Release, ...]], tuple[Release, ...]], wheels: Iterable[Path] = ()
     ) -> None:
-        """Stage another list of releases, with wheels that it needs; those that no release needs any more leave the list."""
-        made, listed = self._next(Targets.type), Releases(change(self.releases()))
+        """Stage another list of releases, with wheels that it needs; the oldest of too many leave it, and wheels that none needs."""
+        made, listed = self._next(Targets.type), Releases(change(self.releases())[:RELEASES_MAX])
         needed = {name for one in listed.releases for each in one.wheelhouses for name in each.wheels}
         known = {name: target for name, target in made.signed.targets.items() if name in needed}
         for wheel in wheels:

@@ -18,6 +18,7 @@ HOUR_MS: Final = 3_600_000
 NEVER: Final = Millis(0)
 LISTED: Final = "releases"
 """The target that holds `Releases`."""
+RELEASES_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +65,10 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Releases:
-    """All that there are."""
+    """All that there are, the newest first."""
 
     VERSION: ClassVar = 1
-    releases: Annotated[tuple[Release, ...], Most(100)]
+    releases: Annotated[tuple[Release, ...], Most(RELEASES_MAX)]
 
 
 def here() -> str:

@@ -4,6 +4,7 @@ import socketserver
 import tempfile
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler
 from pathlib import Path
@@ -61,6 +62,14 @@ def test_releases_and_their_wheels_come_as_they_were_signed(by: Publishers, node
         source.wheels(["other.whl"])
     source.forget(frozenset({name}))
     assert [one.name for one in file.parent.iterdir()] == [name]
+
+
+def test_of_more_releases_than_a_list_holds_the_oldest_makes_room(by: Publishers, node: Any) -> None:
+    by.release("1.0")
+    (first,) = by.folder.releases()
+    by.folder.list_releases(lambda _: tuple(replace(first, version=f"1.{at}", number=at) for at in range(100, 0, -1)))
+    by.release("2.0")
+    assert [one.version for one in node().releases()] == ["2.0", *(f"1.{at}" for at in range(100, 1, -1))]
 
 
 def test_each_attack_on_the_folder_is_refused_with_its_cause(by: Publishers, node: Any) -> None:
