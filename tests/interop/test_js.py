@@ -158,8 +158,11 @@ async def test_it_says_that_it_has_a_long_message_and_is_not_sent_it_again(compa
     first, *others = company.ours
     name = await first.host.ask(Publish(ROOM, bytes(300_000)))
     await company.js.hears("message", lambda event: event["data"] == 300_000)
+    await until(
+        lambda: sum(one.peer.gossip._lazy.wants(company.js.id, name) for one in company.ours) <= 1,
+        "it has told all but the one from whom it had the message first, who may be any of them",
+    )
     for one in others:
-        await until(lambda one=one: not one.peer.gossip._lazy.wants(company.js.id, name))  # type: ignore[misc]
         await until(lambda one=one: name in [each.message_id for each in one.delivered])  # type: ignore[misc]
     assert not company.rejected()
 

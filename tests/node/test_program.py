@@ -122,7 +122,8 @@ def test_usage_errors_are_one_sentence_and_json(capsys: pytest.CaptureFixture[st
 
 
 SLOW = """
-import sys, time
+import signal, sys, time
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # also where the tests run under nohup
 from node import cli
 from node.commands import play
 from pathlib import Path

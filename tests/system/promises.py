@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
 from http.client import HTTPConnection
+from itertools import count
 from typing import Final
 
 import trio
@@ -19,7 +20,7 @@ from tests.system.waiting import within
 
 PATIENCE_S: Final = 600
 TOLD_EVERY: Final = 100
-"""Sessions that were verified."""
+"""Sessions that were verified, and tries of one."""
 
 
 @dataclass
@@ -91,10 +92,12 @@ class Promises:
             if len(left) % TOLD_EVERY == 0:
                 self._tell(f"{len(left)} sessions are left to verify")
             number, session = left.pop()
-            while True:
+            for tries in count():
                 verdict = await typed(self.homes.path(number), "verify", session)
                 if verdict["anchored"] == "final" or not verdict["valid"] or trio.current_time() > ends:
                     break
+                if tries % TOLD_EVERY == 0:
+                    self._tell(f"a session of node {number} is not final yet: {verdict['anchored_why']}")
                 await trio.sleep(0.5)
             if not (verdict["valid"] and verdict["complete"] and verdict["anchored"] == "final"):
                 broken.append(f"{session} of node {number}: {verdict['faults'] or verdict['anchored_why']}")
