@@ -79,7 +79,8 @@ StandardError=journal+console
 
 def kernel() -> None:
     """Debian's kernel, and a first file system that finds the rest; kept for the next time."""
-    if (KEPT / "initrd").exists():
+    ours = {"init": _INIT, "asked": ASKED, "asked.service": _UNIT}
+    if (KEPT / "initrd").exists() and all((KEPT / "root" / name).read_text() == text for name, text in ours.items()):
         return
     shutil.rmtree(KEPT, ignore_errors=True)
     (KEPT / "root" / "bin").mkdir(parents=True)
@@ -101,10 +102,9 @@ def kernel() -> None:
             shutil.rmtree(folder)
     subprocess.run(["depmod", "-b", root, version], executable=root / "bin/kmod", check=True)
     (root / "bin/kmod").rename(root / "kmod")
-    (root / "init").write_text(_INIT)
+    for name, text in ours.items():
+        (root / name).write_text(text)
     (root / "init").chmod(0o755)
-    (root / "asked").write_text(ASKED)
-    (root / "asked.service").write_text(_UNIT)
     packed = f"cd '{root}' && find . | '{root}/bin/busybox' cpio -o -H newc 2>/dev/null | gzip -1 >'{KEPT}/new'"
     subprocess.run(["sh", "-c", packed], check=True)
     (KEPT / "new").rename(KEPT / "initrd")
