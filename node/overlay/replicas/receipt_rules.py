@@ -37,8 +37,9 @@ def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: Node
     if wrong is not None:
         return wrong
     known = holders.get(receipt.holder)
-    if known is not None:
-        return "a second replica for one holder" if known.live and known.j != receipt.j else None
+    if known is not None:  # in another term it may hold another one: it has lost its disk, and was chosen again
+        is_second = known.live and known.j != receipt.j and known.until == receipt.until
+        return "a second replica for one holder" if is_second else None
     told_by = holders.get(teller)
     if teller not in {receipt.holder, deposit.owner} and not (told_by is not None and told_by.live):
         return "a receipt from one who has no part in it"

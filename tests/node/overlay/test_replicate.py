@@ -734,6 +734,19 @@ def test_a_receipt_is_rejected_without_its_holders_signature_or_from_one_who_has
     assert one.machine.on_frame(world.now, two.node, frames.told((good,))) == []  # a duplicate says nothing new
 
 
+def test_a_holder_that_has_another_replica_in_a_later_term_is_watched_for_that_one() -> None:
+    world, chunk = settled(16)
+    held = world.holders(chunk)
+    one, two = (world.sites[node] for node in list(held)[:2])
+    known, other = custody(one, chunk).holders[two.node], (held[two.node] + 1) % 3
+    former, until = known.signed, known.until + 1
+    later = receipt_of(two, chunk, j=other, root=custody(one, chunk).deposit.roots[other], until=until)
+    for told in (later, former):  # the former one may still be passed on by others
+        actions = one.machine.on_frame(world.now, two.node, frames.told((told,)))
+        assert not [action for action in actions if isinstance(action, Noted)]
+        assert (known.j, known.until, known.live) == (other, until, True)
+
+
 def test_a_second_replica_for_one_entity_does_not_count_and_one_for_one_holder_is_rejected() -> None:
     world, chunk = settled(16, entities=lambda number: b"entity %d" % (number // 4))
     entities = {one.node: one.entity for one in world.registry}
