@@ -11,7 +11,7 @@ from consensus.records import pack
 from consensus.replicas.deposits import Receipt, discrepancy, read_receipt, term
 from consensus.replicas.placement import REPLICAS, SKEW_HOURS
 from node.overlay.machine import Action, Channel, Noted, Send
-from node.overlay.replicas.custody import Custody, Placed, ReplicateLimits, Signs, Uncounted
+from node.overlay.replicas.custody import Custody, Holding, Placed, ReplicateLimits, Signs, Uncounted
 from node.overlay.replicas.placement_jobs import Register
 from node.overlay.replicas.replica_frames import ITEMS_MAX, SignedReceipt, told
 
@@ -27,6 +27,11 @@ def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int
     return at, (limits.era_hours + limits.overlap_hours) * limits.hour_slots
 
 
+def is_second(known: Holding, receipt: Receipt) -> bool:
+    """Whether a holder signs for two replicas in one term. In another term it may have lost its disk, and been chosen again."""
+    return known.live and known.j != receipt.j and known.until == receipt.until
+
+
 def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: NodeId, receipt: Receipt) -> str | None:
     """Why to reject a receipt: nobody honest would have told us it. None when somebody may have; its signature is not looked at.
 
@@ -37,9 +42,8 @@ def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: Node
     if wrong is not None:
         return wrong
     known = holders.get(receipt.holder)
-    if known is not None:  # in another term it may hold another one: it has lost its disk, and was chosen again
-        is_second = known.live and known.j != receipt.j and known.until == receipt.until
-        return "a second replica for one holder" if is_second else None
+    if known is not None:
+        return "a second replica for one holder" if is_second(known, receipt) else None
     told_by = holders.get(teller)
     if teller not in {receipt.holder, deposit.owner} and not (told_by is not None and told_by.live):
         return "a receipt from one who has no part in it"

@@ -379,7 +379,7 @@ class Replicate:
         teller = custody.holders.get(peer)
         vouched = peer == custody.deposit.owner or (teller is not None and teller.live)
         if known is not None:
-            if receipt.until < known.until + (known.live and known.j != receipt.j):  # another replica in a later term
+            if receipt.until < known.until or receipt_rules.is_second(known, receipt):  # by another of the same notice
                 return []
             if known.j != receipt.j:
                 self._watch.forget(receipt.chunk, node)
