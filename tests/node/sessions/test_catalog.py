@@ -8,6 +8,7 @@ import trio
 
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import pack, unpack
+from node.cli import main
 from node.control.annotating import answered
 from node.exits import Unavailable
 from node.overlay.feeds.own_log import Append
@@ -41,6 +42,12 @@ async def club(folder, holders=3):
 async def call(daemon, name, **arguments):
     daemon.addresses = ()  # those of a swarm in memory have no text form
     return await answered(daemon.control.calls[name], arguments)
+
+
+async def exit_code_of_restore(daemon):
+    """Run the command `restore --all` against a daemon."""
+    daemon.desk.home.version.write_text("1\n")
+    return await trio.to_thread.run_sync(main, ["--home", str(daemon.desk.home.path), "restore", "--all"])
 
 
 async def settled(owner, sessions):
@@ -84,6 +91,7 @@ async def test_an_export_from_before_a_rotation_restores_its_sessions_and_says_w
             result = await call(again, "restore", all=True)
             assert (result["known"], result["chunks"], result["missing"]) == (1, len(made.chunks), 0)
             assert result["unreadable"] > 0
+            assert await exit_code_of_restore(again) == 1
         store = again.desk.store
         async with network.node(rotated, store=store) as with_newer_keys:
             await until(lambda: not with_newer_keys.storage.restoration.reader.unreadable())
@@ -100,6 +108,7 @@ async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_ha
         path.write_bytes(path.read_bytes()[::-1])
         assert (await call(owner, "restore", session=session[:8]))["chunks"] == 1
         assert path.read_bytes() == made.files[first]
+        assert await exit_code_of_restore(owner) == 0
         owner.desk.chunks.delete(second)
         for holder in holders:
             for root in owner.replication.placement(second).roots:
@@ -108,6 +117,7 @@ async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_ha
             await call(owner, "restore", session=session)
         result = await call(owner, "restore", all=True)
         assert (result["chunks_missing"], result["incomplete"]) == (1, 1)
+        assert await exit_code_of_restore(owner) == 3
 
 
 async def test_chunks_that_no_index_names_are_reported(tmp_path):
@@ -120,6 +130,7 @@ async def test_chunks_that_no_index_names_are_reported(tmp_path):
         async with network.node(secrets) as again:
             result = await call(again, "restore", all=True)
             assert (result["known"], result["unindexed_chunks"]) == (0, len(made.chunks))
+            assert await exit_code_of_restore(again) == 1
 
 
 async def test_a_superseded_dossier_leaves_its_holders_once_the_new_one_is_safe(tmp_path):
