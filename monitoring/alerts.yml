@@ -146,6 +146,15 @@ groups:
         annotations:
           summary: "{{ $labels.node }}: recordings wait for nodes that hold them"
           description: "`lucid-node doctor` on its machine says more, and how to mend it"
+      - alert: ReplicasUncredited
+        expr: max without (code) (lucid_finding{code=~"replicas[.]uncredited"}) > 0
+        for: 0m
+        keep_firing_for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $labels.node }}: some replicas earn no storage credit"
+          description: "`lucid-node doctor` on its machine says more, and how to mend it"
       - alert: IdentityTwice
         expr: max without (code) (lucid_finding{code=~"identity[.]twice"}) > 0
         for: 0m

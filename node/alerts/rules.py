@@ -65,6 +65,7 @@ RULES: Final = (
     AlertRule("ClockOff", Severity.WARNING, "the clock is wrong", ("clock.behind", "clock.off"), 15 * MINUTE_MS),
     AlertRule("ChainStalled", Severity.WARNING, "the network's chain stands still", ("chain.stalled",), 2 * HOUR_MS),
     AlertRule("ReplicasOwed", Severity.WARNING, "recordings wait for nodes that hold them", ("replicas.owed",)),
+    AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),
     AlertRule("IdentityTwice", Severity.CRITICAL, "another program runs with this node's keys", ("identity.twice",)),
     AlertRule("PastTor", Severity.CRITICAL, "the node can be seen past Tor", ("leak.listening", "leak.connection")),
     AlertRule(
@@ -80,7 +81,16 @@ RULES: Final = (
     ),
 )
 OF_DAEMON: Final = frozenset(
-    {"TorDown", "NoPeers", "ClockOff", "ChainStalled", "ReplicasOwed", "IdentityTwice", "PartFails"}
+    {
+        "TorDown",
+        "NoPeers",
+        "ClockOff",
+        "ChainStalled",
+        "ReplicasOwed",
+        "ReplicasUncredited",
+        "IdentityTwice",
+        "PartFails",
+    }
 )
 """What only a daemon that takes part can say: while it does not, nothing is known to be over."""
 

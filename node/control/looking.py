@@ -38,6 +38,7 @@ from node.exits import DONE, UNAVAILABLE, Ended, Unavailable
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.overlay.consensus.clocks import OFFSET_MS_MAX
+from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.sessions.read_home import reading
 from node.store.reading import has_store
 from node.terms.joined import joined
@@ -153,6 +154,7 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
         yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {mend}")
     if (chain := status["chain"]) is not None:
         yield from _chain(chain, status["hour"], before)
+        yield from uncredited(status["replicas_held"])
     count = sum(status["failures"].values())
     if count and count != before.get("failures", 0):  # since the program was started
         parts = ", ".join(f"{part} {count}" for part, count in status["failures"].items())
@@ -163,6 +165,16 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
             "replicas.owed",
             f"{counted(status['chunks_owed'], 'chunk lacks', 'chunks lack')} holders, the oldest for {span(now - since)}: the network has too little room, or "
             "too few nodes; `lucid-node backup --chunks` keeps them safe meanwhile",
+        )
+
+
+def uncredited(held: int) -> Iterator[Finding]:
+    """Report replicas that do not fit into a claim, and so earn no storage credit."""
+    if held > ENTRIES_MAX:
+        yield Finding(
+            "replicas.uncredited",
+            f"this node holds {held:,} replicas, and the protocol credits at most {ENTRIES_MAX:,}: the others are kept and "
+            "served, but earn nothing. Lower `replicas_gb` under [store] in config.toml if you want to accept no more",
         )
 
 

@@ -30,12 +30,12 @@ def resident_mb(pid: int) -> float:
 
 
 async def _idle(pid: int) -> tuple[float, float]:
-    """Per cent of a core, and the most resident memory."""
-    before, most = cpu_of(pid), 0.0
+    """Per cent of a core, with the health checks that the daemon starts, and the most resident memory."""
+    before, most = cpu_of(pid, children=True), 0.0
     for _ in range(IDLE_S // 10):
         await trio.sleep(10)
         most = max(most, resident_mb(pid))
-    return 100 * (cpu_of(pid) - before) / IDLE_S, most
+    return 100 * (cpu_of(pid, children=True) - before) / IDLE_S, most
 
 
 async def _renewal_s(restored: Restored) -> float:

@@ -55,10 +55,10 @@ def answer_of(command: Sequence[str], *, cwd: Path) -> Any:
     return json.loads(done.stdout.splitlines()[-1])
 
 
-def cpu_of(pid: int) -> float:
-    """CPU seconds of a process so far, without its children's."""
+def cpu_of(pid: int, *, children: bool = False) -> float:
+    """CPU seconds of a process so far; with `children`, also of those that have exited."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return sum(map(int, fields[11 : 15 if children else 13])) / os.sysconf("SC_CLK_TCK")
 
 
 def spread(values: Sequence[float], form: str = "{:.2f}") -> str:

@@ -8,11 +8,11 @@ import pytest
 
 from consensus.ids import Millis
 from node.alerts import AlertState, kept
-from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS
+from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, judged
 from node.alerts.watched import watched
 from node.appliance.machine import failing
 from node.config import Home
-from node.control.looking import SENT, look, main
+from node.control.looking import SENT, look, main, uncredited
 from node.exits import UNAVAILABLE
 from tests.node.alerts.receivers import receiver
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
@@ -102,6 +102,12 @@ def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path
             "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which answered with 200"},
         }
         assert there.names() == ["Test"]
+
+
+@pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
+def test_a_holder_is_alerted_when_its_replicas_no_longer_fit_into_a_claim(held, expected):
+    found = {one.code: one.mend for one in uncredited(held)}
+    assert [one.alert for one in judged({}, found, Millis(0), Millis(1))[1]] == expected
 
 
 def test_a_file_system_that_counts_errors_is_told(tmp_path: Path) -> None:
