@@ -137,7 +137,7 @@ To restore from the network instead:
 After "lucid-node keys rotate", export the keys again and replace keys.backup.
 """
 _SERVICE: Final = """\
-# While the releases cannot be reached this script comes here each minute, and the node shall not begin anew each time.
+# While the releases cannot be reached this script comes here each minute, and the node must not restart each time.
 if [ ! -e {parent}/served ]; then
     lucid-node service install --home {home} --passphrase-file {passphrase}
     touch {parent}/served

@@ -17,7 +17,7 @@ class Register:
     """The registries of the last ERAs, and what placement asks of them.
 
     Nodes enter a new registry one by one, and a receipt outlives its ERA, so whether a holder was placed is asked of the
-    receipt's own ERA and of the one before it: whoever has both comes to the same answer, whenever it is asked.
+    receipt's own ERA and of the one before it: every node that has both gets the same answer at any time.
     """
 
     def __init__(
