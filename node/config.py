@@ -120,11 +120,21 @@ class Home:
         folder = self.path / "journals"
         return sorted(path for path in folder.glob("?" * 64) if path.is_dir()) if folder.exists() else []
 
+    def interrupted_restore(self) -> str | None:
+        """Return the advice for a directory that `backup restore` did not finish; None for any other."""
+        if not os.path.exists(self.restoring) or os.path.exists(self.version):
+            return None
+        return (
+            f"the restore of {self.path} was interrupted: run the same `lucid-node backup restore` again to finish it"
+        )
+
     def check_free(self) -> None:
         """Refuse a place where no home can be made, before anybody is asked for anything.
 
         Raises Usage where there is a node already, Unavailable where nothing can be written.
         """
+        if (advice := self.interrupted_restore()) is not None:
+            raise Usage(advice)
         if os.path.lexists(self.vault):
             raise Usage(f"{self.path} is a node's home already; choose another with --home, nothing was changed")
         if (place := mounts.unmounted(self.path)) is not None:
@@ -205,7 +215,11 @@ class Home:
         except FileNotFoundError:
             if (place := mounts.unmounted(self.path)) is not None:
                 raise Unavailable(mounts.mend(self.path, place)) from None
-            raise Unavailable(f"{self.path} is no node's home yet: make it one with `lucid-node init`") from None
+            raise Unavailable(
+                self.interrupted_restore()
+                or f"{self.path} is no node's home yet: make it one with `lucid-node init`, or after a loss with "
+                "`lucid-node keys import` or `lucid-node backup restore`"
+            ) from None
         except OSError as error:
             raise Unavailable(
                 f"{self.path} cannot be read ({reason(error)}): check its owner and permissions"

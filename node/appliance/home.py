@@ -11,12 +11,13 @@ from consensus.records import unpack
 from node import mounts
 from node.appliance import recovery
 from node.appliance.findings import Finding
-from node.backup.account import account_of, late
+from node.backup.account import account_of, incomplete, late
 from node.config import Home
 from node.console import counted, size
 from node.exits import Ended, reason
 from node.sessions.deletions.deleted import DUE, noted
 from node.sessions.drill import last, mend
+from node.sessions.missing_keys import KEYS_MISSING, lacks_keys
 from node.sessions.read_home import reading
 from node.sessions.records import newest
 from node.store.damage import MEND, is_behind
@@ -53,12 +54,15 @@ def vault(home: Home) -> Iterator[Finding]:
     try:
         closed = needs_passphrase(home.vault.read_bytes())
     except FileNotFoundError:
-        yield Finding("vault.missing", "there is no key vault: `lucid-node init` makes one", stops=True)
+        advice = "`lucid-node init` makes one, and `lucid-node keys import FILE` restores yours"
+        yield Finding("vault.missing", home.interrupted_restore() or f"there is no key vault: {advice}", stops=True)
     except OSError as error:
         yield Finding("vault.unreadable", f"{home.vault} cannot be read ({reason(error)}): check its owner", stops=True)
     except Ended as error:
         yield Finding("vault.damaged", str(error), stops=True)
     else:
+        if lacks_keys(home):
+            yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
             mend = "`keys export` with a passphrase, and `keys import` into a new home"
             yield Finding("vault.plaintext", f"the keys lie in the clear, which is for tests only: {mend}")
@@ -102,12 +106,13 @@ def records(home: Home) -> Iterator[Finding]:
 
 
 def backed_up(home: Home) -> Iterator[Finding]:
-    """Whether a home that has a place for backups was copied there lately."""
+    """Report a backup that is incomplete, or overdue at the configured destination."""
     try:
         config = home.config()
     except Ended:
         return  # told where the settings are looked at
-    if config.backup_to and (wanted := late(account_of(home), Millis(time.time_ns() // 1_000_000))):
+    account = account_of(home)
+    if wanted := late(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else incomplete(account):
         yield Finding("backup.late", wanted)
 
 

@@ -55,6 +55,11 @@ def late(account: BackupAccount, now: Millis) -> str | None:
     if now - account.made > LATE_MS:
         days = (now - account.made) // DAY_MS
         return f"the last backup is {counted(days, 'day')} old{why}: `lucid-node backup` makes one now"
+    return incomplete(account)
+
+
+def incomplete(account: BackupAccount) -> str | None:
+    """Describe what the newest snapshot lacks; None if it is complete."""
     if account.trouble and account.tried == account.made:
         return f"the last backup is not whole: {account.trouble}"
     return None

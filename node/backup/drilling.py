@@ -4,6 +4,7 @@ A drill deletes nothing at the destination. It notes damaged objects, and the ne
 """
 
 import shutil
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -17,7 +18,7 @@ from node.backup.places import Absent, BackupPlace
 from node.backup.recordings import FaultReport
 from node.backup.restoring import ChunkLocator, RestoredRecords, chunks_in, restore_records, vanished
 from node.backup.series import Changed, CopySeries
-from node.backup.snapshots import SnapshotCatalog, no_snapshot
+from node.backup.snapshots import SnapshotCatalog, choose, no_snapshot
 from node.backup.vaults import OpenedSeries, has_vault
 from node.backup.workers import Told, as_finished
 from node.config import Home
@@ -70,6 +71,7 @@ class BackupTrial:
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 raise Unavailable(f"{no_snapshot(catalog)}; `lucid-node backup` makes one")
             self._check_keys()
+            self._check_choice(catalog)
             scratch = Home(self._home.backups / "drill")
             shutil.rmtree(scratch.path, ignore_errors=True)
             try:
@@ -94,6 +96,13 @@ class BackupTrial:
         vault = self._home.vault.read_bytes()
         if needs_passphrase(vault) and not has_vault(CopySeries.of(self._held), self._place, vault):
             self._faults.add("the destination lacks this home's current key vault, which a restore by passphrase needs")
+
+    def _check_choice(self, catalog: SnapshotCatalog) -> None:
+        """Report what a restore would report about the destination, such as the sessions of a second home."""
+        if catalog.readable:
+            with suppress(Changed):  # restoring this machine's snapshot reports the damage that concerns it
+                for fault in choose(catalog).faults:
+                    self._faults.add(fault)
 
     def _compared(self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: Told) -> BackupDrill:
         at, locator, count = records.copy.at, self._locator, copied.count("sessions")

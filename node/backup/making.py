@@ -75,6 +75,10 @@ class BackupMade:
     """What you should know although the snapshot is complete."""
 
 
+class BackupRunningError(Unavailable):
+    """Another backup of this home is running; that one records its own result."""
+
+
 @contextmanager
 def alone(home: Home) -> Iterator[None]:
     """One run at a time; raises Unavailable while there is another."""
@@ -85,7 +89,7 @@ def alone(home: Home) -> Iterator[None]:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
     except BlockingIOError:
-        raise Unavailable(f"another backup of {home.path} runs: wait for its end") from None
+        raise BackupRunningError(f"another backup of {home.path} runs: wait for its end") from None
     finally:
         os.close(lock)
 
@@ -277,6 +281,8 @@ def accounted(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish
     account = replace(account_of(home), tried=Millis(time.time_ns() // 1_000_000))
     try:
         made = back_up(home, secrets, place, wish, tell)
+    except BackupRunningError:
+        raise
     except (Ended, OSError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
         keep_account(home, replace(account, trouble=why[:2000]))

@@ -214,7 +214,7 @@ def _intact(file: Digest, sources: Iterable[Callable[[], bytes]]) -> bytes:
         try:
             if blake3(data := read()).digest() == file:
                 return data
-            why = "is damaged: `lucid-node scrub` names its file"
+            why = "is damaged: `lucid-node scrub` names its file and how to repair it"
         except (KeyError, Absent):
             why = "is gone"
         except (ChunksAway, Changed) as error:

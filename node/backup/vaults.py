@@ -88,7 +88,7 @@ def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[O
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
     failure: Exception = Usage(
-        f"{place.title} has no backup that a passphrase opens: name another place, or exported keys with --keys"
+        f"{place.title} has no backup that a passphrase opens: check that its disk is mounted, or name exported keys with --keys"
     )
     for name in vault_names(place, wanted):
         if (data := _fetch(place, name)) is None:

@@ -14,7 +14,7 @@ from node.backup.forgetting import forget
 from node.backup.known import KnownCopies
 from node.backup.locks import DestinationLocks
 from node.backup.making import accounted, alone, wish_of
-from node.backup.places import BackupPlace, place_at, warnings_of
+from node.backup.places import BackupPlace, FolderPlace, place_at, warnings_of
 from node.backup.series import Changed, CopySeries
 from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
 from node.backup.vaults import OpenedSeries, opened, vault_names
@@ -81,7 +81,7 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Backup
         )
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
-    warnings = [*made.warnings, *warnings_of(place)]
+    warnings = [*made.warnings, *warnings_of(place), *_inside_home(home, place)]
     for warning in warnings:
         console.warn(warning)
     facts = {"at": made.copy.at, "sessions": made.copy.sessions, "chunks": made.copy.chunks, "bytes": made.copy.size}
@@ -90,6 +90,14 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Backup
         {"place": place.title, "snapshot": snapshot_id(made.name), **facts, "faults": made.faults, "warnings": warnings}
     )
     return NO if made.faults else DONE
+
+
+def _inside_home(home: Home, place: BackupPlace) -> list[str]:
+    """Warn about a destination that is lost with the home. A disk that is mounted inside the home is not."""
+    if not isinstance(place, FolderPlace) or not place.root.resolve().is_relative_to(home.path.resolve()):
+        return []
+    is_same_disk = place.root.stat().st_dev == home.path.stat().st_dev
+    return [f"{place.title} is inside the home, and would be lost with it: use another disk"] if is_same_disk else []
 
 
 @_at_place
@@ -134,8 +142,10 @@ def restoring(args: argparse.Namespace, home: Home, console: Console, place: Bac
         f"{target.path} is the home of {moment(at)}: {counted(came.sessions, 'session')}, {counted(came.chunks, 'chunk')}."
     )
     if came.absent:
+        advice = "start the node, and `lucid-node restore --all` asks the network for them"
         console.say(
-            f"{counted(came.absent, 'chunk is', 'chunks are')} not in the backup: `lucid-node restore --all` asks the network for them."
+            f"{counted(came.absent, 'chunk is', 'chunks are')} not in the backup: "
+            f"{advice if target.network.exists() else 'this home is in no network, so only another backup can have them'}."
         )
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
@@ -187,6 +197,8 @@ def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupP
             f"The copy of {moment(found.at)} was restored and compared: {counted(found.sessions, 'session')}{since}."
         )
         console.say(f"{counted(found.chunks, 'chunk')} of recordings opened, {found.absent} not in the backup.")
+        if found.absent:
+            console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
     console.result({"place": place.title, "ok": not found.faults, **asdict(found)})
     return NO if found.faults else DONE
 

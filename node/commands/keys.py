@@ -16,6 +16,8 @@ from node.exits import DONE, NO, Unavailable, Usage, reason
 from node.input import contents
 from node.output import output
 from node.sessions.exports import era_keys, export, tried
+from node.sessions.index.catalog_rows import needs_other_keys
+from node.sessions.missing_keys import ROTATION_REFUSED, lacks_keys
 from node.sessions.read_home import reading
 from node.sessions.records import load, sessions
 from node.settings import PAGE
@@ -23,9 +25,9 @@ from node.store.reading import has_store
 from node.tor.onion import reader_key
 from node.wallet.eras import write
 from node.wallet.passphrases import new_passphrase, open_data, passphrase_of, unlock, vault_bytes
-from node.wallet.rotation import rotate
+from node.wallet.rotation import rotate, update
 from node.wallet.tpm import seal, unseal
-from node.wallet.vault import EraSecrets, Secrets, close
+from node.wallet.vault import EraSecrets, Secrets, close, is_vault, open_vault
 
 EXPORT_BYTES_MAX: Final = 1 << 20
 
@@ -87,8 +89,17 @@ def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:
 
 
 def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Make a home from exported keys."""
+    """Make a home from exported keys, or with --update add them to its vault."""
     data = contents(args.file, EXPORT_BYTES_MAX, "export of keys")
+    if not is_vault(data):
+        raise Usage(f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export` wrote")
+    if args.update:
+        return _update_keys(args, home, console, data)
+    if home.vault.exists():
+        raise Usage(
+            f"{home.path} is a node's home already: add --update to take a newer export of its keys, or choose another "
+            "home with --home; nothing was changed"
+        )
     home.check_free()
     exported = open_data(data, args.passphrase_file, args.file)
     secrets = replace(exported, eras=None)
@@ -113,11 +124,32 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     return DONE
 
 
+def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: bytes) -> int:
+    home.check()
+    if answers(home.path):
+        raise Unavailable(f"the node of {home.path} is running: stop it, then import the keys")
+    exported = open_data(data, args.passphrase_file, args.file)
+    option = args.vault_passphrase_file or args.passphrase_file
+    phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm)
+    before = open_vault(vault_bytes(home), phrase)
+    secrets = update(home.vault, phrase, exported)
+    masters, accounts = len(secrets.masters) - len(before.masters), len(secrets.former) - len(before.former)
+    if masters or accounts:
+        console.say(f"Added {counted(masters, 'master key')} and {counted(accounts, 'account')} to {home.path}.")
+        console.say("Start the node and run `lucid-node restore --all` to fetch the sessions that they open.")
+    else:
+        console.say(f"{home.path} already has every key in {args.file}.")
+    say_keys(home, secrets, console, {"added": masters + accounts})
+    return DONE
+
+
 def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a master key under which sessions are recorded from now on."""
     home.check()
     if answers(home.path):
         raise Unavailable(f"the node of {home.path} runs, and it holds the keys as they are: stop it, then rotate")
+    if not args.account and not args.force and lacks_keys(home):
+        raise Unavailable(ROTATION_REFUSED)
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
     secrets = rotate(home.vault, phrase, account=args.account)
     if args.account:
@@ -193,7 +225,7 @@ def drill_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     if has_store(home.store) or home.redo.exists():
         with reading(home) as reader:
             kept = (one for session in sessions(reader) if (one := load(reader, session)) is not None)
-            found = tried(home, name, exported, held, kept)
+            found = tried(home, name, exported, held, kept, lacks_keys=needs_other_keys(reader))
     else:
         found = tried(home, name, exported, held, ())
     if found.faults:

@@ -8,10 +8,12 @@ from node.config import Home
 from node.console import Console, counted, size
 from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
+from node.sessions.missing_keys import KEYS_MISSING
 
+_BACKUP: Final = "`lucid-node backup restore` brings back what your last backup has"
 _RESULT: Final = (
     *("sessions", "missing", "chunks", "deleted", "known", "chunks_missing", "incomplete"),
-    *("pages_missing", "unreadable", "unindexed_chunks", "holders_unreached", "holders_outdated"),
+    *("pages_missing", "pages_lost", "unreadable", "unindexed_chunks", "holders_unreached", "holders_outdated"),
 )
 
 
@@ -72,21 +74,22 @@ def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
     later = "Run this command again when more of the network is online."
     if not found["connected"]:
         yield UNAVAILABLE, "This node has reached no other node: `lucid-node doctor` says why."
-    if found["pages_missing"]:
-        yield UNAVAILABLE, f"Could not fetch {counted(found['pages_missing'], 'page')} of your session index. {later}"
+    lost = found.get("pages_lost", 0)
+    if unfetched := found["pages_missing"] - lost:
+        yield UNAVAILABLE, f"Could not fetch {counted(unfetched, 'page')} of your session index. {later}"
+    if lost:
+        pages = counted(lost, "page")
+        yield NO, f"The holders of {pages} of your session index no longer have it. If sessions are missing, {_BACKUP}."
     if found["missing"]:
         yield UNAVAILABLE, f"Could not fetch the records of {counted(found['missing'], 'session')}. {later}"
     if found["incomplete"]:
         chunks, sessions = counted(found["chunks_missing"], "chunk"), counted(found["incomplete"], "session")
         yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {found['reason']}."
     if found["unreadable"]:
-        yield (
-            NO,
-            "Part of your session index is encrypted with a newer key: import the export made after your last `keys rotate`.",
-        )
+        yield NO, f"{KEYS_MISSING[0].upper()}{KEYS_MISSING[1:]}."
     if found["unindexed_chunks"]:
         chunks = counted(found["unindexed_chunks"], "chunk")
-        cause = "A recording was still running when the disk was lost, or the holders of the index are offline."
+        cause = f"A session was not yet replicated when the disk was lost, or the holders of the index are offline: {_BACKUP}."
         yield NO, f"Holders keep {chunks} of yours that no session in your index names. {cause}"
     unasked = found["holders_unreached"] + found["holders_outdated"]
     if not found["known"] and not found["missing"] and unasked:

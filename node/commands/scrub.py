@@ -5,6 +5,7 @@ import argparse
 from consensus.ids import Digest
 from node.config import Home
 from node.console import Console, counted, size
+from node.control.repairing import FROM_BACKUP
 from node.exits import DONE, NO, UNAVAILABLE
 from node.sessions.deletions.deleted import unknown_kept
 from node.sessions.read_home import is_outdated, reading, records_of
@@ -41,6 +42,9 @@ def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
     is_complete = not files.unreached and not is_behind
     verdict = f"{len(faults)} at fault" if faults else "all intact" if is_complete else "not all were checked"
     console.say(f"{counted(count, 'chunk')}, {size(files.usage())}: {verdict}.")
+    if faults:
+        from_replicas = "with the node running, `lucid-node restore --all` fetches good copies from their holders"
+        console.say(f"To repair: {from_replicas if home.network.exists() else FROM_BACKUP}.")
     if files.unreached:
         console.say(
             f"{counted(files.unreached, 'chunk')} could not be read, because store.chunks_to cannot be reached now."

@@ -9,6 +9,7 @@ from node.config import Home
 from node.console import Console, counted, moment, size
 from node.control.status import status_of
 from node.exits import DONE, UNAVAILABLE
+from node.sessions.missing_keys import KEYS_MISSING
 from node.store.successor import is_worth_it
 
 LOW_BYTES: Final = 1_000_000_000
@@ -100,7 +101,7 @@ def _clock(chain: Mapping[str, Any]) -> str:
 
 def _asleep(facts: Mapping[str, Any]) -> Iterator[str]:
     yield f"node       {facts['reason']}"
-    yield f"network    {facts['network'] or 'none joined yet: `lucid-node init --network FILE` does it'}"
+    yield f"network    {facts['network'] or 'none joined yet: `lucid-node network join FILE` joins one'}"
     yield from _holding(facts)
     yield from _sessions(facts)
     yield from _wanted(facts)
@@ -155,7 +156,11 @@ def safety(row: Mapping[str, Any]) -> str:
     gone = f", {row['missing']} not here" if row["missing"] else ""
     if not row["chunks"]:
         return "no chunks"
-    return f"{row['copies']} of {row['copies_wanted']} copies, {counted(row['chunks'], 'chunk')}{gone}"
+    # A restore finds a session's chunks through its records, which are replicated after it is sealed.
+    pending = (
+        "; its records are not replicated yet" if row["copies"] == row["copies_wanted"] and not row["filed"] else ""
+    )
+    return f"{row['copies']} of {row['copies_wanted']} copies, {counted(row['chunks'], 'chunk')}{gone}{pending}"
 
 
 def _kept(facts: Mapping[str, Any]) -> Iterator[str]:
@@ -174,6 +179,8 @@ def _wanted(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"alerts     {', '.join(facts['alerts'])}: `lucid-node alerts` says more"
     if facts["records_behind"] and not facts["running"]:
         yield "records    are older than this home: `lucid-node recover` brings them up to date"
+    if facts["keys_missing"]:
+        yield f"keys       {KEYS_MISSING}"
     if facts["unknown_files"]:
         files = f"{counted(facts['unknown_files'], 'sealed file')} ({size(facts['unknown_bytes'])})"
         yield f"unknown    {files} in no record, and kept: `lucid-node recover` tells more"

@@ -72,13 +72,15 @@ class RestoreApi:
         if request.args.get("all"):
             await restoration.all_chunks(progress)
         pages, unreadable = len(restoration.reader.wanted_pages()), restoration.reader.unreadable()
-        is_index_whole = not (restoration.unrestored or pages or unreadable)
+        lost = restoration.reader.lost_pages(restoration.survey.has_listed_recently)
+        is_index_whole = not (restoration.unrestored or pages > lost or unreadable)
         current, outdated = self._presence.holder_versions()
         known, is_connected = self._store.count("sessions"), self._index.ready
         return {
             "missing": restoration.unrestored,
             "known": known,
             "pages_missing": pages,
+            "pages_lost": lost,
             "unreadable": unreadable,
             "unindexed_chunks": await restoration.unindexed() if is_index_whole else 0,
             "connected": is_connected,
@@ -104,7 +106,7 @@ class RestoreApi:
         else:
             raise Unavailable(
                 f"the records of session {session.hex()[:12]} could not be fetched: its holders are offline, "
-                "or another of your devices recorded it"
+                "another of your devices recorded it, or it had not been replicated when the disk was lost"
             )
         if progress.incomplete:
             raise Unavailable(progress.reason)

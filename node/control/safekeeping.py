@@ -13,8 +13,10 @@ import trio
 
 from consensus.ids import SessionId
 from node.control.server import Control, Request
-from node.exits import Usage
+from node.exits import Unavailable, Usage
 from node.sessions.exports import export, tried
+from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
 from node.sessions.records import Kept, load_one
 from node.wallet.passphrases import chosen, open_typed, vault_bytes
@@ -38,6 +40,9 @@ class Safekeeping:
         control.add("drill_keys", self._drill)
         control.add("rotate_keys", self._rotate)
 
+    def _lacks_keys(self) -> bool:
+        return bool(self._desk.store.peek_rows(CATALOG, ("unreadable",), None, 1))
+
     async def _export(self, request: Request) -> Mapping[str, Any]:
         """The keys, sealed by a passphrase of their own, for who has that of the vault: this socket alone opens none."""
         phrase = chosen(request.text("passphrase"), request.text("again"))
@@ -53,7 +58,7 @@ class Safekeeping:
     async def _drill(self, request: Request) -> Mapping[str, Any]:
         """Try an export that was handed over as an open file on this home's recordings."""
         desk, fd = self._desk, request.take_fd()
-        name, phrase = request.text("name"), request.text("passphrase")
+        name, phrase, lacks_keys = request.text("name"), request.text("passphrase"), self._lacks_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
 
         def kept() -> Iterator[Kept]:
@@ -66,13 +71,17 @@ class Safekeeping:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
                 raise Usage(f"an export of keys has {EXPORT_BYTES_MAX} bytes at most")
-            return asdict(tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept()))
+            return asdict(
+                tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys)
+            )
 
         return {"drill": await trio.to_thread.run_sync(found, limiter=ONE)}
 
     async def _rotate(self, request: Request) -> Mapping[str, Any]:
         """Add a master key, or with `account` a new account, to the vault that the passphrase opens; the node begins anew with it."""
         home, of_account = self._desk.home, request.args.get("account") is True
+        if not of_account and self._lacks_keys():
+            raise Unavailable(ROTATION_REFUSED)
 
         def renew() -> Secrets:
             phrase, _ = open_typed(vault_bytes(home), request.text("passphrase"))

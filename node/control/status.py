@@ -11,6 +11,7 @@ from node.config import Home
 from node.control.client import Frozen, NoDaemon, Starting, ask
 from node.overlay.replicas import custody_index
 from node.sessions.deletions.deleted import DUE, deletion_of, noted, settled
+from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.read_home import reading
 from node.sessions.records import newest as summaries
 from node.sessions.replicas.placement import NEWEST, kept_safety
@@ -105,13 +106,14 @@ def _kept(home: Home) -> dict[str, Any]:
         none = dict.fromkeys(
             ("unknown_files", "unknown_bytes", "retention_due", "store_bytes", "store_free", "chain_bytes"), 0
         )
-        return {"records_behind": behind, **none, "chain_first": None, **payouts}
+        return {"records_behind": behind, "keys_missing": False, **none, "chain_first": None, **payouts}
     with reading(home) as reader:
         files, count = noted(reader)
         behind, (store, free) = is_behind(reader.get, home.redo), reader.room()
         chain = home.chain / DATA
         return {
             "records_behind": behind,
+            "keys_missing": needs_other_keys(reader),
             "unknown_files": files,
             "unknown_bytes": count,
             "retention_due": reader.count(DUE),

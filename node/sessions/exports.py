@@ -8,7 +8,8 @@ from consensus.ids import Millis
 from consensus.signing import KeyPair
 from node.config import Home
 from node.exits import Ended, Unavailable, reason
-from node.sessions.drill import Drill, drill, keep, voteless
+from node.sessions.drill import FAULTS_MAX, Drill, drill, keep, voteless
+from node.sessions.missing_keys import KEYS_MISSING
 from node.sessions.records import Kept
 from node.sessions.tiers import chunks_of
 from node.terms.joined import network_of
@@ -31,7 +32,9 @@ def export(home: Home, secrets: Secrets, phrase: bytes) -> tuple[bytes, str]:
     return close(replace(secrets, eras=eras), phrase), lacks
 
 
-def tried(home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[Kept]) -> Drill:
+def tried(
+    home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[Kept], *, lacks_keys: bool = False
+) -> Drill:
     """Try exported keys on the sessions of a home, and keep what came of it for `doctor`; raises Unavailable."""
     files = chunks_of(home)
 
@@ -47,6 +50,8 @@ def tried(home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterabl
     found = drill(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
     if home.eras.exists() and not era_keys(home, held.identity).brings_back(exported.eras):
         found = voteless(found)
+    if lacks_keys:
+        found = replace(found, faults=(KEYS_MISSING, *found.faults)[:FAULTS_MAX])
     try:
         keep(home.drill, found)
     except OSError as error:

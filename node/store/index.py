@@ -398,7 +398,7 @@ def named(body: bytes) -> bytes:
 
 def _checked(text: str, *, least: int = 0, most: int = TEXT_MAX) -> str:
     if not least <= len(text) <= most:
-        raise ValueError(f"a text has {least or 'no'} to {most} characters")
+        raise ValueError(f"the text must have {f'{least} to' if least else 'at most'} {most} characters")
     if not all(line.isprintable() for line in text.split("\n")):
         raise ValueError("a text has no control characters")
     return text

@@ -8,6 +8,7 @@ still closes. Whoever copied the keys before a rotation can open nothing that is
 
 import fcntl
 import os
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -28,18 +29,45 @@ def rotate(file: Path, phrase: bytes | None, *, account: bool = False) -> Secret
     Raises Unavailable for a wrong passphrase or a disk that does not take it, Usage for a vault that is damaged or full.
     Costs three times what opening it does.
     """
+    return _rewrite(file, phrase, _with_new_account if account else _with_new_master)
+
+
+def update(file: Path, phrase: bytes | None, exported: Secrets) -> Secrets:
+    """Add the keys of an export of the same home to its vault. No key is removed. Raises as `rotate` does."""
+    return _rewrite(file, phrase, lambda held: _merged(held, exported))
+
+
+def _with_new_account(old: Secrets) -> Secrets:
+    if len(old.former) >= GENERATIONS_MAX:
+        raise Usage(f"the vault has had {GENERATIONS_MAX} accounts and takes no more")
+    return replace(old, account_key=os.urandom(32), former=(*old.former, old.account_key))
+
+
+def _with_new_master(old: Secrets) -> Secrets:
+    if len(old.masters) >= GENERATIONS_MAX:
+        raise Usage(f"the vault has {GENERATIONS_MAX} master keys and takes no more")
+    return replace(old, masters=(*old.masters, os.urandom(32)))
+
+
+def _merged(held: Secrets, exported: Secrets) -> Secrets:
+    if exported.identity_seed != held.identity_seed:
+        raise Usage("this export has the keys of another node: import it into a new home with --home")
+    if any(ours != theirs for ours, theirs in zip(held.masters, exported.masters, strict=False)):
+        raise Usage(
+            "this export and this home were rotated separately, so each has a master key that the other cannot take: "
+            "keep both, and import the export into a new home with --home to restore its sessions"
+        )
+    account = exported.account_key if held.account_key in exported.former else held.account_key
+    accounts = dict.fromkeys((*held.former, held.account_key, *exported.former, exported.account_key))
+    former = tuple(key for key in accounts if key != account)
+    return replace(held, account_key=account, former=former, masters=max(held.masters, exported.masters, key=len))
+
+
+def _rewrite(file: Path, phrase: bytes | None, change: Callable[[Secrets], Secrets]) -> Secrets:
     folder = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(folder, fcntl.LOCK_EX)  # of two rotations side by side one would be lost, with what it had sealed
-        old = open_vault(file.read_bytes(), phrase)
-        if account and len(old.former) >= GENERATIONS_MAX:
-            raise Usage(f"the vault has had {GENERATIONS_MAX} accounts and takes no more")
-        if account:
-            new = replace(old, account_key=os.urandom(32), former=(*old.former, old.account_key))
-        elif len(old.masters) >= GENERATIONS_MAX:
-            raise Usage(f"the vault has {GENERATIONS_MAX} master keys and takes no more")
-        else:
-            new = replace(old, masters=(*old.masters, os.urandom(32)))
+        new = change(open_vault(file.read_bytes(), phrase))
         data = close(new, phrase)
         assert open_vault(data, phrase) == new
         durable.replace(file, data)

@@ -197,6 +197,15 @@ def memory_of(data: bytes) -> int:
     return _parse(data).memory
 
 
+def is_vault(data: bytes) -> bool:
+    """Return whether bytes have the form of a vault or an export."""
+    try:
+        _parse(data)
+    except Usage:
+        return False
+    return True
+
+
 def _parse(data: bytes) -> _Vault:
     try:
         vault = unpack(_Vault, data)

@@ -24,15 +24,15 @@ def keys(add: Add) -> None:
     made.add_argument("--export-passphrase-file", metavar="FILE", help="passphrase of the export, if not the vault's")
     made = add("import", "make a home from exported keys", "keys:import_keys")
     made.add_argument("file", metavar="FILE", help="the exported keys")
-    made.add_argument(
-        "--vault-passphrase-file", metavar="FILE", help="passphrase of the new vault, if not the export's"
-    )
+    made.add_argument("--vault-passphrase-file", metavar="FILE", help="passphrase of the vault, if not the export's")
+    made.add_argument("--update", action="store_true", help="add the keys of a newer export to this existing home")
     made = add(
         "rotate", "record from now on under a new master key; what was recorded keeps its own", "keys:rotate_keys"
     )
     made.add_argument(
         "--account", action="store_true", help="give the chain's account a new key, and leave the master keys"
     )
+    made.add_argument("--force", action="store_true", help="rotate although the session index needs a missing key")
     does = "have this machine's TPM open the vault, so that the node starts by itself; the passphrase goes on working"
     made = add("seal-tpm", does, "keys:seal_by_tpm")
     made.add_argument("--remove", action="store_true", help="forget it: only the passphrase opens the vault then")

@@ -10,15 +10,19 @@ import trio
 from consensus.ids import NO_NETWORK
 from node.cli import main
 from node.control.server import Control
+from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.records import load
+from node.store import Put
 from node.store.files import ChunkFiles
+from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from node.tor.onion import reader_key
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import close, open_vault
+from tests.node.backup.machines import Machine, disk, machine
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
-__all__ = ["home", "passphrase", "recorded", "typed"]
+__all__ = ["disk", "home", "machine", "passphrase", "recorded", "typed"]
 pytestmark = pytest.mark.component
 
 
@@ -142,3 +146,54 @@ def test_a_reader_of_an_onion_is_made_and_kept_nowhere(home: Path, typed: Typed)
     assert (code, made["key"]) == (0, reader_key(secret))
     assert (sorted(home.iterdir()) if home.exists() else []) == before
     assert typed("keys", "reader")[1] != made
+
+
+def test_a_newer_export_is_added_to_a_home_that_was_restored_from_an_older_one(
+    machine: Machine, tmp_path: Path
+) -> None:
+    outdated = machine.clone("outdated")
+    machine.run("keys", "rotate")
+    machine.run("keys", "rotate", "--account")
+    code, _, stderr = outdated.run("keys", "import", machine.home.vault)
+    assert (code, "--update" in stderr) == (2, True)
+    before = tmp_path / "before"
+    before.write_bytes(outdated.home.vault.read_bytes())
+    assert outdated.run("keys", "import", "--update", machine.home.vault).facts["added"] == 2
+    assert outdated.run("keys", "import", "--update", before).facts["added"] == 0
+    assert outdated.secrets == machine.secrets
+
+
+def test_an_update_never_replaces_or_drops_a_key(machine: Machine) -> None:
+    twin, stranger = machine.clone("twin"), machine.at("stranger")
+    stranger.run("init", "--insecure-plaintext-keys")
+    for one in (machine, twin):
+        one.run("keys", "rotate", "--account")
+    account = machine.secrets.address
+    assert machine.run("keys", "import", "--update", twin.home.vault).code == 0
+    assert (machine.secrets.address, twin.secrets.address in machine.secrets.accounts) == (account, True)
+    for one in (machine, twin):
+        one.run("keys", "rotate")
+    vault = machine.home.vault.read_bytes()
+    for file, cause in (
+        (twin.home.vault, "rotated separately"),
+        (stranger.home.vault, "another node"),
+        (machine.home.settings, "not a key export"),
+    ):
+        code, _, stderr = machine.run("keys", "import", "--update", file)
+        assert (code, cause in stderr, machine.home.vault.read_bytes()) == (2, True, vault)
+
+
+def test_a_home_whose_index_needs_a_missing_key_says_so_and_does_not_rotate(machine: Machine) -> None:
+    async def note_unreadable() -> None:
+        async with LmdbStore.open(machine.home.store) as store:
+            await store.commit([Put(CATALOG, ("unreadable", b"key"), b"body")])
+
+    machine.record()
+    assert machine.run("status").facts["keys_missing"] is False
+    trio.run(note_unreadable)
+    assert machine.run("status").facts["keys_missing"] is True
+    assert "vault.outdated" in [one["code"] for one in machine.run("doctor").facts["findings"]]
+    assert "import --update" in machine.run("keys", "drill", "--from", machine.home.vault).facts["drill"]["faults"][0]
+    code, _, stderr = machine.run("keys", "rotate")
+    assert (code, "import --update" in stderr, len(machine.secrets.masters)) == (3, True, 1)
+    assert machine.run("keys", "rotate", "--force").facts["generations"] == 2

@@ -46,6 +46,8 @@ SMALL_BYTES: Final = 32 << 10
 """A page below this size is always merged into the next one."""
 GATHER_S: Final = 10.0
 """How long new bodies gather before they become a page; less where epochs are short."""
+ANCESTORS: Final = 64
+"""Withdrawn pages that a page still names. A copy of the home that runs again later brings back its pointers to them."""
 SETTLED_SLOTS: Final = 2
 """The age of the seed that draws a page's holders. Nothing is paid for a page's placement, so it need not wait for a new seed."""
 
@@ -157,9 +159,10 @@ class Catalog:
         return self.encoded(name, info.roots.index(root)) if info is not None and root in info.roots else None
 
     def without_stale_pointers(self, bodies: Sequence[bytes]) -> list[bytes]:
-        """Return a log's bodies without the pointers to pages that are replaced by others in the same log."""
+        """Return a log's bodies without the pointers to pages that are replaced, in the same log or on this disk."""
         pointers = read_page_pointers(bodies, self._secrets)
         replaced = {name for pointer in pointers.values() for name in pointer.replaces}
+        replaced |= self.replaced() - self._pages.keys()
         newest = {pointer.name: body for body, pointer in pointers.items() if pointer.name not in replaced}
         return [body for body in bodies if body not in pointers or newest.get(pointers[body].name) == body]
 
@@ -201,6 +204,7 @@ class Catalog:
             bodies.append(body)
             size += len(body)
         replaces: list[Digest] = []
+        withdrawn: list[Digest] = []
         for name in sorted(self._live(), key=lambda name: self._pages[name].size):
             info, stored = self._pages[name], self._store.peek(CATALOG, ("page", name))
             if info.size > max(SMALL_BYTES, 2 * size) or size + info.size > PAGE_BYTES:
@@ -208,8 +212,9 @@ class Catalog:
             if stored is not None and page_name(self._me, stored) == name:  # a damaged page must stay with its holders
                 bodies += IndexPage.from_bytes(stored).bodies
                 replaces += [name, *(older for older in info.replaces if older in self._pages)]
+                withdrawn += [older for older in info.replaces if older not in self._pages]
                 size += info.size
-        page = IndexPage(tuple(dict.fromkeys(replaces)), tuple(dict.fromkeys(bodies)))
+        page = IndexPage(tuple(dict.fromkeys([*replaces, *withdrawn[:ANCESTORS]])), tuple(dict.fromkeys(bodies)))
         await self.keep(page, [Delete(CATALOG, key) for key in keys])
 
     async def keep(self, page: IndexPage, rows: Sequence[Put | Delete] = ()) -> None:
@@ -250,7 +255,8 @@ class Catalog:
             return None
         holders = tuple(PageHolder(node, j) for node, j in self._inventory.recorded(name))
         where = (deposit.size, deposit.opened, deposit.seed, deposit.roots)
-        return PagePointer(self._me, name, *where, holders, self._pages[name].replaces)
+        replaces = tuple(older for older in self._pages[name].replaces if older in self._pages)
+        return PagePointer(self._me, name, *where, holders, replaces)
 
     async def _retire(self, published: set[Digest]) -> None:
         """Withdraw each replaced page once the page that replaces it is at least as safe."""

@@ -7,7 +7,7 @@
 What is read is stored before it is acted on, so the log may drop it and a restart continues where it stopped.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 import trio
@@ -100,6 +100,13 @@ class CatalogReader:
         replaced = self._catalog.replaced() | {name for one in self._pointers for name in one.replaces}
         return {name: where for name, where in wanted.items() if name not in replaced and not self._catalog.has(name)}
 
+    def lost_pages(self, has_listed: Callable[[NodeId], bool]) -> int:
+        """Count the wanted pages whose holders have all listed their replicas without them."""
+        return sum(
+            bool(holders) and not self._inventory.recorded(name) and all(has_listed(node) for node, _ in holders)
+            for name, (_, holders) in self.wanted_pages().items()
+        )
+
     async def read_own_pages(self) -> int:
         """Fetch and take in the wanted pages; return how many could not be fetched."""
         for name, (order, holders) in self.wanted_pages().items():
@@ -137,7 +144,10 @@ class CatalogReader:
     def _can_read(self, body: bytes) -> bool:
         if body[:1] == KIND:
             return self._annotations.can_read(body)
-        return pointer.generation_of(body) < len(self._secrets.masters)
+        try:
+            return bool(read_holder_record(body, self._secrets) or pointer.read_pointer(body, self._secrets))
+        except Malformed:  # two homes with the same keys have each rotated, so the generation names another key
+            return False
 
     async def _ingest(self, bodies: Sequence[bytes], *, from_page: bool) -> list[Put]:
         """Merge the words at once, and return the rows for the other bodies."""
@@ -145,10 +155,7 @@ class CatalogReader:
         rows: list[Put] = []
         others = [body for body in bodies if body[:1] in SEALED_KINDS and not self._annotations.can_read(body)]
         for body in others:
-            try:
-                rows += self._rows_of(body)
-            except Malformed as problem:
-                self._log.warning("index.unreadable", reason=problem)
+            rows += self._rows_of(body)
         rows += map(known_row, others) if from_page else self._catalog.queue(others)
         return _distinct(rows)
 

@@ -18,6 +18,7 @@ from typing import Final
 from blake3 import blake3
 
 from node.store import Put, Store
+from node.store.reading import Reader
 
 CATALOG: Final = "catalog"
 
@@ -40,3 +41,8 @@ def known_row(body: bytes) -> Put:
 def spool_rows(body: bytes) -> list[Put]:
     """Return the rows that queue a body for the next page."""
     return [Put(CATALOG, ("spool", body_key(body)), body), known_row(body)]
+
+
+def needs_other_keys(reader: Reader) -> bool:
+    """Return whether part of the index is encrypted with a master key that the vault lacked when the daemon last ran."""
+    return next(reader.scan(CATALOG, ("unreadable",), limit=1), None) is not None

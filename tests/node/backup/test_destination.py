@@ -3,10 +3,12 @@
 import shutil
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from node.backup import listing, recordings, uploading
+from node.backup.making import alone
 from node.backup.series import CopySeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
@@ -255,3 +257,46 @@ def test_the_passphrase_opens_the_newest_keys_whatever_else_was_stored(
     assert machine.at("none").backup("restore", tmp_path / "new").code == 0
     shown = machine.at("new").run("keys", "show").facts
     assert (shown["generations"], shown["account"], machine.at("new").plays(session)) == (2, account, True)
+
+
+def test_every_command_in_a_half_restored_home_says_how_to_finish(machine: Machine) -> None:
+    session = machine.record()
+    machine.backup("--chunks")
+    with patch("node.backup.restoring._fetch_chunks", side_effect=KeyboardInterrupt):
+        _, half = machine.restore("new")
+    for words in (["status"], ["init", "--insecure-plaintext-keys"], ["keys", "import", machine.home.vault]):
+        code, _, stderr = half.run(*words)
+        assert (code != 0, "backup restore` again" in stderr) == (True, True)
+    assert not any("lucid-node init" in one["mend"] for one in half.run("doctor").facts["findings"])
+    assert machine.restore("new")[1].plays(session)
+
+
+def test_a_drill_reports_the_sessions_of_a_second_home_as_a_restore_does(machine: Machine) -> None:
+    twin = machine.clone("twin")
+    for one in (twin, machine):
+        one.record()
+        one.backup("--chunks")
+    code, facts, _ = machine.backup("drill")
+    assert (code, facts["faults"]) == (1, machine.restore("new")[0].facts["faults"])
+
+
+def test_a_backup_that_does_not_protect_the_recordings_comes_with_a_warning(machine: Machine) -> None:
+    machine.record()
+    machine.backup()
+    code, _, stderr = machine.backup("drill")
+    assert (code, "--chunks" in stderr) == (0, True)
+    (inside := machine.path / "copy").mkdir()
+    assert "inside the home" in machine.run("backup", "--to", inside).facts["warnings"][0]
+
+
+def test_doctor_reports_an_incomplete_manual_backup_but_not_one_that_had_to_wait(machine: Machine) -> None:
+    def is_reported() -> bool:
+        return "backup.late" in [one["code"] for one in machine.run("doctor").facts["findings"]]
+
+    machine.record()
+    machine.backup()
+    with alone(machine.home):
+        assert machine.backup().code == 3
+    assert (machine.run("status").facts["backup"]["trouble"], is_reported()) == ("", False)
+    shutil.rmtree(machine.home.chunks)
+    assert (machine.backup("--chunks").code, is_reported()) == (1, True)

@@ -76,7 +76,9 @@ def test_two_machines_with_the_same_keys_prune_only_their_own_snapshots(machine:
     assert machine.snapshots() == newest
     twin.run("keys", "rotate")
     assert twin.backup("--chunks").code == 1
-    assert machine.backup("drill", "--all").code == 0, "the rotation on the twin took nothing from this machine"
+    drill = machine.backup("drill", "--all").facts
+    assert (drill["chunks"], drill["absent"]) == (1, 0), "the rotation on the twin took nothing from this machine"
+    assert "newer master key" in drill["faults"][-1]
     assert twin.restore("ours", "--snapshot", newest[0])[1].plays(sessions[0])
     assert twin.restore("theirs")[1].plays(sessions[1])
 

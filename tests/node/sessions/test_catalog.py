@@ -9,6 +9,7 @@ import trio
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import pack, unpack
 from node.cli import main
+from node.commands.status import safety
 from node.control.annotating import answered
 from node.exits import Unavailable
 from node.overlay.feeds.own_log import Append
@@ -16,8 +17,10 @@ from node.overlay.replicas.custody import Discard, ReadSegments, SegmentsRead, W
 from node.sessions.index import annotations as annotations_module
 from node.sessions.index import catalog, dossier, dossier_parts, index_log
 from node.sessions.index.annotations import Annotations
+from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
+from node.sessions.index.pointer import write_pointer
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Delete, Put
@@ -98,6 +101,36 @@ async def test_an_export_from_before_a_rotation_restores_its_sessions_and_says_w
             assert (await with_newer_keys.annotations.entry(made.opening.session)).started == made.opening.started
 
 
+def test_a_pointer_under_a_key_that_was_rotated_elsewhere_counts_as_unreadable():
+    before = Secrets.generate()
+    ours, theirs = (replace(before, masters=(*before.masters, key * 32)) for key in (b"a", b"b"))
+    body = write_pointer(Placement(SessionId(b"s" * 32), 1, b"c" * 32, 1, 1, b"c" * 32, ()), theirs)
+    kinds = [
+        CatalogReader(MemoryStore(), secrets, *[None] * 6)._rows_of(body)[0].key[0]
+        for secrets in (ours, theirs, before)
+    ]
+    assert kinds == ["unreadable", "unrestored", "unreadable"]
+
+
+async def test_a_pointer_to_a_page_that_was_merged_long_ago_does_not_fail_a_restore(tmp_path):
+    secrets = Secrets.generate()
+    async with club(tmp_path) as (network, _):
+        async with network.node(secrets) as owner:
+            pages, stale = owner.storage.catalog, None
+            for number in range(3):
+                await record(owner, small(str(number)))
+                await settled(owner, number + 1)
+                await until(lambda: len(pages._pages) == 1)
+                stale = stale or pages._pointer(next(iter(pages._pages)))
+        async with network.node(secrets) as again:
+            await call(again, "restore", all=True)
+            reader, survey = again.storage.restoration.reader, again.storage.restoration.survey
+            reader._pointers.append(stale)
+            assert reader.wanted_pages() == {}
+            reader._pointers.append(replace(stale, name=b"n" * 32))
+            assert (reader.lost_pages(survey.has_listed_recently), reader.lost_pages(lambda _node: False)) == (1, 0)
+
+
 async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_has(tmp_path):
     made = small()
     session, first, second = made.opening.session.hex(), made.chunks[0].file, made.chunks[1].file
@@ -127,6 +160,8 @@ async def test_chunks_that_no_index_names_are_reported(tmp_path):
             owner.sessions._file = lambda _session: trio.lowlevel.checkpoint()  # the disk dies before that
             await record(owner, made)
             await until(lambda: all(owner.replication.copies(chunk.file) == 3 for chunk in made.chunks))
+            (row,) = (await call(owner, "status"))["newest"]
+            assert "not replicated yet" in safety(row)
         async with network.node(secrets) as again:
             result = await call(again, "restore", all=True)
             assert (result["known"], result["unindexed_chunks"]) == (0, len(made.chunks))

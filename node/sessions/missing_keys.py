@@ -1,0 +1,27 @@
+"""A home that was restored from an outdated key export: its session index names master keys that the vault lacks."""
+
+from typing import Final
+
+from node.config import Home
+from node.exits import Ended
+from node.sessions.index.catalog_rows import needs_other_keys
+from node.sessions.read_home import reading
+from node.store.reading import has_store
+
+KEYS_MISSING: Final = (
+    "part of your session index is encrypted with a master key that this home lacks: stop the node, run "
+    "`lucid-node keys import --update FILE` with the export made after your last `keys rotate`, and start it again"
+)
+ROTATION_REFUSED: Final = f"{KEYS_MISSING}. If that export is lost, `lucid-node keys rotate --force` rotates anyway"
+"""A rotation would give a second key the number of the missing one, and no vault could then hold both."""
+
+
+def lacks_keys(home: Home) -> bool:
+    """Return whether the home is known to lack a master key. Records that cannot be read give no such knowledge."""
+    if not has_store(home.store):
+        return False
+    try:
+        with reading(home) as reader:
+            return needs_other_keys(reader)
+    except Ended:
+        return False
