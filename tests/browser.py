@@ -1,6 +1,6 @@
 """Real browsers for pages, driven by WebDriver (W3C): WebKitGTK, Chromium, which has fingers, and Firefox.
 
-The first two have a display of their own and a driver. Firefox has neither: it speaks WebDriver BiDi itself.
+The first two have a display of their own and a driver. Firefox speaks WebDriver BiDi itself, and has a display only in `windowed`.
 """
 
 import base64
@@ -173,7 +173,9 @@ class Firefox(Browser):
     async def open(self, wanted: dict[str, Any]) -> None:
         await self._tell("session.new", capabilities=wanted)
         self._tab = (await self._tell("browsingContext.getTree"))["contexts"][0]["context"]
-        await self._of_tab("browsingContext.setViewport", viewport={"width": SIZE[0], "height": SIZE[1]})
+
+    async def resize(self, width: int, height: int) -> None:
+        await self._of_tab("browsingContext.setViewport", viewport={"width": width, "height": height})
 
     async def close(self) -> None:
         await self._tell("browser.close")
@@ -240,31 +242,39 @@ def _chromium(downloads: Path) -> tuple[list[str], dict[str, Any]]:
 async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterator[Browser]:
     """A browser that ends with the block: webkit, firefox, or chromium, which puts what it downloads into a folder."""
     if kind == "firefox":
-        async with _firefox() as made:
+        async with firefox() as made:
             yield made
         return
+    async with virtual_display(*SIZE) as display, driven(kind, display, downloads) as made:
+        yield made
+
+
+@asynccontextmanager
+async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIterator[Browser]:
+    """WebKit or Chromium with a window on a display."""
     driver, wanted = _webkit() if kind == "webkit" else _chromium(downloads.absolute())
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
-    async with virtual_display(*SIZE) as name:
-        settings = [f"{key}={value}" for key, value in {**WEBKIT_SETTINGS, "DISPLAY": name}.items()]
-        async with child(["env", *settings, *driver, f"--port={port}"]):
-            made = Browser(port)
-            await made.open(wanted)
-            try:
-                yield made
-            finally:
-                with trio.CancelScope(shield=True), trio.move_on_after(10):
-                    await made.close()
+    settings = [f"{key}={value}" for key, value in {**WEBKIT_SETTINGS, "DISPLAY": display}.items()]
+    async with child(["env", *settings, *driver, f"--port={port}"]):
+        made = Browser(port)
+        await made.open(wanted)
+        try:
+            yield made
+        finally:
+            with trio.CancelScope(shield=True), trio.move_on_after(10):
+                await made.close()
 
 
 @asynccontextmanager
-async def _firefox() -> AsyncIterator[Browser]:
+async def firefox(display: str = "") -> AsyncIterator[Browser]:
+    """Firefox with a window on a display, or headless."""
     with tempfile.TemporaryDirectory(prefix="lf-", ignore_cleanup_errors=True) as profile:
         write_firefox_profile(Path(profile))
         place = Path(profile) / "WebDriverBiDiServer.json"
-        command = ["firefox-esr", "--headless", "--no-remote", "--profile", profile, "--remote-debugging-port", "0"]
+        program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
+        command = [*program, "--no-remote", "--profile", profile, "--remote-debugging-port", "0"]
         async with child([*command, "about:blank"]):
             with trio.fail_after(START_S):
                 while not place.exists() or not place.read_text().endswith("}"):
@@ -273,6 +283,8 @@ async def _firefox() -> AsyncIterator[Browser]:
             async with open_websocket_url(f"ws://127.0.0.1:{port}/session", max_message_size=MESSAGE_BYTES_MAX) as way:
                 made = Firefox(way)
                 await made.open({})
+                if not display:
+                    await made.resize(*SIZE)
                 try:
                     yield made
                 finally:

@@ -1,0 +1,63 @@
+"""A browser in a real window, with a window manager. Keys and clicks come from the X server; the driver only reads the page."""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from pipeline.sources.desktop import virtual_display
+from tests.browser import Browser, driven, firefox
+from tests.system.waiting import within
+from tests.system.windows import window_manager
+
+BROWSERS = ("chromium", "firefox")
+
+
+async def xdotool(display: str, *words: object) -> str:
+    command = ["env", f"DISPLAY={display}", "LC_ALL=C.UTF-8", "xdotool", *map(str, words)]
+    return (await trio.run_process(command, capture_stdout=True)).stdout.decode().strip()
+
+
+@dataclass(frozen=True)
+class Window:
+    page: Browser
+    display: str
+
+    async def xdotool(self, *words: object) -> str:
+        return await xdotool(self.display, *words)
+
+    async def until(self, expression: str) -> Any:
+        """Return the value of a JavaScript expression once it is true."""
+        with within(lambda: f"never true on the page: {expression}", 120):
+            while not (found := await self.page.run(f"return {expression}")):
+                await trio.sleep(0.1)
+        return found
+
+    async def place(self, selector: str, pixel: tuple[int, int] | None = None) -> list[int]:
+        """Return the screen position of an element's centre, or of a pixel of a canvas."""
+        across, down = (
+            (".5", ".5") if pixel is None else (f"{pixel[0] + 0.5} / e.width", f"{pixel[1] + 0.5} / e.height")
+        )
+        return await self.page.run(
+            f"const e = document.querySelector({json.dumps(selector)}), r = e.getBoundingClientRect();"
+            "const left = window.mozInnerScreenX ?? screenX + (outerWidth - innerWidth) / 2;"
+            "const top = window.mozInnerScreenY ?? screenY + outerHeight - innerHeight;"
+            f"return [left + r.left + r.width * {across}, top + r.top + r.height * {down}].map(Math.round)"
+        )
+
+    async def click(self, selector: str, pixel: tuple[int, int] | None = None) -> None:
+        await self.xdotool("mousemove", *await self.place(selector, pixel), "sleep", 0.1, "click", 1)
+
+
+@asynccontextmanager
+async def windowed(kind: str) -> AsyncIterator[Window]:
+    """Start one of BROWSERS on a display of its own."""
+    async with (
+        virtual_display(1400, 1000) as display,
+        window_manager(display),
+        firefox(display) if kind == "firefox" else driven(kind, display) as page,
+    ):
+        yield Window(page, display)
