@@ -70,9 +70,11 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/sources/shield.py",
         "node/hosting/clipboard.py",
         "node/hosting/hands.py",
+        "node/hosting/indicator/",
         "node/hosting/rdp.py",
         "node/hosting/wayland_hands.py",
     ),
+    "jeepney": ("node/hosting/indicator/notification.py",),
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongo",)),
     "google": (

@@ -1,0 +1,108 @@
+"""Finds the owner's indicator on a display, and clicks its buttons with the real pointer."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+from Xlib import X, error
+
+from node.hosting.indicator import OwnerDesktop
+from node.hosting.indicator.canvas import Box
+from node.hosting.indicator.panel import DISABLED
+from pipeline.sources.display import open_display
+from tests.system.waiting import awaited, within
+from tests.windowed import xdotool
+
+
+@dataclass(frozen=True)
+class Indicator:
+    """The visible window, with its buttons in screen coordinates."""
+
+    id: int
+    box: Box
+    buttons: dict[str, Box]
+    disabled: set[str]
+    pixels: bytes
+    is_on_top: bool
+
+
+def find_indicator(display: str) -> Indicator | None:
+    with closing(open_display(display)) as connection:
+        visible = []
+        for window in connection.screen().root.query_tree().children:
+            with suppress(error.XError):
+                if window.get_attributes().map_state == X.IsViewable:
+                    visible.append((window, window.get_wm_class()))
+        for window, names in visible:
+            if names == ("lucid-indicator", "lucid-indicator"):
+                with suppress(error.XError):  # it is being replaced
+                    return _describe(window, window == visible[-1][0])
+    return None
+
+
+def _describe(window: Any, is_on_top: bool) -> Indicator:
+    outer = window.get_geometry()
+    pixels = window.get_image(0, 0, outer.width, outer.height, X.ZPixmap, 0xFFFFFF).data
+    buttons, disabled = {}, set()
+    for button in window.query_tree().children:
+        name, inner = (button.get_wm_name() or "").removeprefix("lucid-indicator-"), button.get_geometry()
+        buttons[name] = Box(outer.x + inner.x, outer.y + inner.y, inner.width, inner.height)
+        corner = 4 * (inner.y * outer.width + inner.x)
+        if int.from_bytes(pixels[corner : corner + 3], "little") == DISABLED:
+            disabled.add(name)
+    return Indicator(window.id, Box(outer.x, outer.y, outer.width, outer.height), buttons, disabled, pixels, is_on_top)
+
+
+async def indicator(display: str, holds: Any = lambda _: True) -> Indicator:
+    """Wait for an indicator for which a condition holds."""
+    found = None
+    with within(lambda: f"the indicator is not as expected: {found and (found.box, found.buttons, found.disabled)}"):
+        while not ((found := find_indicator(display)) and holds(found)):
+            await trio.sleep(0.05)
+    return found
+
+
+def centre(box: Box) -> tuple[int, int]:
+    return box.x + box.width // 2, box.y + box.height // 2
+
+
+async def enabled_button(display: str, name: str) -> tuple[int, int]:
+    """Wait until a button (stop, revoke, move, allow, once, deny) is enabled, and return its centre."""
+    found = await indicator(display, lambda found: name in found.buttons.keys() - found.disabled)
+    return centre(found.buttons[name])
+
+
+async def click_button(display: str, name: str) -> None:
+    await xdotool(display, "mousemove", *await enabled_button(display, name), "click", 1)
+
+
+@dataclass
+class Calls:
+    """What an OwnerDesktop has reported."""
+
+    actions: list[object] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    async def expect(self, *actions: object) -> None:
+        """Wait for the next actions, and require that there were no others before them."""
+        await awaited(f"{actions}", lambda: len(self.actions) >= len(actions))
+        assert self.actions == list(actions)
+        self.actions.clear()
+
+
+@asynccontextmanager
+async def owner_desktop(display: str) -> AsyncIterator[tuple[OwnerDesktop, Calls]]:
+    calls = Calls()
+    desktop = OwnerDesktop(
+        display,
+        lambda: calls.actions.append("stop"),
+        lambda: calls.actions.append("revoke"),
+        lambda key, decision: calls.actions.append((key, decision)),
+        calls.warnings.append,
+    )
+    async with trio.open_nursery() as nursery:
+        await nursery.start(desktop.run)
+        yield desktop, calls
+        nursery.cancel_scope.cancel()
