@@ -1,0 +1,85 @@
+"""Detects a frozen picture: a counter runs on the owner's screen, and is read back from the guest's canvas."""
+
+from contextlib import closing
+from typing import Final
+
+import trio
+
+from pipeline.sources.display import open_display
+from tests.browser import Browser
+
+BITS, SQUARE = 24, 16
+"""The counter is a row of black and white squares in the bottom left corner, above a row with its complement."""
+TICK_S: Final = 0.5
+FROZEN_S: Final = 15.0
+"""A picture is frozen when it is this old, not counting the time in which the link was stalled."""
+UNMARKED_S: Final = 8.0
+"""A picture of this age has to be marked as stale."""
+_READ: Final = f"""
+const canvas = document.querySelector("canvas")
+const {{data}} = canvas.getContext("2d").getImageData(0, canvas.height - {2 * SQUARE}, {BITS * SQUARE}, {2 * SQUARE})
+const isWhite = (bit, row) => data[4 * ((row + .5) * {SQUARE * BITS * SQUARE} + (bit + .5) * {SQUARE}) + 1] > 127
+const bits = [...Array({BITS}).keys()]
+const value = bits.every(bit => isWhite(bit, 0) !== isWhite(bit, 1)) ? bits.reduce((sum, bit) => sum + isWhite(bit, 0) * 2 ** bit, 0) : -1
+return [value, document.body.dataset.stale === "true"]
+"""
+
+
+class PictureWatch:
+    """The history of the counter and of the stalls, and what follows for the guest's picture. Times are trio's."""
+
+    def __init__(self) -> None:
+        self.drawn = list[float]()
+        """When each value of the counter appeared on the owner's screen."""
+        self.stalls = list[tuple[float, float]]()
+        self.recoveries = list[float]()
+        """For each stall, the seconds from its end until the guest saw the screen of that moment."""
+        self.ages = list[float]()
+        self.is_stale = False
+        self._shown = 0
+
+    def observe(self, now: float, value: int, *, is_stale: bool) -> None:
+        """Judge one reading of the canvas; -1 is an unreadable counter. Raises AssertionError."""
+        assert value < len(self.drawn), f"the guest sees the counter at {value}, which the owner's screen never showed"
+        self._shown, self.is_stale = max(self._shown, value), is_stale
+        replaced = min(now, self.drawn[self._shown + 1]) if self._shown + 1 < len(self.drawn) else now
+        age = now - replaced
+        stalled = sum(max(0, min(end, now) - max(start, replaced)) for start, end in self.stalls)
+        self.ages.append(age)
+        state = f"the guest sees the counter at {value} and the owner at {len(self.drawn) - 1}, {age:.1f} s later"
+        assert age - stalled < FROZEN_S, f"the picture is frozen: {state}"
+        assert is_stale or age < UNMARKED_S, f"an old picture is not marked as stale: {state}"
+        self.recoveries += [now - end for _, end in self.stalls[len(self.recoveries) :] if end <= replaced]
+
+    async def run_counter(self, display: str) -> None:
+        width, height = BITS * SQUARE, 2 * SQUARE
+        with closing(open_display(display)) as connection:
+            screen = connection.screen()
+            top = screen.height_in_pixels - height
+            window = screen.root.create_window(0, top, width, height, 0, 0, override_redirect=True)
+            pixmap = window.create_pixmap(width, height, screen.root_depth)
+            black, white = (pixmap.create_gc(foreground=colour) for colour in (screen.black_pixel, screen.white_pixel))
+            window.map()
+            while True:
+                value = len(self.drawn)
+                squares = [(bit * SQUARE, 0 if value >> bit & 1 else SQUARE, SQUARE, SQUARE) for bit in range(BITS)]
+                pixmap.fill_rectangle(black, 0, 0, width, height)
+                pixmap.poly_fill_rectangle(white, squares)
+                window.copy_area(black, pixmap, 0, 0, width, height, 0, 0)  # in one step, so no frame has half of it
+                connection.sync()
+                while connection.pending_events():
+                    connection.next_event()
+                self.drawn.append(trio.current_time())
+                await trio.sleep(TICK_S)
+
+    async def run_reader(self, page: Browser) -> None:
+        while True:
+            now = trio.current_time()  # before the reading, so that a slow driver does not age the picture
+            value, is_stale = await page.run(_READ)
+            self.observe(now, value, is_stale=is_stale)
+            await trio.sleep(TICK_S / 2)
+
+
+async def shows_counter(page: Browser) -> bool:
+    value, is_stale = await page.run(_READ)
+    return value >= 0 and not is_stale
