@@ -79,9 +79,9 @@ def _seen(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[No
             if sight.same == sight.signed
             else f"BUT ONLY {sight.same} ARE THOSE OF THE RECORDING"
         )
-        console.say(f"  seen     {node.hex()} signed for {sight.signed} frames that were on his screen, {same}")
+        console.say(f"  seen     {node.hex()} signed for {sight.signed} frames that its viewer displayed, {same}")
     if not found:
-        console.say("  seen     no guest signed for anything that was on his screen")
+        console.say("  seen     no guest signed for any frame")
     return found
 
 

@@ -58,6 +58,7 @@ Found = TypeVar("Found")
 
 NO_TIME: Final = "when it was recorded: no anchor and no witness vouches for the times"
 NO_SIGNER: Final = "that the signer is who you think it is, unless you compare the signer's key"
+NO_PERSON: Final = "who used a guest's key, and whether that person read the notice or looked at the screen"
 NOT_PROVEN: Final = (
     "that the capture shows what was on the screen",
     NO_TIME,
@@ -121,7 +122,11 @@ class Verdict:
         sealed = ("that the sealed chunks are those, in that order, none missing",) if self.with_chunks else ()
         closed = "that the signer certified this session and closed it with this Merkle root"
         guests = self.manifest.participants if self.manifest else ()
-        return (*sealed, closed, *(f"that {one.key.hex()} {_DID[one.role]}, and signed that he knew" for one in guests))
+        return (
+            *sealed,
+            closed,
+            *(f"that {one.key.hex()} signed the notice of this recording, and {_DID[one.role]}" for one in guests),
+        )
 
     @property
     def not_proven(self) -> tuple[str, ...]:
@@ -130,7 +135,8 @@ class Verdict:
             return ("what was recorded: the sealed chunks were deleted", *NOT_PROVEN)
         without = () if self.with_chunks else ("that the sealed chunks still exist: they are not part of this bundle",)
         unknown = ("what its policy allowed: the recorder died before the manifest had it",) * self._lacks_policy
-        return (*without, *unknown, *NOT_PROVEN)
+        person = (NO_PERSON,) if self.manifest and self.manifest.participants else ()
+        return (*without, *unknown, *person, *NOT_PROVEN)
 
     @property
     def _lacks_policy(self) -> bool:
@@ -138,8 +144,8 @@ class Verdict:
 
 
 _DID: Final = {
-    Role.CLIENT: "was a guest at this desktop while it was recorded",
-    Role.OBSERVER: "looked on while it was recorded",
+    Role.CLIENT: "was a guest according to the signer",
+    Role.OBSERVER: "was an observer according to the signer",
 }
 
 

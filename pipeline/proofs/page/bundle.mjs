@@ -23,7 +23,7 @@ const NOT_PROVEN = [
   NO_TIME,
   "that the signer is who you think it is, unless you compare the signer's key",
 ]
-const DID = { 1: "was a guest at this desktop while it was recorded", 2: "looked on while it was recorded" }
+const DID = { 1: "was a guest according to the signer", 2: "was an observer according to the signer" }
 
 const nameOf = ({ stream, index }) => `${STREAMS[stream]}/${index}`
 const fileOf = ({ stream, index }) => `chunks/${STREAMS[stream]}-${String(index).padStart(8, "0")}.sealed`
@@ -336,12 +336,13 @@ function conclusions({ faults, opening, manifest, policy, deletion, withChunks, 
   if (!faults.length) {
     if (withChunks) proven.push("that the sealed chunks are those, in that order, none missing")
     proven.push("that the signer certified this session and closed it with this Merkle root")
-    for (const { key, role } of manifest.participants) proven.push(`that ${hex(key)} ${DID[role]}, and signed that he knew`)
+    for (const { key, role } of manifest.participants) proven.push(`that ${hex(key)} signed the notice of this recording, and ${DID[role]}`)
   }
   const notProven = []
   if (deletion) notProven.push("what was recorded: the sealed chunks were deleted")
   else if (!withChunks) notProven.push("that the sealed chunks still exist: they are not part of this bundle")
   if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder died before the manifest had it")
+  if (!deletion && manifest?.participants.length) notProven.push("who used a guest's key, and whether that person read the notice or looked at the screen")
   notProven.push(...NOT_PROVEN.filter((one) => !chain || one !== NO_TIME))
   return { proven: [...proven, ...(chain?.proven ?? [])], notProven: [...notProven, ...(chain?.notProven ?? [])] }
 }

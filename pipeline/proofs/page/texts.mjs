@@ -111,8 +111,9 @@ const WORDS = {
 const GERMAN = {
   "that the sealed chunks are those, in that order, none missing": "dass die versiegelten Stücke genau diese sind, in dieser Reihenfolge, und keines fehlt",
   "that the signer certified this session and closed it with this Merkle root": "dass der Unterzeichner diese Sitzung beglaubigt und mit dieser Merkle-Wurzel abgeschlossen hat",
-  "that # was a guest at this desktop while it was recorded, and signed that he knew": "dass # Gast an diesem Bildschirm war, während er aufgezeichnet wurde, und das mit Unterschrift wusste",
-  "that # looked on while it was recorded, and signed that he knew": "dass # während der Aufzeichnung zusah und das mit Unterschrift wusste",
+  "that # signed the notice of this recording, and was a guest according to the signer": "dass # den Hinweis auf diese Aufzeichnung unterschrieben hat und laut Unterzeichner Gast war",
+  "that # signed the notice of this recording, and was an observer according to the signer": "dass # den Hinweis auf diese Aufzeichnung unterschrieben hat und laut Unterzeichner zusah",
+  "who used a guest's key, and whether that person read the notice or looked at the screen": "wer den Schlüssel eines Gastes benutzt hat und ob diese Person den Hinweis gelesen oder auf den Bildschirm gesehen hat",
   "that the sealed chunks still exist: they are not part of this bundle": "dass es die versiegelten Stücke noch gibt: Sie sind nicht in diesem Bündel",
   "what its policy allowed: the recorder died before the manifest had it": "was die Richtlinie erlaubte: Die Aufzeichnung brach ab, bevor sie im Verzeichnis stand",
   "what was recorded: the sealed chunks were deleted": "was aufgezeichnet wurde: Die versiegelten Stücke wurden gelöscht",
