@@ -1,7 +1,6 @@
 """share: this desktop recorded, and shown to guests as it is recorded; what they may do is said at the terminal."""
 
 import argparse
-import sys
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, suppress
@@ -20,7 +19,7 @@ from node.commands.qr import drawn
 from node.commands.record import line_of, record_with
 from node.commands.recover import guarded
 from node.config import Home, display, downloads
-from node.console import Console, clock, moment, size
+from node.console import Console, clock
 from node.control.client import answers, ask, short_name
 from node.control.server import Control, Request
 from node.exits import Ended, Unavailable, Usage
@@ -33,11 +32,11 @@ from node.hosting.hands import Hands
 from node.hosting.invitation import Invitation
 from node.hosting.messages import AGAIN, GUESTS, GUESTS_MAX, OWNER, Said
 from node.hosting.newest import stay
-from node.hosting.orders import DeskOrders, sent, typed
+from node.hosting.orders import DeskOrders, sent
 from node.hosting.policy import FREE, refused_file
 from node.hosting.rdp import RdpServer, rdp_server
 from node.hosting.reentry import Door
-from node.hosting.rights import COPY, PASTE
+from node.hosting.terminal import OwnerTerminal, event_sentence
 from node.hosting.wayland_clipboard import clipboard_of
 from node.hosting.wayland_hands import hands_of
 from node.log import EventLog
@@ -45,23 +44,12 @@ from node.net.multiaddrs import binary
 from node.net.serving import Serving
 from node.overlay.kademlia.meeting_place import LOOK_MS
 from node.sessions.recorder import Recorder
-from node.settings import Config
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import spelled_policy
 from pipeline.sealing.participants import keep
 from pipeline.sources.desktop import virtual_display, virtual_speaker
 
-HELP: Final = """allow            let guests use keyboard and mouse; `allow paste` lets them bring text, `allow copy` take what is copied here,
-                 `allow upload` send files, `allow download` fetch what you put beside them, `allow sound` hear what is recorded
-allow … once     one text or file, or keyboard and mouse until nobody is here any more
-deny             nothing of it from this moment on, or `deny keyboard` and so on
-who              who is here, and how slow his line is
-invite           for one more guest; `invite watch` for one who only looks
-end NODE         have a guest leave
-again NODE       let him come to later sessions without an invitation, for 30 days; `again NODE 90` for 90, at most 730
-Ctrl-C           end the session"""
-
-
+FRESH_SIZE: Final = (1280, 720)
 FPS: Final = 25
 """Where neither an option nor a setting has another number: a film that a guest sees is as smooth as it was made."""
 
@@ -69,18 +57,30 @@ FPS: Final = 25
 def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node share`."""
     home.check()
-    usual = home.config().fps
-    args.fps = args.fps or (FPS if usual == Config().fps else usual)
-    if not answers(home.path):
-        raise Unavailable("guests come by way of this home's node, and it does not run: start it with `lucid-node run`")
+    args.fps = args.fps or (FPS if home.leaves_open("fps") else home.config().fps)
+    args.audit = home.config().audit
     if args.rdp and args.display:
         raise Usage("RDP clients come to a desktop of their own: leave --display out")
+    if args.rdp and args.fresh:
+        raise Usage(
+            "the RDP client sets the size of the desktop: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT"
+        )
     args.policy = chosen(args)
+    if forbidden := [right for right in args.allow or () if right not in (args.policy or FREE).rights]:
+        raise Usage(
+            f"the policy never allows {', '.join(forbidden)}: leave out --allow, or add it to `may` in the policy"
+        )
+    if args.policy and args.policy.ends and not args.audit:
+        raise Usage(
+            'others = "end" in the policy needs the audit trail: set audit = true under [record] in config.toml'
+        )
     if args.rdp and args.policy and (args.policy.covered or args.policy.applications or args.policy.zones):
         raise Usage(
             "an RDP client gets a picture of its own, in which nothing is covered: take [screen] out of the policy"
         )
-    if args.fresh or args.rdp:
+    if not answers(home.path):
+        raise Unavailable("guests come by way of this home's node, and it does not run: start it with `lucid-node run`")
+    if args.fresh is not None or args.rdp:
         return guarded(partial(_share_fresh, args, home, console))
     args.display = args.display or display()
     if args.display is None:
@@ -91,7 +91,8 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
 async def _share_fresh(args: argparse.Namespace, home: Home, console: Console) -> int:
     async with AsyncExitStack() as stack:
         rdp = await stack.enter_async_context(rdp_server()) if args.rdp else None
-        args.display = rdp.display if rdp else await stack.enter_async_context(virtual_display(*args.fresh))
+        size = args.fresh or FRESH_SIZE
+        args.display = rdp.display if rdp else await stack.enter_async_context(virtual_display(*size))
         if (args.sound or home.config().sound) == "desktop":
             await stack.enter_async_context(virtual_speaker())
         await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn))
@@ -113,6 +114,8 @@ def _shared(
     under = policy, signed, recorder.breach
     desk = SharedDesktop(opening, recorder.steering, hands, clipboard, fps, now, told, recorder.participants, *under)
     recorder.show, recorder.hear, recorder.notice = desk.show, desk.sound, desk.notice
+    recorder.on_state = lambda: desk.recording(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
+    recorder.on_state()
 
     def crossed(kind: str, **fields: object) -> None:
         told(kind, **fields)
@@ -144,7 +147,7 @@ async def _host(
     desk, files = _shared(args, args.fps, recorder, opening, hands, clipboard, told)
     if rdp:
         desk.by_rdp, rdp.hear = rdp.admit, desk.hear
-    desk.keep_participants, desk.missing = partial(keep, folder), lambda: recorder.figures.missing
+    desk.keep_participants = partial(keep, folder)
     facts = await trio.to_thread.run_sync(ask, home.path, "status")
 
     def invitation(role: Role) -> Invitation:
@@ -178,10 +181,15 @@ async def _host(
                 console.say(f"Session {older.hex()[:12]}, which you shared before, ends and is kept.")
             invite()
             orders.tell_more()
-            console.say("Guests see this desktop and may do nothing until you `allow` it here; `help` tells more.")
+            rights = (
+                f"may use: {desk.grants.in_words()}" if desk.allowed else "may do nothing until you `allow` it here"
+            )
+            console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
             if (page := (facts.get("web") or {}).get("address") or "").startswith("http"):
                 console.say(f"Your node's page does the same: {page}remote")
-            nursery.start_soon(_obey, orders, desk, recorder, console)
+            nursery.start_soon(orders.confirmations.expire, console.say)
+            status = partial(line_of, recorder, has_pictures=True)
+            nursery.start_soon(OwnerTerminal(orders, console, status, recorder.now).run)
     finally:
         recorder.show = recorder.hear = lambda _piece: None
         (folder / "display").unlink(missing_ok=True)
@@ -192,30 +200,8 @@ async def _host(
 
 def _told(recorder: Recorder, console: Console, kind: str, **fields: Any) -> None:
     recorder.tell(kind, **fields)
-    node = str(fields.get("node", ""))[:12]
-    match kind:
-        case "guest":
-            console.say(f"{node} is here{', and only looks' if fields['watches'] else ''}.")
-        case "left":
-            console.say(f"{node} is gone.")
-        case "ask":
-            right = fields["right"]
-            what = "clipboard" if right in {PASTE, COPY} else right
-            console.say(f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing.")
-        case "agreement":
-            console.say(
-                f"{node} may come again until {moment(int(str(fields['until'])))}; `lucid-node again` ends that."
-            )
-        case "again":
-            console.say(f"{node} comes again, as you agreed.")
-        case "upload":
-            console.say(f"{node} has sent {fields['name']}, {size(fields['size'])}.")
-        case "download":
-            console.say(f"{node} has fetched {fields['name']}, {size(fields['size'])}.")
-        case "refused":
-            console.say(f"{fields['name']} has not crossed ({fields['right']} by {node}): {fields['reason']}")
-        case _:
-            pass
+    if sentence := event_sentence(kind, fields):
+        console.say(sentence)
 
 
 async def _signed(home: Home, agreement: GuestAgreement) -> bytes:
@@ -260,23 +246,6 @@ async def _listen(
             await serving.run(trio.SocketListener(listener), serve, task_status=task_status)
         finally:
             place.unlink(missing_ok=True)
-
-
-async def _obey(orders: DeskOrders, desk: SharedDesktop, recorder: Recorder, console: Console) -> None:
-    """What the owner types."""
-    while line := await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True):
-        if line.lower().split() == ["who"]:
-            console.say(line_of(recorder, has_pictures=True))
-            for guest in desk.guests:
-                since = clock((recorder.now() - guest.since) / 1000)
-                console.say(f"  {guest.node.hex()[:12]}  since {since}  {guest.line}{'  looks' * guest.watches}")
-        elif order := typed(line):
-            try:
-                await orders.obey(order)
-            except Ended as error:
-                console.say(f"No: {error}.")
-        elif line.strip():
-            console.say(HELP)
 
 
 async def _answer(

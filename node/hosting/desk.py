@@ -3,33 +3,32 @@
     recorder ── each frame, as it is sealed ──→ SharedDesktop ──→ guest: what he lacks, while his line bears it
              ←── pace, keyframes ──                 ←── what he did ──→ Hands, as far as the owner allows it now
 
-The guest sees the very bytes of the recording. Before the first of them his node signs that it knows of it, and the manifest
-has that signature. Whoever's line is too slow for all frames has the desktop recorded with fewer, but for one who only
-watches: he goes on with the next frame that needs none before it.
+A guest sees the very bytes of the recording. Before the first of them its node signs a notice of the recording, which goes into
+the manifest. A slow connection lowers the recorded frame rate; an observer's does not, and skips to the next keyframe instead.
+Guests' input is played only while a picture is being recorded (grants.py).
 """
 
 import json
-import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 import trio
 
-from consensus.ids import Digest, Millis, NodeId
-from consensus.signing import verify
+from consensus.ids import Millis, NodeId
+from node.hosting.admission import SECRET_BYTES, Invitations, ask_consent
 from node.hosting.clipboard import TEXT_BYTES_MAX, Clipboard
 from node.hosting.crossing import Line
-from node.hosting.guests import Guest, NotLetIn
+from node.hosting.grants import CONTROL, Grants
+from node.hosting.guests import Guest, NotLetIn, display_name
 from node.hosting.hands import Hands
 from node.hosting.messages import BY_RDP, GUEST_BYTES_MAX, GUESTS_MAX, DeskMessage, DeskMessages, Nonsense, Said
-from node.hosting.policy import FREE, Forbidden, fits, fronts, unwelcome
-from node.hosting.receipts import GuestReceipt, SeenFrames
+from node.hosting.policy import FREE, fits, fronts, unwelcome
+from node.hosting.receipts import checked_receipt
 from node.hosting.rights import COPY, PASTE, RIGHTS, SOUND
 from node.net.nursery import bare_nursery
-from pipeline.proofs.manifest import Opening, Participant, Role, consent
+from pipeline.proofs.manifest import Opening, Participant, Role
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sources.monitors import Monitor
 from pipeline.stream import Fragment
@@ -45,10 +44,11 @@ READ_S: Final = 600.0
 LAST_WORD_S: Final = 2.0
 """So long may a guest who has to leave take to sign for what he saw."""
 PACE_S: Final = 0.25
-SECRET_BYTES: Final = 16
 LINE_S: Final = 5.0
 """How often each is told how slow his line is."""
 FPS_MIN: Final = 2
+GAP_PATIENCE_S: Final = 3.0
+"""Input waits so long for the picture to return, so that a hiccup of the capture loses no key."""
 
 
 class Pacing(Protocol):
@@ -59,16 +59,6 @@ class Pacing(Protocol):
 
     def pace(self, fps: int) -> None:
         """So many a second at the most."""
-
-
-@dataclass(slots=True)
-class _Entry:
-    """What a secret opens."""
-
-    watches: bool
-    expires: Millis
-    node: NodeId | None = None
-    """Who came with it first: it is his from then on."""
 
 
 class SharedDesktop:
@@ -93,27 +83,25 @@ class SharedDesktop:
         `signed` is the policy as guests get it. `breach` ends the session for what it forbids and happens all the same.
         """
         self.opening, self.participants, self.policy = opening, participants, policy
-        self.allowed, self.guests = set(policy.begin), list[Guest]()
+        self.grants, self.guests = Grants(policy, told), list[Guest]()
+        self.allowed = self.grants.allowed
         self._owners = list[Guest]()
         """Pages on which its owner looks on: nobody is told of them, and nobody signs."""
-        self._asked = dict[tuple[NodeId, str], Millis]()
-        """What guests wait for, and since when."""
         self._signed, self._breach = signed, breach
-        self._once, self._came, self._front = set[str](), dict[NodeId, Millis](), ""
+        self._came, self._front = dict[NodeId, Millis](), ""
         self._pacing, self._hands, self._clipboard = pacing, hands, clipboard
         self._fps, self._now, self._told = fps, now, told
-        self._entries = dict[bytes, _Entry]()
-        self._epoch, self._number = b"", 0
+        self._invitations = Invitations()
+        self._epoch, self._number, self._gap_patience = b"", 0, 0.0
         self._monitors: list[Monitor] | None = None
         """None when they may be others than before."""
-        self._changed = trio.Event()
+        self.changed = trio.Event()
+        """Set, and replaced, when guests, rights or requests change."""
         self.streams = dict[Said, Callable[[NodeId, Line, DeskMessage], Awaitable[None]]]()
         """What a guest may begin a stream with, beside the one for the picture."""
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.by_rdp: Callable[..., Guest] | None = None
         """Makes one of who comes with an RDP client; raises NotLetIn."""
-        self.missing: Callable[[], str] = str
-        """Why there is no picture at the moment; empty while there is one."""
         self.refused_guest: Callable[[], None] = lambda: None
         """Hears of each who was not let in."""
         self.keep_participants: Callable[[Sequence[Participant]], None] | None = None
@@ -123,63 +111,64 @@ class SharedDesktop:
 
     def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
         """A secret for the first who comes with it, and until when he may."""
-        secret, expires = secrets.token_bytes(SECRET_BYTES), Millis(self._now() + lasts_ms)
-        self._entries[secret] = _Entry(watches, expires)
-        return secret, expires
+        expires = Millis(self._now() + lasts_ms)
+        return self._invitations.add(expires, watches=watches), expires
 
     def allow(self, right: str, *, yes: bool = True, once: bool = False) -> None:
         """Allow something, also for one time alone, or no longer: it holds from this moment. Raises Forbidden."""
-        if yes and right not in self.policy.rights:
-            raise Forbidden(f"the policy that this session was opened under never allows {right}")
-        (self._once.add if yes and once else self._once.discard)(right)
-        waited = [one for one in self._asked if one[1] == right]
-        for one in waited:
-            del self._asked[one]
-        if yes is (right in self.allowed) and not waited:
-            return
-        (self.allowed.add if yes else self.allowed.discard)(right)
-        self._told("allow" if yes else "deny", right=right, **{"once": True} if once else {})
+        if self.grants.change(self.policy, right, yes=yes, once=once):
+            self._tell_all()
+
+    def suspend(self, *, is_confirming: bool) -> None:
+        """Drop guests' input while the owner answers a question, or stop doing so."""
+        self.grants.is_confirming = is_confirming
         self._tell_all()
+
+    def recording(self, *, is_paused: bool, missing: str) -> None:
+        """Follow the recorder: guests work only on a desktop that is being recorded."""
+        if (is_paused, missing) != (self.grants.is_paused, self.grants.missing):
+            if is_paused or self.grants.is_paused:  # what was typed during a pause is never played
+                self._gap_patience = trio.current_time()
+            elif not self.grants.missing:
+                self._gap_patience = trio.current_time() + GAP_PATIENCE_S
+            self.grants.is_paused, self.grants.missing = is_paused, missing
+            self._tell_all()
 
     def facts(self) -> dict[str, Any]:
         """How it stands now, for its owner."""
         now, guests = self._now(), sorted(self.guests, key=lambda one: one.since)
         return {
-            "guests": [
-                {"node": one.node, "since": one.since, "watches": one.watches, "ms": one.lag_ms, "signed": one.signed}
-                for one in guests
-            ],
-            "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self._asked.items()],
+            "guests": [one.facts() for one in guests],
+            "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
             "allowed": [right for right in RIGHTS if right in self.allowed],
-            "once": [right for right in RIGHTS if right in self._once],
+            "once": [right for right in RIGHTS if right in self.grants.once],
             "possible": list(self.policy.rights),
-            "invitations": [
-                {"watches": one.watches, "expires": one.expires}
-                for one in self._entries.values()
-                if one.node is None and one.expires > now
-            ],
-            "missing": self.missing(),
+            "invitations": self._invitations.unused(now),
+            "missing": self.grants.missing,
+            "paused": self.grants.is_paused,
         }
 
     def is_guest(self, node: NodeId) -> bool:
         """Whether somebody has come to work here, and is welcome still, even if his line is broken now."""
-        return any(entry.node == node and not entry.watches for entry in self._entries.values())
+        return self._invitations.is_guest(node)
 
     def refusal(self, node: NodeId, right: str) -> str:
         """Why somebody may not do something now; empty while he may."""
         if not self.is_guest(node):
             return "only a guest who works at this desktop may do that, and as long as he is welcome"
-        return "" if right in self.allowed else f"the owner of the desktop does not allow it ({right})"
+        if right not in self.allowed:
+            return f"the owner of the desktop does not allow it ({right})"
+        return "" if self.grants.may(right) else self.grants.suspension
 
     async def refused(self, node: NodeId, right: str) -> str:
         """Wait until he may no longer, and say why."""
         while not (why := self.refusal(node, right)):
-            await self._changed.wait()
+            await self.changed.wait()
         return why
 
     def used(self, right: str) -> None:
         """A guest did something: what was allowed for one time is over."""
-        if right in self._once:
+        if right in self.grants.once:
             self.allow(right, yes=False)
 
     def notice(self, trail: bytes) -> None:
@@ -205,12 +194,12 @@ class SharedDesktop:
 
     async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
         """Tell everybody that the session is over; nobody does anything here from this moment on."""
-        self._entries.clear()
+        self._invitations.clear()
         await self._send_away(self.guests, why)
 
     async def end(self, node: NodeId) -> None:
         """Have a guest leave, and not come back: he does nothing here from this moment on."""
-        self._entries = {secret: entry for secret, entry in self._entries.items() if entry.node != node}
+        self._invitations.revoke(node)
         his = [one for one in self.guests if one.node == node]
         await self._send_away(his, "the owner of the desktop has ended your visit")
 
@@ -230,7 +219,8 @@ class SharedDesktop:
             self._epoch, self._monitors = epoch, None
         self._number += 1
         for guest in (*self.guests, *self._owners):
-            guest.needs_key |= bool(epoch)
+            if epoch:
+                guest.new_epoch()
             guest.offer(self._epoch, self._number, frame, is_key=is_key)
 
     async def look_on(self, send: Callable[[bytes], Awaitable[None]]) -> None:
@@ -249,7 +239,7 @@ class SharedDesktop:
 
     def sound(self, fragment: Fragment) -> None:
         """A piece of sound that is being recorded."""
-        if SOUND in self.allowed:
+        if self.grants.may(SOUND):
             for guest in self.guests:
                 guest.hear(fragment.data)
 
@@ -257,14 +247,14 @@ class SharedDesktop:
         """Have guests get what is copied here, while they may, until cancelled; `keep` holds a picture that they can fetch."""
 
         def copied(text: str) -> None:
-            if COPY in self.allowed and (here := [guest for guest in self.guests if not guest.watches]):
+            if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
                 self._told("copy", characters=len(text))
                 for guest in here:
                     guest.say(Said.COPIED, text)
                 self.used(COPY)
 
         def tell(picture: dict[str, int]) -> None:
-            for guest in self.guests if COPY in self.allowed else ():
+            for guest in self.guests if self.grants.may(COPY) else ():
                 if not guest.watches:
                     guest.say(Said.PICTURE, picture)
 
@@ -272,23 +262,24 @@ class SharedDesktop:
             keep(picture)
             tell({"size": len(picture)})
 
-        await self._clipboard.watch(lambda: COPY in self.allowed, copied, pictured, lambda most: tell({"most": most}))
+        await self._clipboard.watch(partial(self.grants.may, COPY), copied, pictured, lambda most: tell({"most": most}))
 
     async def steer(self) -> None:
         """Record as many frames as the guests who work here can follow, until cancelled."""
         fps, told, slowed = self._fps, trio.current_time(), 0.0
-        silent, missing = set[Guest](), self.missing()
+        silent, suspension = set[Guest](), ""
         while True:
             await trio.sleep(PACE_S)
             before, silent = silent, {guest for guest in self.guests if guest.is_silent and not guest.watches}
-            if silent - before:  # nobody knows what he holds, nor for how long he will
+            was_suspended, suspension = suspension, self.grants.suspension
+            if silent - before or (suspension and not was_suspended):  # the release of a button would not arrive
                 await self.release()
             if self._monitors is None:
                 self._monitors = await self._by_hand(self._hands.monitors)
                 for guest in self.guests:
                     self._tell_monitors(guest)
-            if trio.current_time() - told >= LINE_S or self.missing() != missing:
-                told, missing = trio.current_time(), self.missing()
+            if trio.current_time() - told >= LINE_S:
+                told = trio.current_time()
                 self._tell_all()
             wanted = min(fps + 1, self._fps)
             if slow := [guest.lag_ms / 1000 for guest in self.guests if guest.slows]:
@@ -297,8 +288,11 @@ class SharedDesktop:
                     wanted, slowed = max(FPS_MIN, fps * 3 // 4), trio.current_time()
             if wanted != fps:
                 self._pacing.pace(fps := wanted)
-            if any(one.needs_key or (one.is_late and not one.watches) for one in (*self.guests, *self._owners)):
-                self._pacing.keyframe()
+            self._ask_for_keyframe([*self.guests, *self._owners])
+
+    def _ask_for_keyframe(self, guests: Sequence[Guest]) -> None:
+        if any(guest.wants_keyframe() for guest in guests):
+            self._pacing.keyframe()
 
     # ------------------------------------------------------------------ guests
 
@@ -319,35 +313,33 @@ class SharedDesktop:
                         guest = await self._enter(node, stream, said, first.content)
                 except (NotLetIn, trio.TooSlowError) as error:
                     self.refused_guest()
-                    await stream.send_all(DeskMessage(Said.NO, json.dumps(str(error)).encode()).pack())
+                    why = str(error) or "the desktop has waited too long for your answer: connect again"
+                    await stream.send_all(DeskMessage(Said.NO, json.dumps(why).encode()).pack())
                     return
-                await self._host(guest, said)
+                if guest is not None:
+                    await self._host(guest, said)
 
-    async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest:
-        entry = self._entries.get(hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello)
-        if entry is None or entry.node not in {None, node}:
-            raise NotLetIn(
-                "this invitation was used already, or is none of this desktop: ask its owner for another one"
-            )
-        if why := self._unwelcome(node):
-            raise NotLetIn(why)
-        if entry.node is None:
-            if self._now() > entry.expires:
-                raise NotLetIn("this invitation has expired: ask the desktop's owner for another one")
-            entry.node = node  # whatever comes of it: nobody else may try
-        guest = self._made(hello)(node, self._now(), stream.send_all, watches=entry.watches)
-        role = Role.OBSERVER if entry.watches else Role.CLIENT
+    async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest | None:
+        """Admit a guest; return None for an RDP client that has to try again after a pause. Raises NotLetIn."""
+        secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
+        watches = self._invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        guest = self._made(hello)(node, self._now(), stream.send_all, watches=watches)
+        if self.grants.is_paused and not guest.needs_key:
+            await stream.send_all(DeskMessage(Said.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack())
+            return None
+        role = Role.OBSERVER if watches else Role.CLIENT
         if all((one.role, one.key) != (role, node) for one in self.participants):
             if len(self.participants) >= PARTICIPANTS_MAX:
                 raise NotLetIn("as many have come as a recording can have: ask the desktop's owner for another session")
-            self.participants.append(Participant(role, node, await self._consent(node, stream, said)))
+            signature = await self._consent(node, stream, said)
+            self._check_entry(secret, node)  # only a guest who gets in is named in the manifest
+            self.participants.append(Participant(role, node, signature))
             try:
                 if self.keep_participants:
                     await trio.to_thread.run_sync(self.keep_participants, tuple(self.participants))
             except OSError as error:
                 raise NotLetIn(f"the owner's disk takes nothing more ({error.strerror}): tell him") from error
-        if len(self.guests) >= GUESTS_MAX:
-            raise NotLetIn(f"{GUESTS_MAX} are here, which is the most: try again later")
+        self._check_entry(secret, node)
         for former in [one for one in self.guests if one.node == node]:
             former.say(
                 Said.NO, "you came to this desktop again, from elsewhere"
@@ -361,8 +353,15 @@ class SharedDesktop:
         self._told("guest", node=node.hex(), watches=guest.watches)
         self._tell_all()
         self._tell_monitors(guest)
+        guest.expect(self._epoch)
         self._pacing.keyframe()
         return guest
+
+    def _check_entry(self, secret: bytes, node: NodeId) -> None:
+        """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
+        self._invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        if sum(one.node != node for one in self.guests) >= GUESTS_MAX:
+            raise NotLetIn(f"{GUESTS_MAX} are here, which is the most: try again later")
 
     def _made(self, hello: bytes) -> Callable[..., Guest]:
         if len(hello) == SECRET_BYTES:
@@ -377,18 +376,7 @@ class SharedDesktop:
         if of.policy != (policy_digest(self.policy, of.network) if self._signed else bytes(32)):
             self._breach("the policy at work is not the one that the session was opened under")
             raise NotLetIn("this desktop's policy is not the one that it was opened under: the session ends")
-        facts = {
-            "session": of.session.hex(),
-            "network": of.network.hex(),
-            "policy": of.policy.hex(),
-            "started": of.started,
-            "signed": self._signed.hex(),
-        }
-        await stream.send_all(DeskMessage(Said.TERMS, json.dumps(facts).encode()).pack())
-        signature = await said.expect(Said.CONSENT)
-        if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
-            raise NotLetIn("your node has not signed that it knows of the recording: nobody is let in without that")
-        return signature
+        return await ask_consent(node, stream, said, of, self._signed)
 
     async def _host(self, guest: Guest, said: DeskMessages) -> None:
         try:
@@ -410,26 +398,35 @@ class SharedDesktop:
 
     def _leave(self, guest: Guest) -> None:
         self.guests.remove(guest)
-        self._asked = {one: at for one, at in self._asked.items() if one[0] != guest.node}
+        self.grants.asked = {one: at for one, at in self.grants.asked.items() if one[0] != guest.node}
         self._told("left", node=guest.node.hex())
-        for right in () if self.guests else tuple(self._once):
+        for right in () if self.guests else tuple(self.grants.once):
             self.used(right)
         self._tell_all()
 
     async def hear(self, guest: Guest, message: DeskMessage) -> None:
-        """Do what a guest says, as far as he may."""
+        """Do what a guest says, as far as its rights go."""
+        if message.kind in {Said.INPUT, Said.PASTE} and self.grants.missing:
+            with trio.move_on_at(self._gap_patience):
+                while self.grants.missing:
+                    await self.changed.wait()
         match message.kind:
             case Said.RDP if guest in self.guests:
                 await guest.by_rdp(message.content)
             case Said.SHOWN:
                 guest.shown(int.from_bytes(message.content, "big"))
+                self._ask_for_keyframe([guest])
+            case Said.HELLO if (name := display_name(message.content.decode(errors="replace"))) != guest.name:
+                self._note(guest, "name", name=name)
+                guest.name = name
+                self._tell_all()
             case Said.INPUT if not guest.watches and guest in self.guests:
                 done = json.loads(message.content)
                 if isinstance(done, list):
-                    await self._by_hand(partial(self._hands.play, done, self.allowed.__contains__))
+                    await self._play(guest, done)
             case Said.PASTE if PASTE not in self.allowed:
                 self._ask(guest, PASTE)
-            case Said.PASTE if not guest.watches and guest in self.guests:
+            case Said.PASTE if self.grants.may(PASTE) and not guest.watches and guest in self.guests:
                 text = message.content.decode()
                 if len(message.content) <= TEXT_BYTES_MAX:
                     self._note(guest, "paste", characters=len(text))
@@ -442,21 +439,23 @@ class SharedDesktop:
             case _:
                 pass
 
+    async def _play(self, guest: Guest, done: list[Any]) -> None:
+        if self.grants.missing:
+            done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # which wakes a blanked screen
+        await self._by_hand(
+            partial(self._hands.play, done, lambda right: self.grants.may_play(right) and guest in self.guests)
+        )
+
     def _keep_receipt(self, guest: Guest, said: Any) -> None:
-        digest, signature = Digest(bytes.fromhex(said["digest"])), bytes.fromhex(said["signature"])
-        first, last, frames = (int(said[name]) for name in ("first", "last", "frames"))
-        seen = SeenFrames(self.opening.session, first, last, frames, digest)
-        if len(digest) == 32 and GuestReceipt(guest.node, seen, signature).is_signed(self.opening.network):
-            guest.signed += frames
-            told = {"digest": digest.hex(), "signature": signature.hex()}
-            self._note(guest, "seen", first=first, last=last, frames=frames, **told)
+        if (fields := checked_receipt(guest.node, self.opening, said)) is not None:
+            guest.signed += fields["frames"]
+            self._note(guest, "seen", **fields)
 
     def _ask(self, guest: Guest, right: str) -> None:
-        if right in self.policy.rights and not guest.watches:
+        if right in self.policy.rights and right not in self.allowed and not guest.watches and guest in self.guests:
             self._note(guest, "ask", right=right)
-            if right not in self.allowed and guest in self.guests:
-                self._asked.setdefault((guest.node, right), self._now())
-                self._tell_all()
+            self.grants.asked.setdefault((guest.node, right), self._now())
+            self._tell_all()
 
     def _note(self, guest: Guest, kind: str, **fields: object) -> None:
         """Have the trail say what a guest did; one who fills it is sent away."""
@@ -472,13 +471,27 @@ class SharedDesktop:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
 
     def _tell_all(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+        self.changed.set()
+        self.changed = trio.Event()
         for guest in self.guests:
-            allowed: Sequence[str] = [] if guest.watches else sorted(self.allowed)
-            here = {"guests": len(self.guests), "since": guest.since, "ms": guest.lag_ms, "missing": self.missing()}
-            asked = [right for node, right in self._asked if node == guest.node]
-            guest.say(Said.RIGHTS, {"allowed": allowed, "possible": self.policy.rights, "asked": asked, **here})
+            facts = self._rights_of(guest)
+            self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
+            guest.say(Said.RIGHTS, facts)
+            if self.grants.is_paused and not guest.needs_key:  # xrdp would go on showing the desktop
+                guest.hang_up()
+
+    def _rights_of(self, guest: Guest) -> dict[str, Any]:
+        grants = self.grants
+        return {
+            "allowed": [] if guest.watches else grants.usable(),
+            "possible": self.policy.rights,
+            "asked": [right for node, right in grants.asked if node == guest.node],
+            "guests": len(self.guests),
+            "since": guest.since,
+            "ms": guest.lag_ms,
+            "missing": grants.suspension if grants.is_paused else grants.missing,
+            **({"suspended": grants.suspension, "paused": grants.is_paused} if grants.suspension else {}),
+        }
 
     def _tell_monitors(self, guest: Guest) -> None:
         if self._monitors is not None:

@@ -29,7 +29,7 @@ class Said(IntEnum):
     """What a message is, as a letter."""
 
     HELLO = ord("H")
-    """Guest: the secret of his invitation."""
+    """Guest: the secret of the invitation. After WELCOME: a display name."""
     TERMS = ord("T")
     """Owner: {session, network, policy, started}, which the guest's node signs."""
     CONSENT = ord("C")
@@ -44,11 +44,11 @@ class Said(IntEnum):
     """Owner: a number u32, and the frame as it is recorded."""
     RIGHTS = ord("R")
     """Owner: {allowed, possible, asked, guests, since, ms, missing}: what he may do, could be allowed and has asked for, how many are
-    here, since when he is, how slow his line is, and why there is no picture."""
+    here, since when he is, how slow his line is, and why there is no picture. While input is dropped, also {suspended, paused}."""
     MONITORS = ord("M")
     """Owner: [{name, x, y, width, height}] of the desktop."""
     SHOWN = ord("S")
-    """Guest: the number of the frame that is on his screen."""
+    """Guest: the number of a frame that the viewer is done with. The page appends a byte if it was not fully visible."""
     INPUT = ord("I")
     """Guest: a list of what he did, each as Hands.play takes it."""
     RECEIPT = ord("V")

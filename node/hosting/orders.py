@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from node.exits import Refuted, Usage
 from node.hosting.agreements import DAYS, DAYS_MAX
+from node.hosting.confirmations import Confirmations
 from node.hosting.desk import SharedDesktop
 from node.hosting.files import SharedFiles
 from node.hosting.guests import Guest
@@ -21,7 +22,8 @@ from pipeline.proofs.manifest import Role
 from pipeline.stream import Stream
 
 ONCE: Final = "once"
-WORDS: Final = ("allow", "deny", "invite", "end", "again", "stop")
+WORDS: Final = ("allow", "deny", "invite", "end", "again", "stop", "confirm", "cancel")
+GRANTS: Final = ("allow", "invite", "again")
 _LISTS: Final = {"rights": RIGHTS, "do": WORDS}
 
 
@@ -37,6 +39,10 @@ class DeskOrder(NamedTuple):
     node: str = ""
     """Of a guest who is here, or the beginning of its id."""
     days: int = DAYS
+    interactive: bool = False
+    """It was typed or clicked where a guest could have done so; a grant then needs a confirmation."""
+    code: str = ""
+    """Of the question that `confirm` answers."""
 
 
 def typed(line: str) -> DeskOrder | None:
@@ -82,10 +88,21 @@ class DeskOrders:
         """`invite` makes an invitation and shows it at the terminal, as `say` does with a sentence."""
         self.desk, self._door, self._files, self._recorder = desk, door, files, recorder
         self._invite, self._say = invite, say
+        self.confirmations = Confirmations[DeskOrder](desk)
 
     async def obey(self, order: DeskOrder) -> dict[str, Any]:
-        """Do it; an invitation if one was asked for. Raises Refuted, Usage."""
+        """Carry out an order; return an invitation or a confirmation if it leads to one. Raises Refuted, Usage."""
+        if order.interactive and order.do in GRANTS:
+            question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
+            return {"confirmation": {"text": question.text, "code": question.code}}
         match order.do:
+            case "confirm":
+                if (confirmed := self.confirmations.answer(order.code)) is None:
+                    raise Refuted("the code was wrong or the question has expired, so nothing was granted: ask again")
+                return await self.obey(confirmed)
+            case "cancel":
+                self.confirmations.answer("")
+                self._say(f"Nothing was granted. {self.rights_sentence()}")
             case "allow" | "deny":
                 await self._permit(order)
             case "invite":
@@ -93,24 +110,47 @@ class DeskOrders:
             case "end":
                 await self.desk.end(self._here(order.node).node)
             case "again":
-                if not 0 < order.days <= DAYS_MAX:
-                    raise Usage(f"a guest may come again for 1 to {DAYS_MAX} days")
-                guest = self._here(order.node)
+                guest = self._returning(order)
                 self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
                 guest.say(Said.AGAIN, {"days": order.days})
             case _:
                 self._recorder.stop.set()
         return {}
 
+    def _question(self, order: DeskOrder) -> str:
+        """Put a grant into words. Raises Refuted, Usage for one that could not be carried out."""
+        if order.do == "invite":
+            return f"Invite another {'observer' if order.watch else 'guest'}?"
+        if order.do == "again":
+            return f"Let {self._returning(order).title} join later sessions for {order.days} days?"
+        rights = order.rights or (KEYBOARD, MOUSE)
+        possible = [right for right in rights if right in self.desk.policy.rights]
+        if not possible:
+            raise Refuted(f"the policy that this session was opened under never allows {' or '.join(rights)}")
+        return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
+
+    def _returning(self, order: DeskOrder) -> Guest:
+        if not 0 < order.days <= DAYS_MAX:
+            raise Usage(f"a guest may come again for 1 to {DAYS_MAX} days")
+        return self._here(order.node)
+
+    def rights_sentence(self) -> str:
+        """Say what guests are allowed, and whether that is suspended."""
+        grants = self.desk.grants
+        suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
+        return f"Guests may use: {grants.in_words()}.{suspended}"
+
     async def _permit(self, order: DeskOrder) -> None:
         is_allowed, refusal = order.do == "allow", ""
-        try:
-            for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
+        for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
+            try:
                 self.desk.allow(right, yes=is_allowed, once=order.once)
-        except Forbidden as error:
-            refusal = str(error)
+            except Forbidden as error:
+                refusal = str(error)
+        if not is_allowed:
+            self.confirmations.answer("")
         await self.desk.release()
-        self._say(f"Guests may use: {', '.join(sorted(self.desk.allowed)) or 'nothing'}.")
+        self._say(self.rights_sentence())
         self.tell_more()
         if refusal:
             raise Refuted(refusal)

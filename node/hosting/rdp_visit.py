@@ -10,24 +10,27 @@ import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import trio
 
 from node.exits import Ended, Refuted
 from node.hosting.messages import BY_RDP, READ_BYTES, Nonsense, Said
-from node.hosting.viewer import Page, Visit
+from node.hosting.viewer import DECLINED, NOTICE, Page, Visit
 
 SOCKETS: Final = Path("/proc/net/tcp")
 PATIENCE_S: Final = 8.0
 """So long is a new connection held while there is no way: clients wait a little longer for the first answer."""
 RETRY_S: Final = 0.5
+PAUSED_RETRY_S: Final = 2.0
 
 
 class RdpVisit(Visit):
     """One guest at one desktop, with a client of his own choice."""
 
     way = BY_RDP
+    _is_paused = False
+    _state = ""
 
     def announce(self) -> None:
         """Say how to get there."""
@@ -36,13 +39,28 @@ class RdpVisit(Visit):
         freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # as its releases 2 and 3 call it
         self._told(f"  {freerdp} /v:{place} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
         self._told(f"  remmina -c rdp://guest:guest@{place}")
+        self._told(NOTICE)
+
+    def _rights(self, facts: dict[str, Any]) -> None:
+        """Report each change at the terminal, since an RDP client cannot show it."""
+        self._is_paused = bool(facts.get("paused"))
+        state = f"You may use: {', '.join(facts['allowed']) or 'nothing'}."
+        if self._is_paused:
+            state = (
+                "The owner has paused the recording, so your client is disconnected. It can reconnect once they resume."
+            )
+        elif "suspended" in facts:
+            state = f"Your input is blocked: {facts['suspended']}."
+        if state != self._state:
+            self._told(state)
+        self._state = state
 
     async def consent(self, _words: Sequence[str], _page: Page) -> None:
         """Ask at the terminal, since a client shows no page."""
         self._told("Type yes if you agree.")
         answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
         if answer.strip().lower() != "yes":
-            raise Refuted("you did not agree to the policy of this desktop")
+            raise Refuted(DECLINED)
         self.agreed.set()
 
     async def _serve(self, stream: trio.SocketStream) -> None:
@@ -52,7 +70,7 @@ class RdpVisit(Visit):
         client, sentence, until = _Client(stream), "", trio.current_time() + PATIENCE_S
         while not client.is_in.is_set() and trio.current_time() < until:
             try:
-                await self._relay(client)
+                await self._take_over(client)
             except Refuted as error:
                 await self._leave(str(error), client)
                 return
@@ -61,7 +79,9 @@ class RdpVisit(Visit):
                     self._told(f"There is no way to the desktop now: {error}. Your client tries again.")
                 await trio.sleep(RETRY_S)
             else:
-                return
+                if not self._is_paused:
+                    return
+                await trio.sleep(PAUSED_RETRY_S)
 
 
 class _Client:

@@ -11,7 +11,7 @@ from bisect import bisect
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Final, NamedTuple
+from typing import Annotated, Any, ClassVar, Final, NamedTuple
 
 from blake3 import blake3
 
@@ -19,12 +19,14 @@ from consensus.ids import Digest, Network, NodeId, SessionId
 from consensus.records import Size, pack
 from consensus.signing import verify
 from node.sessions.playback import Recording
+from pipeline.proofs.manifest import Opening
 from pipeline.stream import Stream
 from pipeline.video.boxes import time_of
 from pipeline.video.fmp4 import boxes
 
 FRAMES_MAX: Final = 1_000
 """That wait to be shown; a page that confirms none signs for none."""
+RECEIPTS_BURST: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,20 @@ class ShownFrames:
         return seen
 
 
+class ReceiptBudget:
+    """Limits the receipts for interrupted runs, since a desktop disconnects a guest who fills its audit trail."""
+
+    def __init__(self) -> None:
+        self._left, self._at = float(RECEIPTS_BURST), 0.0
+
+    def spend(self, now: float) -> bool:
+        """Return whether another receipt may be sent; the budget grows by one a second."""
+        self._left, self._at = min(RECEIPTS_BURST, self._left + now - self._at), now
+        is_granted = self._left >= 1
+        self._left -= is_granted
+        return is_granted
+
+
 class GuestReceipt(NamedTuple):
     """What a guest's node signed, as the trail has it."""
 
@@ -88,6 +104,16 @@ class GuestReceipt(NamedTuple):
     def is_signed(self, network: Network) -> bool:
         """Whether it was that node."""
         return verify(self.node, self.signature, "seen", network, pack(self.seen))
+
+
+def checked_receipt(node: NodeId, opening: Opening, said: Any) -> dict[str, Any] | None:
+    """Return the audit trail's fields for a receipt that a guest has sent, or None if its signature is wrong."""
+    digest, signature = Digest(bytes.fromhex(said["digest"])), bytes.fromhex(said["signature"])
+    first, last, count = (int(said[name]) for name in ("first", "last", "frames"))
+    seen = SeenFrames(opening.session, first, last, count, digest)
+    if len(digest) != 32 or not GuestReceipt(node, seen, signature).is_signed(opening.network):
+        return None
+    return {"first": first, "last": last, "frames": count, "digest": digest.hex(), "signature": signature.hex()}
 
 
 class Frame(NamedTuple):

@@ -27,7 +27,7 @@ from node.hosting.invitation import Invitation
 from node.hosting.messages import GUEST_BYTES_MAX, DeskMessage, DeskMessages, Nonsense, Said
 from node.hosting.passage import Asked, passage, where
 from node.hosting.policy import in_words
-from node.hosting.receipts import SeenFrames, ShownFrames
+from node.hosting.receipts import ReceiptBudget, SeenFrames, ShownFrames
 from node.log import EventLog
 from node.net.http import Begun, HttpConnection, NoHttp
 from node.net.nursery import bare_nursery
@@ -41,7 +41,11 @@ RECEIPT_S: Final = 5.0
 TRY_AGAIN: Final = 1013
 REASON_BYTES_MAX: Final = 123
 """Of a WebSocket's last words."""
-FROM_PAGE: Final = frozenset({Said.RDP, Said.SHOWN, Said.INPUT, Said.PASTE, Said.ASK})
+FROM_PAGE: Final = frozenset({Said.RDP, Said.INPUT, Said.PASTE, Said.ASK})
+DECLINED: Final = "you did not agree to the policy of this desktop, so nothing was signed"
+REPLACED: Final = 4000
+"""The WebSocket close code for a page whose visit has moved to another tab."""
+NOTICE: Final = "The session is recorded. When you open it, your node signs that it was told so."
 UNKNOWN: Final = (
     "this desktop names a policy that its owner did not sign, or shows another one: ask him for a new invitation"
 )
@@ -80,6 +84,11 @@ class Visit:
         self._telling = trio.Lock()
         self._page: Page | None = None
         self._files = GuestFiles(partial(passage, ask, where(invitation)), self._tell_page)
+        self.name = ""
+        """The display name that the owner sees."""
+        self._newest, self._one_page = trio.CancelScope(), trio.Lock()
+        self._agreed_policy = ""
+        self._receipts = ReceiptBudget()
         self.ended, self.agreed = trio.Event(), trio.Event()
         self.refusal = ""
         """Why he has to leave, in the owner's words."""
@@ -92,6 +101,7 @@ class Visit:
     def announce(self) -> None:
         """Say where it is."""
         self._told(f"The desktop is at {self.url}", self.url)
+        self._told(NOTICE)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve the page until cancelled."""
@@ -135,13 +145,42 @@ class Visit:
                 asked = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX)
                 self._page = page = await asked.accept()
                 try:
-                    await self._relay(page)
-                    await page.aclose()
+                    is_replaced = await self._take_over(page)
+                    await page.aclose(REPLACED if is_replaced else 1000)
                 except Refuted as error:
                     await self._leave(str(error), page)
                 except (Ended, Nonsense, OSError) as error:  # the page tries again
                     await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
                 nursery.cancel_scope.cancel()
+
+    async def _take_over(self, page: Page) -> bool:
+        """Relay for this page instead of any earlier one; return True if a later one has replaced it.
+
+        The desktop ends the older of two connections from one node for good, so the older one is closed here first.
+        """
+        self._newest.cancel()
+        with trio.CancelScope() as scope:
+            self._newest = scope
+            async with self._one_page:
+                await self._relay(page)
+        return scope.cancelled_caught
+
+    async def _from_page(self, said: bytes, page: Page, desk: trio.SocketStream, run: ShownFrames) -> SeenFrames | None:
+        """Handle a message of the page; return a run of visible frames that it has ended."""
+        kind, content = said[0], said[1:]
+        if kind == Said.CONSENT:
+            self.agreed.set()
+        elif kind == Said.NO:
+            await self._leave(DECLINED, page)
+        elif kind == Said.HELLO:
+            self.name = content.decode(errors="replace")
+            await self._tell(desk, DeskMessage(Said.HELLO, content))
+        elif kind == Said.SHOWN:
+            await self._tell(desk, DeskMessage(Said.SHOWN, content[:4]))
+            return run.shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
+        elif kind in FROM_PAGE:
+            await self._tell(desk, DeskMessage(Said(kind), content))
+        return None
 
     async def _relay(self, page: Page) -> None:
         async with passage(self._ask, where(self._invitation)) as desk, bare_nursery() as nursery:
@@ -151,12 +190,11 @@ class Visit:
                 with suppress(trio.BrokenResourceError, ConnectionClosed):
                     while True:
                         said = await page.get_message()
-                        if said == bytes((Said.CONSENT,)):
-                            self.agreed.set()
-                        if isinstance(said, bytes) and said and said[0] in FROM_PAGE:
-                            await self._tell(desk, DeskMessage(Said(said[0]), said[1:]))
-                            if said[0] == Said.SHOWN and (ended := run.shown(int.from_bytes(said[1:], "big"))):
-                                nursery.start_soon(self._sign, ended, desk)
+                        ended = (
+                            await self._from_page(said, page, desk, run) if isinstance(said, bytes) and said else None
+                        )
+                        if ended and self._receipts.spend(trio.current_time()):
+                            nursery.start_soon(self._sign, ended, desk)
                 if ended := run.end():
                     await self._sign(ended, desk)
                 nursery.cancel_scope.cancel()
@@ -186,23 +224,35 @@ class Visit:
         match message.kind:
             case Said.TERMS:
                 facts = json.loads(message.content)
-                if any(bytes.fromhex(facts["policy"])) and not self.agreed.is_set():
-                    words = self._policy(facts)
+                if facts["session"] != self._invitation.session.hex():
+                    raise Refuted(
+                        "this desktop asks for a signature for another session: ask its owner for a new invitation"
+                    )
+                if any(bytes.fromhex(facts["policy"])) and facts["policy"] != self._agreed_policy:
+                    words, self.agreed = self._policy(facts), trio.Event()
                     self._told("\n  ".join(("This desktop has a policy:", *words)))
                     await self.consent(words, page)
                     await self.agreed.wait()
+                    self._agreed_policy = facts["policy"]
                 told = await self._asked("consent", facts)
                 await self._tell(desk, DeskMessage(Said.CONSENT, bytes.fromhex(told["signature"])))
                 return
             case Said.WELCOME:
                 self._network = json.loads(message.content)["network"]
-                self._told("You are there. The session is recorded, and your node has signed that it knows.")
+                self._told("You are there. The session is recorded, and your node has signed the notice.")
+                if self.name:
+                    await self._tell(desk, DeskMessage(Said.HELLO, self.name.encode()))
+            case Said.RIGHTS:
+                self._rights(json.loads(message.content))
             case Said.NO:
                 await self._leave(json.loads(message.content), page)
                 return
             case _:
                 pass
         await page.send_message(bytes((message.kind,)) + message.content)
+
+    def _rights(self, facts: dict[str, Any]) -> None:
+        """Learn what the guest may do; a page shows that itself."""
 
     async def _come_again(self, page: Page) -> None:
         """The host would like to see him again."""

@@ -115,6 +115,8 @@ class Recorder:
         """Hears of each frame that is recorded."""
         self.notice: Callable[[bytes], None] = lambda _trail: None
         """Hears what the audit trail tells of the display."""
+        self.on_state: Callable[[], None] = lambda: None
+        """Called at once when `paused` or `figures.missing` may have changed."""
         self.breached = ""
         """What ended the session because its policy forbids it."""
         self.hear: Callable[[Fragment], None] = lambda _sound: None
@@ -142,6 +144,7 @@ class Recorder:
     def pause(self, reason: str = "paused by its owner") -> None:
         """Capture nothing until `resume`; a gap in each stream says so."""
         self._breaks.pause(reason)
+        self.on_state()
 
     async def settled(self) -> None:
         """Wait until a pause has taken hold, is over again, or the session ends."""
@@ -149,7 +152,10 @@ class Recorder:
 
     def resume(self) -> None:
         """Go on."""
+        if self.paused and self.seen.is_set():
+            self.figures.missing = "the recording is starting again"
         self._breaks.resume()
+        self.on_state()
 
     async def record(
         self, of: Terms, places: Places, subject: Subject, begun: Callable[[], None] = lambda: None
@@ -234,6 +240,8 @@ class Recorder:
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._shown)}
         if options.audit:
             sources[Stream.AUDIT] = partial(self._trail, display, options.titles)
+        elif options.live:
+            sources[Stream.AUDIT] = partial(self._guests_trail, display)
         if options.sound != "off":
             sources[Stream.SOUND] = await self._sound(options.sound, live=options.live)
             codec += f"; AAC of the {options.sound}"
@@ -263,9 +271,11 @@ class Recorder:
         if changed:
             figures.changed = at
         self.seen.set()
+        self.on_state()
 
     def _missing(self, reason: str) -> None:
         self.figures.missing = reason
+        self.on_state()
 
     def _counted(self, capturing: Capturing) -> Source:
         return self._breaks.source(capturing, self._taken)
@@ -320,6 +330,27 @@ class Recorder:
             await self.stop.wait()
             lines.close()
         await tell(line("end", self.now()))
+        if self.breached:
+            raise SourceLost(self.breached)
+
+    async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
+        """Keep what guests did and signed, but nothing about the display's keys, buttons and windows."""
+        lines, waiting = trio.open_memory_channel[bytes](float("inf"))
+        self._told = partial(_send, lines)
+
+        async def close() -> None:
+            await self.stop.wait()
+            self.tell("end")
+            lines.close()
+
+        self.tell("start", display=display)
+        self.tell("gap", source="display", reason="the setting record.audit is off")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(close)
+            async for data in waiting:
+                fragment = Fragment(data, self.now(), self.now())
+                self._taken(fragment)
+                await send.send(fragment)
         if self.breached:
             raise SourceLost(self.breached)
 

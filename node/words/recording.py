@@ -59,7 +59,7 @@ def sharing(add: Add) -> None:
     what.add_argument(
         "--fresh",
         nargs="?",
-        const=(1280, 720),
+        const=(),
         type=screen,
         metavar="WIDTHxHEIGHT",
         help="instead of yours a desktop of its own, which ends with the session (1280x720)",

@@ -172,7 +172,7 @@ async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str)
             await page.show((await visiting.until("The desktop is at ")).split()[-1])
             words = await holds(page, "return $('policy').open && $('policy').innerText")
             assert "Guests can be allowed: mouse, paste." in words
-            assert await page.run("return allowed.length + numbers.length") == 0
+            assert await page.run("return allowed.length + numbers.size") == 0
             await page.run("$('policy').querySelector('button').click()")
             await sharing.until("is here.")
             await holds(page, "return allowed.join() === 'mouse' && canvas.width === 640")

@@ -67,6 +67,10 @@ async def answers_a_guest(tab: Browser, sharing: Program, guest: WebSocketConnec
     axe = await trio.Path(AXE).read_text()
     assert await tab.run(f"{axe}; {LOOK}") == []
     await presses(tab, "Allow")
+    await holds(tab, "return document.getElementById('confirmation')")
+    await guest.send_message(b'I[["t", "too early"]]')
+    assert await tab.run(LOOK) == []
+    await presses(tab, "Confirm")
     await sharing.until("Guests may use: keyboard.")
     await guest.send_message(b'I[["t", "grue\\u00df\\n"]]')
     await awaited("what the guest typed", lambda: received.read_text() == "grueß\n")

@@ -24,7 +24,7 @@ function offer(files, right = "upload", more = () => ({}), crossed = () => {}) {
     sending.push(one)
   }
   folder.hidden = false
-  if (files.length && !allowed.includes(right)) { send("A", right); say("the owner is asked to let your files in") }
+  if (files.length && !allowed.includes(right)) ask(right)
   next()
 }
 
@@ -75,6 +75,6 @@ function list(files) {
 
 $("files").onclick = () => { folder.hidden = !folder.hidden }
 $("choose").onchange = () => { offer([...$("choose").files]); $("choose").value = "" }
-$("fetch").onclick = () => { send("A", "download"); say("the owner is asked for his files") }
+$("fetch").onclick = () => ask("download")
 document.ondragover = event => event.preventDefault()
 document.ondrop = event => { event.preventDefault(); offer([...event.dataTransfer.files]) }

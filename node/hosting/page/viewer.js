@@ -1,9 +1,12 @@
 // The line to the desktop, and what the guest is told. The messages are those of node/hosting/messages.py.
 "use strict"
 const ASKABLE = ["keyboard", "mouse"]
-let socket, allowed = [], asked = [], watches = false, missing = "", tries = 0, over = false
+const REPLACED = 4000 // the close code when another tab has taken over
+let socket, allowed = [], asked = [], possible = [], watches = false, tries = 0, over = false
 
-function send(kind, content) {
+function send(kind, content) { if (!holdBack(kind, content)) transmit(kind, content) }
+
+function transmit(kind, content) {
   if (socket?.readyState !== 1) return
   const body = typeof content === "string" ? new TextEncoder().encode(content) : content
   const whole = new Uint8Array(1 + body.length)
@@ -14,34 +17,62 @@ function send(kind, content) {
 
 function say(sentence) { $("state").textContent = sentence }
 
-function permit(rights) {
-  allowed = rights
-  say(watches ? "you watch" : allowed.length ? `you may use: ${allowed.join(", ")}` : "you may look; ask for more")
+function notify(sentence) {
+  $("note").textContent = sentence
+  $("note").hidden = false
+}
+
+function describeRights() {
+  if (suspended) return suspended
+  if (watches) return "you watch"
+  if (allowed.length) return `you may use: ${allowed.join(", ")}`
+  return possible.length ? "you may look; ask for more" : "you may look"
+}
+
+function ask(right) {
+  if (!possible.includes(right)) return say(`the policy of this session never allows: ${right}`)
+  send("A", right)
+  say(`the owner is asked for: ${right}`)
 }
 
 function tell(told) {
-  if (told.allowed.join() !== allowed.join()) permit(told.allowed)
+  const before = describeRights(), isFirst = socket.isNew
+  socket.isNew = false
+  ;[allowed, possible] = [told.allowed, told.possible ?? []]
+  suspended = told.suspended ?? (told.missing ? `there is no picture: ${told.missing}` : "")
+  isGap = Boolean(told.missing) && !told.paused
+  if (isFirst || describeRights() !== before) say(describeRights())
   const waits = told.asked || [], refused = asked.filter(right => !waits.includes(right) && !allowed.includes(right))
-  if (refused.length) say(`the owner does not allow it now: ${refused.join(", ")}`)
-  asked = waits
-  if (told.missing !== missing) {
-    missing = told.missing
-    if (missing) say(`no picture: ${missing}`)
-    else permit(allowed)
-  }
+  if (refused.length && !suspended) say(`the owner does not allow it now: ${refused.join(", ")}`)
+  if (!suspended) asked = waits
+  canvas.style.visibility = told.paused ? "hidden" : ""
+  $("recorded").textContent = told.missing ? "not recorded" : "recorded"
+  $("recorded").classList.toggle("off", Boolean(told.missing))
+  checkPicture()
   $("line").textContent = [
     ...(told.guests > 1 ? [`${told.guests} are here`] : []),
     ...(told.ms ? [`${told.ms} ms`] : []),
     `since ${new Date(told.since).toLocaleTimeString()}`
   ].join(" · ")
-  for (const right of ASKABLE) $(right).hidden = watches || allowed.includes(right) || !told.possible.includes(right)
+  for (const right of ASKABLE) $(right).hidden = watches || Boolean(suspended) || allowed.includes(right) || !possible.includes(right)
   $("files").hidden = watches
-  $("fetch").hidden = allowed.includes("download") || !told.possible.includes("download")
+  $("fetch").hidden = allowed.includes("download") || !possible.includes("download")
   $("kept").hidden = !allowed.includes("download")
   next()
 }
 
+function endVisit(why) {
+  over = true
+  withdrawPolicy()
+  say(why)
+  for (const id of ["recorded", "line", "rename", "files", ...ASKABLE]) $(id).hidden = true
+  checkPicture()
+}
+
 function connect() {
+  over = false
+  $("here").hidden = true
+  for (const id of ["recorded", "line", "rename"]) $(id).hidden = false
   socket = new WebSocket(`ws://${location.host}${location.pathname}desk`)
   socket.binaryType = "arraybuffer"
   socket.onmessage = event => {
@@ -50,26 +81,36 @@ function connect() {
     if (kind === "E") begin(body)
     else if (kind === "F") decode(body)
     else if (kind === "s") hear(body)
-    else if (kind === "W") { tries = 0; watches = facts().watches; permit([]) }
+    else if (kind === "W") { tries = 0; watches = facts().watches; allowed = []; socket.isNew = true; say(describeRights()) }
     else if (kind === "R") tell(facts())
     else if (kind === "M") choose(facts())
     else if (kind === "X") take(facts())
     else if (kind === "T") agree(facts())
-    else if (kind === "G") { $("note").textContent = facts(); $("note").hidden = false }
+    else if (kind === "G") notify(facts())
     else if (kind === "x") takePicture(facts())
     else if (kind === "l") list(facts())
     else if (kind === "b") became(facts())
-    else if (kind === "N") { over = true; say(facts()) }
+    else if (kind === "N") endVisit(facts())
   }
   socket.onclose = event => {
+    forgetFrames()
+    withdrawPolicy()
     if (over) return
+    if (newest !== null) awaitPicture()
+    ;[suspended, isGap] = ["", false]
+    if (event.code === REPLACED) {
+      $("here").hidden = false
+      return endVisit("this desktop is now shown in another tab")
+    }
     say(`${event.reason || "the line is broken"}; trying again`)
     setTimeout(connect, Math.min(1000, 100 * 2 ** tries++))
   }
 }
 
 $("note").onclick = () => { $("note").hidden = true }
-for (const right of ASKABLE) $(right).onclick = () => { send("A", right); say(`the owner is asked for the ${right}`) }
+for (const right of ASKABLE) $(right).onclick = () => ask(right)
+$("here").onclick = connect
+setInterval(checkPicture, 200)
 
 if (typeof VideoDecoder === "undefined") say("this browser cannot show it: take a Chromium, Firefox or Safari of today")
 else connect()

@@ -22,7 +22,7 @@ FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
 @router.get("/remote")
 async def remote(request: Request, ask: Asked) -> Response:
     """Each of them."""
-    return page(request, "remote.html", **await ask("desks"), invitation="", wrong="")
+    return page(request, "remote.html", **await ask("desks"), invitation="", wrong="", confirmation=None)
 
 
 @router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.OPERATE)])
@@ -43,19 +43,30 @@ async def look_on(request: Request, ask: Asked, session: str) -> Response:
 
 @router.post("/remote", dependencies=[needs(Scope.OPERATE)])
 async def order(request: Request, ask: Asked, sent: Form) -> Response:
-    """Do what a button says. An invitation is on the page that answers, and nowhere else."""
-    invitation = wrong = ""
+    """Do what a button says. An invitation or a confirmation is on the page that answers, and nowhere else."""
+    invitation, wrong, confirmation = "", "", None
     try:
         days = sent["days"].strip() or "30"
         if not (days.isdecimal() and len(days) < 5):
             raise Usage(f"{days[:40]!r} is no number of days")
         rights = sent["right"].split()
         arguments = {"rights": rights, "once": bool(sent["once"]), "watch": bool(sent["watch"]), "days": int(days)}
+        arguments |= {"interactive": True, "code": sent["code"]}
         done = await ask("desk", session=sent["session"], do=sent["do"], node=sent["node"], **arguments)
         invitation = done.get("invitation", "")
+        if "confirmation" in done:
+            confirmation = done["confirmation"] | {"session": sent["session"]}
     except Ended as error:
         wrong = str(error)
-    if not invitation and not wrong:
+    if not (invitation or wrong or confirmation):
         return see_other("/remote")
     facts = await ask("desks")
-    return page(request, "remote.html", status=409 if wrong else 200, **facts, invitation=invitation, wrong=wrong)
+    return page(
+        request,
+        "remote.html",
+        status=409 if wrong else 200,
+        **facts,
+        invitation=invitation,
+        wrong=wrong,
+        confirmation=confirmation,
+    )

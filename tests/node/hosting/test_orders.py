@@ -98,7 +98,7 @@ async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_p
             ("left", None),
             ("deny", "mouse"),
         ]
-        assert owner.said == ["Guests may use: mouse."] * 2
+        assert owner.said == ["Guests may use: mouse (once)."] * 2
 
 
 async def test_what_cannot_be_done_is_a_sentence_each(tmp_path: Path) -> None:

@@ -1,5 +1,7 @@
 """The page of a guest: shown to his own browser, and to no other site's page that knows the port."""
 
+import re
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -11,7 +13,7 @@ from trio_websocket import ConnectionClosed, wrap_client_stream
 from consensus.ids import Millis, NodeId, SessionId
 from node.exits import Refuted, Unavailable, Usage
 from node.hosting.invitation import Invitation, read
-from node.hosting.viewer import Visit
+from node.hosting.viewer import PAGE, Visit
 from tests.system.waiting import PATIENCE_S
 
 INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), b"0123456789abcdef", Millis(9))
@@ -99,3 +101,9 @@ def test_an_invitation_is_read_as_people_pass_it_on() -> None:
     for wrong in ("", "hello", text[:-9], text + "a", text.replace(":", ""), "ü" + text, text * 100):
         with pytest.raises(Usage, match="lucid-node share"):
             read(wrong)
+
+
+def test_the_pages_scripts_share_one_namespace_and_define_no_function_twice() -> None:
+    scripts = [one.read_text() for one in PAGE.iterdir() if one.name.endswith(".js")]
+    names = Counter(re.findall(r"(?m)^(?:async )?function (\w+)", "\n".join(scripts)))
+    assert (len(names) > 30, [name for name, count in names.items() if count > 1]) == (True, [])

@@ -53,6 +53,7 @@ async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: P
         done = await client.post("/remote", data=desk | {"do": "allow", "right": "keyboard", "once": "1"})
         assert (done.status_code, done.headers["location"]) == (303, "/remote")
         usual = {"session": DESK["session"], "node": "", "once": False, "watch": False, "days": 30, "rights": []}
+        usual |= {"interactive": True, "code": ""}
         assert node.asked.pop() == usual | {"do": "allow", "rights": ["keyboard"], "once": True}
         invited = await client.post("/remote", data=desk | {"do": "invite", "watch": "1"})
         assert "lucid-node connect lucid-visit:abc" in invited.text

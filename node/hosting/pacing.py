@@ -1,0 +1,107 @@
+"""Decides which frames a guest gets and when, without I/O.
+
+    offer ──→ waiting ── take ──→ in flight ── acknowledge
+                 └─ too old: dropped, and the guest continues with a keyframe
+
+A viewer may discard frames without acknowledging them when a new epoch replaces its decoder. An epoch therefore travels only
+together with its keyframe, whose acknowledgement covers every earlier frame.
+"""
+
+from collections import deque
+from typing import Final, NamedTuple
+
+BEHIND_S: Final = 0.3
+"""How much longer than the best round trip a frame may be in flight before the next ones wait."""
+LOST_S: Final = 1.5
+"""The age at which waiting frames are dropped."""
+RETRY_S: Final = 15.0
+"""After so long without an acknowledgement another keyframe is sent, in case the viewer lost a frame."""
+HEAVY_BYTES: Final = 40_000
+"""A keyframe, or a completely new picture. It takes longer, and the frames behind it are not late for that."""
+RATE: Final = 125_000
+"""Bytes per second that any usable connection carries."""
+
+
+class OutgoingFrame(NamedTuple):
+    """A frame, and the epoch that must precede it, if any."""
+
+    epoch: bytes
+    number: int
+    data: bytes
+
+
+class _InFlight(NamedTuple):
+    at: float
+    size: int
+
+
+class FramePacer:
+    """The frames of one guest. Times are seconds on a monotonic clock."""
+
+    def __init__(self) -> None:
+        self._waiting = deque[tuple[float, OutgoingFrame]]()
+        self._in_flight = dict[int, _InFlight]()
+        self._needs_key = self._needs_epoch = True
+        self._sent_at = self._cleared_at = 0.0
+        """When the last frame left, and when the last heavy frame was acknowledged."""
+        self._best, self._mean, self._spread = 9.0, 0.0, 0.0
+
+    @property
+    def round_trip_ms(self) -> int:
+        """The best recent time from here to the guest's screen and back; 0 until it is known."""
+        return round(1000 * self._best) if self._mean else 0
+
+    def new_epoch(self) -> None:
+        """Note that the encoder has restarted, so the frames that still wait are obsolete."""
+        self._waiting.clear()
+        self._needs_key = self._needs_epoch = True
+
+    def offer(self, now: float, epoch: bytes, number: int, data: bytes, *, is_key: bool) -> None:
+        """Queue a recorded frame, unless the guest lacks one that it depends on."""
+        self._drop_late(now)
+        self._needs_key &= not is_key
+        if not self._needs_key:
+            self._waiting.append((now, OutgoingFrame(epoch, number, data)))
+
+    def take(self, now: float) -> OutgoingFrame | None:
+        """Return the next frame if the connection has room for it."""
+        self._drop_late(now)
+        if not self._waiting or self._is_blocked(now):
+            return None
+        _, frame = self._waiting.popleft()
+        self._in_flight[frame.number], self._sent_at = _InFlight(now, len(frame.data)), now
+        needs_epoch, self._needs_epoch = self._needs_epoch, False
+        return frame if needs_epoch else frame._replace(epoch=b"")
+
+    def acknowledge(self, now: float, number: int) -> None:
+        """Note that the viewer is done with this frame and all earlier ones."""
+        if (sent := self._in_flight.get(number)) is not None:
+            took = now - sent.at
+            self._best = min(self._best * 1.002, took)  # it follows a connection that has become slower for good
+            self._mean += (took - self._mean) / 8 if self._mean else took
+            self._spread += (abs(took - self._mean) - self._spread) / 4
+            if sent.size > HEAVY_BYTES:
+                self._cleared_at = now
+        self._in_flight = {later: sent for later, sent in self._in_flight.items() if later > number}
+
+    def wants_keyframe(self, now: float) -> bool:
+        """Return whether a keyframe would be sent at once. During a stall it would only grow old in the queue."""
+        self._drop_late(now)
+        return self._needs_key and not self._is_blocked(now)
+
+    def is_behind(self, now: float) -> bool:
+        """Return whether more frames are in flight than the connection carries in time."""
+        if not self._in_flight:
+            return False
+        sent = next(iter(self._in_flight.values()))
+        patience = self._best + BEHIND_S + min(2 * self._spread, 1.0)  # over Tor no two round trips are alike
+        patience += sent.size / RATE if sent.size > HEAVY_BYTES else 0
+        return now - max(sent.at, self._cleared_at) > patience
+
+    def _is_blocked(self, now: float) -> bool:
+        return self.is_behind(now) and now - self._sent_at < RETRY_S
+
+    def _drop_late(self, now: float) -> None:
+        if self._waiting and now - self._waiting[0][0] > LOST_S:
+            self._waiting.clear()
+            self._needs_key = True

@@ -1,0 +1,58 @@
+// Notices when the picture is older than the desktop, says so, and holds back input until it is live again.
+"use strict"
+const STALE_MS = 2000 // even a still desktop sends a frame every 500 ms
+const HOLD_KEYS_MS = 30000 // after that long, the window that the keys were meant for may be gone
+const GAP_KEYS_MS = 3000 // the same while the desktop itself records no picture
+const DRIFT = 0.1 // how fast a delay that has become permanent is accepted as normal
+let quickest = Infinity // the least difference between our clock and a frame's time
+let newest = null // the time of the frame on the canvas; -Infinity while one is awaited
+let suspended = "", isGap = false, heldInput = [], staleSince = 0, isDiscarding = false, wasDiscarded = false
+
+function awaitPicture() { [quickest, newest] = [Infinity, -Infinity] }
+
+function sawFrame(at) {
+  quickest = Math.min(quickest + DRIFT * Math.min(500, at - (newest ?? at)), performance.now() - at)
+  newest = at
+  checkPicture()
+}
+
+const isBlocked = () => Boolean(suspended) && !isGap
+const isStale = () => isGap || newest === -Infinity || (newest !== null && performance.now() - newest - quickest > STALE_MS)
+
+function checkPicture() {
+  const stale = isStale(), now = performance.now()
+  if (!stale || !staleSince) staleSince = stale ? now : 0
+  if (heldInput.length && (isBlocked() || over || (stale && now - staleSince > (isGap ? GAP_KEYS_MS : HOLD_KEYS_MS)))) {
+    heldInput = []
+    isDiscarding = wasDiscarded = true
+  }
+  if (!stale) {
+    for (const [kind, content] of heldInput.splice(0)) transmit(kind, content)
+    if (wasDiscarded) notify("What you clicked and typed while the picture was stale was not sent.")
+    isDiscarding = wasDiscarded = false
+  }
+  const input = isDiscarding ? "Your input is not sent." : "Keys wait until it is live again; clicks are not sent."
+  const cause = newest === -Infinity ? "Waiting for the picture." : "The connection is stalled, so this picture is stale."
+  const sentence = over ? "" : suspended ? `Your input is blocked: ${suspended}.` : stale ? `${cause} ${watches ? "" : input}` : ""
+  if ($("banner").textContent !== sentence) $("banner").textContent = sentence
+  $("banner").hidden = !sentence
+  document.body.dataset.stale = stale || over
+}
+
+// Returns true if the message must not be sent now.
+function holdBack(kind, content) {
+  if (kind !== "I" && kind !== "P") return false
+  checkPicture()
+  if (isBlocked()) return true
+  if (!isStale()) return false
+  const events = kind === "I" ? JSON.parse(content) : []
+  const urgent = events.filter(([type, , isDown]) => (type === "b" && !isDown) || (type === "m" && isGap)) // a movement wakes a blanked screen
+  const keys = events.filter(([type]) => !["m", "b", "w"].includes(type))
+  if (urgent.length) transmit("I", JSON.stringify(urgent))
+  // Keys that follow a dropped click would go to the wrong place.
+  if (events.some(([type, , isDown]) => type === "b" && isDown)) isDiscarding = wasDiscarded = true
+  if (isDiscarding) return true
+  if (kind === "P") heldInput.push([kind, content])
+  else if (keys.length) heldInput.push([kind, JSON.stringify(keys)])
+  return true
+}

@@ -1,0 +1,237 @@
+"""Consent, receipts, stalls, pauses and grants, in real browser windows with real keys and clicks."""
+
+import os
+import re
+import signal
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from node.testbed.as_user import command
+from pipeline.child import child
+from pipeline.sources.desktop import virtual_display
+from tests.node.hosting.test_fresh import walls
+from tests.system.homes import Homes, typed
+from tests.system.test_desk import folder, program
+from tests.system.test_rdp import Eyes
+from tests.system.waiting import awaited, within
+from tests.system.windows import window_manager
+from tests.windowed import BROWSERS, windowed, xdotool
+
+__all__ = ["folder", "walls"]
+pytestmark = pytest.mark.system
+GUEST, OWNER = 0, 1
+LIVE = "document.body.dataset.stale === 'false' && newest > 0"
+
+
+@asynccontextmanager
+async def two_nodes(folder):
+    homes = Homes(folder)
+    homes.make([GUEST, OWNER])
+    async with homes.daemon(GUEST) as guests_daemon, homes.daemon(OWNER):
+        await homes.met([GUEST, OWNER])
+        yield homes.path(OWNER), homes.path(GUEST), guests_daemon
+
+
+@asynccontextmanager
+async def visiting(guest, invitation, window, *options):
+    async with program(guest, "connect", invitation, "--no-browser", *options) as visit:
+        visit.url = (await visit.until("The desktop is at ")).split()[-1]
+        await window.page.show(visit.url)
+        yield visit
+
+
+async def declines(window, guest, invitation):
+    async with visiting(guest, invitation, window) as visit:
+        await window.until("$('policy').open")
+        await window.click("#terms")
+        await window.xdotool("key", "--delay", 300, "Escape", "Escape", "Escape", "Return", "space")
+        await window.until("$('policy').open")
+        await window.click("#decline")
+        assert await visit.wait() == 1
+        assert "has signed" not in visit.said
+
+
+async def survives_a_stall(window, daemon, received):
+    daemon.signal(signal.SIGSTOP)
+    try:
+        await window.until("$('banner').textContent.includes('stale')")
+        await window.xdotool("type", "held ")
+        await window.until("heldInput.length")
+    finally:
+        daemon.signal(signal.SIGCONT)
+    await window.until(LIVE)
+    await awaited("the keys that were held back", lambda: received.read_text() == "before held ")
+
+
+async def is_blocked_in_a_pause(window, owner, received):
+    await typed(owner, "pause")
+    await window.until("$('banner').textContent.includes('paused') && $('recorded').textContent === 'not recorded'")
+    await window.xdotool("type", "unrecorded ")
+    await typed(owner, "resume")
+    await window.until(f"{LIVE} && $('banner').hidden")
+    await window.xdotool("type", "after")
+    await awaited("the keys after the pause", lambda: received.read_text().endswith("after"))
+    assert received.read_text() == "before held after"
+
+
+async def signs_nothing_while_minimised(window):
+    await window.page.run(
+        "window.acks = []; const real = transmit;"
+        "transmit = (kind, content) => { if (kind === 'S') acks.push([document.hidden, content.length]); real(kind, content) }"
+    )
+    await window.until("acks.some(([, length]) => length === 4)")
+    frame = await window.xdotool("getactivewindow")
+    await window.xdotool("windowminimize", frame)
+    await window.until("acks.filter(([hidden]) => hidden).length > 2")
+    assert await window.page.run("return acks.filter(([hidden, length]) => hidden && length === 4)") == []
+    await window.xdotool("windowactivate", "--sync", frame)
+
+
+async def moves_to_a_second_tab_and_back(window, url):
+    await window.xdotool("key", "ctrl+t", "sleep", 1, "key", "ctrl+l")
+    await window.xdotool("type", url)
+    await window.xdotool("key", "Return")
+    await window.until("$('state').textContent.includes('another tab')")
+    await window.xdotool("key", "ctrl+w")
+    await window.until("!document.hidden")
+    await window.click("#here")
+    await window.until(LIVE)
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_a_guest_signs_only_what_they_agreed_to_and_saw_and_works_only_on_a_live_picture(folder, kind):
+    received, policy = folder / "received", folder / "policy"
+    received.touch()
+    policy.write_text('[rights]\nmay = "keyboard, mouse"\nbegin = "keyboard, mouse"\n')
+    terminal = ["-geometry", "200x60+0+0", "-e", f"stty -icanon; cat > {received}"]
+    async with (
+        two_nodes(folder) as (owner, guest, daemon),
+        windowed(kind) as window,
+        virtual_display(640, 360) as display,
+        child(["xterm", "-display", display, *terminal]),
+        program(owner, "share", "--display", display, "--policy", str(policy)) as sharing,
+    ):
+        invitation = (await sharing.until("lucid-node connect ")).split()[-1]
+        assert "may use: keyboard, mouse" in await sharing.until("Guests see this desktop")
+        await declines(window, guest, invitation)
+        async with visiting(guest, invitation, window) as visit:
+            await window.until("$('policy').open")
+            assert "is here" not in sharing.said
+            await window.click("#agree")
+            await window.until(LIVE)
+            await window.click("#rename")
+            await window.until("$('naming').open")
+            await window.xdotool("type", "Ann")
+            await window.xdotool("key", "Return")
+            assert "Ann" in await sharing.until("gives the name")
+            await window.click("canvas", (300, 200))
+            await window.xdotool("type", "before ")
+            await awaited("the first keys", lambda: received.read_text() == "before ")
+            await survives_a_stall(window, daemon, received)
+            await is_blocked_in_a_pause(window, owner, received)
+            await signs_nothing_while_minimised(window)
+            await moves_to_a_second_tab_and_back(window, visit.url)
+            assert await sharing.interrupt() == 0
+        (seen,) = (await typed(owner, "verify", "last", "--seen"))["seen"].values()
+        assert seen["same"] == seen["signed"] > 0
+
+
+async def test_a_guest_who_types_into_the_owners_terminal_gains_nothing(folder):
+    log = folder / "terminal"
+    log.touch()
+
+    async def shown(pattern, count=1):
+        with within(lambda: f"the terminal never showed {pattern}: {log.read_text()}"):
+            while len(found := re.findall(pattern, log.read_text(errors="replace"))) < count:
+                await trio.sleep(0.1)
+        return found[-1]
+
+    async with (
+        two_nodes(folder) as (owner, guest, _),
+        windowed("chromium") as window,
+        virtual_display(640, 360) as display,
+        window_manager(display),
+    ):
+        words = " ".join(one for one in command(owner, ["share", "--display", display]) if one != "--json")
+        shell = ["script", "-qfc", f"echo pid $$; exec {words}", str(log)]
+        async with child(["xterm", "-display", display, "-maximized", "-e", *shell]):
+            pid, invitation = int(await shown(r"pid (\d+)")), await shown(r"lucid-node connect (\S+)\s")
+            await shown("lists the commands")
+            await xdotool(display, "type", "allow\n")
+            await shown(r"keyboard, mouse\? \[y/N\]")
+            await xdotool(display, "type", "y\n")
+            async with visiting(guest, invitation, window):
+                await window.until(f"{LIVE} && allowed.length === 2")
+                await window.click("canvas", (300, 200))
+                await window.xdotool("type", "--delay", 0, "allow copy\n")
+                code = await shown(r"Type (\d+) to confirm")
+                await window.until("$('banner').textContent.includes('answering a question')")
+                await window.page.run(
+                    f"transmit('I', JSON.stringify([['t', '{code}\\n']])); transmit('H', 'modified viewer')"
+                )
+                await shown("gives the name")
+                await xdotool(display, "type", "y\n")
+                await shown("nothing was granted")
+                assert "Guests may use: copy" not in log.read_text()
+                await xdotool(display, "type", "allow copy\n")
+                await xdotool(display, "type", await shown(r"Type (\d+) to confirm", 2) + "\n")
+                await window.until("allowed.join() === 'copy,keyboard,mouse'")
+            os.kill(pid, signal.SIGINT)
+            await shown("Check it")
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [(("--rdp", "--fresh", "1280x720"), "sets the size"), (("--allow", "copy", "--policy", "POLICY"), "never allows")],
+)
+async def test_options_that_cannot_be_obeyed_are_refused(folder, options, cause):
+    (policy := folder / "policy").write_text('[rights]\nmay = "mouse"\n')
+    homes = Homes(folder)
+    homes.make([0])
+    words = [str(policy) if one == "POLICY" else one for one in options]
+    done = await trio.run_process(command(homes.path(0), ["share", *words]), check=False, capture_stderr=True)
+    assert (done.returncode, cause in done.stderr.decode()) == (2, True)
+
+
+async def test_share_obeys_the_settings_for_frame_rate_and_audit_trail(folder):
+    homes = Homes(folder)
+    homes.make([0])
+    homes.set(0, "[record]\nfps = 15\naudit = false\n")
+    async with homes.daemon(0), virtual_display(320, 200) as display, child(["xterm", "-display", display]):
+        await homes.until(0, lambda _facts: True)
+        async with program(homes.path(0), "share", "--display", display) as sharing:
+            await sharing.until("Guests see this desktop")
+            await xdotool(display, "mousemove", 50, 50, "type", "secret")
+            await sharing.type("allow")
+            await sharing.until("Guests may use")
+            assert await sharing.interrupt() == 0
+        await typed(homes.path(0), "play", "last", "--stream", "audit", "--out", str(folder / "trail"))
+        assert re.findall(r'"k":"(\w+)"', (folder / "trail").read_text())[:4] == ["start", "gap", "allow", "allow"]
+        assert '"k":"key"' not in (folder / "trail").read_text()
+        await typed(homes.path(0), "export", "last", "--out", str(folder / "bundle"))
+        assert b"15 fps" in (folder / "bundle").read_bytes()
+
+
+async def test_a_pause_disconnects_an_rdp_client_and_its_user_is_told_why(folder, walls):
+    async with (
+        two_nodes(folder) as (owner, guest, _),
+        virtual_display(1100, 800) as display,
+        window_manager(display),
+        program(owner, "share", "--rdp", "--allow", "keyboard") as sharing,
+    ):
+        invitation = (await sharing.until("lucid-node connect ")).split()[-1]
+        async with program(guest, "connect", invitation, "--rdp") as visit:
+            freerdp, eyes = (await visit.until("xfreerdp /v:")).split(), Eyes(display, folder)
+            async with eyes.client(*freerdp):
+                await typed(owner, "pause")
+                await visit.until("paused the recording")
+                await sharing.until("is gone.")
+                await eyes.types(f"touch {folder}/unrecorded")
+                await typed(owner, "resume")
+                with within(lambda: "the client has not come back"):
+                    while not (folder / "back").exists():
+                        await eyes.types(f"touch {folder}/back")
+                        await trio.sleep(0.5)
+        assert not (folder / "unrecorded").exists()
