@@ -33,6 +33,7 @@ from node.hosting.invitation import Invitation
 from node.hosting.messages import AGAIN, GUESTS, GUESTS_MAX, OWNER, Said
 from node.hosting.newest import stay
 from node.hosting.orders import DeskOrders, sent
+from node.hosting.owner_view import OwnerView
 from node.hosting.policy import FREE, refused_file
 from node.hosting.rdp import RdpServer, rdp_server
 from node.hosting.reentry import Door
@@ -179,6 +180,8 @@ async def _host(
             nursery.start_soon(_close, desk, recorder)
             for older in stay(home, folder, args.display, alone=args.alone):
                 console.say(f"Session {older.hex()[:12]}, which you shared before, ends and is kept.")
+            if owners_display := display() if args.fresh is not None or rdp else args.display:
+                await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
             invite()
             orders.tell_more()
             rights = (

@@ -1,5 +1,6 @@
 """Consent, receipts, stalls, pauses and grants, in real browser windows with real keys and clicks."""
 
+import json
 import os
 import re
 import signal
@@ -13,6 +14,7 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.node.hosting.test_fresh import walls
 from tests.system.homes import Homes, typed
+from tests.system.indicator import click_button, enabled_button, find_indicator
 from tests.system.test_desk import folder, program
 from tests.system.test_rdp import Eyes
 from tests.system.waiting import awaited, within
@@ -180,6 +182,42 @@ async def test_a_guest_who_types_into_the_owners_terminal_gains_nothing(folder):
                 await window.until("allowed.join() === 'copy,keyboard,mouse'")
             os.kill(pid, signal.SIGINT)
             await shown("Check it")
+
+
+async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_answer_there(folder):
+    async with (
+        two_nodes(folder) as (owner, guest, _),
+        windowed("chromium") as window,
+        virtual_display(640, 360) as display,
+        child(["xterm", "-display", display, "-geometry", "200x60+0+0"]),
+        program(owner, "share", "--display", display) as sharing,
+    ):
+        hotkey = await sharing.until("Ctrl+")
+        invitation = (await sharing.until("lucid-node connect ")).split()[-1]
+        assert find_indicator(display) is None
+        async with visiting(guest, invitation, window) as visit:
+            await window.until(f"{LIVE} && !$('mouse').hidden")
+            await window.click("#mouse")
+            await click_button(display, "allow")
+            await sharing.until("Guests may use: mouse.")
+            await window.until("allowed.join() === 'mouse' && $('mouse').hidden")
+            await window.click("#keyboard")
+            await window.click("canvas", await enabled_button(display, "once"))
+            await window.until("$('banner').textContent.includes('answering a question')")
+            await awaited(
+                "the confirmation", lambda: {"allow", "once"} & find_indicator(display).buttons.keys() == {"allow"}
+            )
+            x, y = await enabled_button(display, "allow")
+            click = [["m", x, y], ["b", 1, True, ""], ["b", 1, False, ""]]
+            await window.page.run(f"transmit('I', '{json.dumps(click)}'); transmit('H', 'modified viewer')")
+            await sharing.until("gives the name")
+            await click_button(display, "deny")
+            assert await sharing.until("Guests may use") == "Guests may use: mouse."
+            await window.until("$('banner').hidden && allowed.join() === 'mouse'")
+            await xdotool(display, "key", hotkey.split()[0].lower())
+            assert await sharing.until("Guests may use") == "Guests may use: nothing."
+            await click_button(display, "stop")
+            assert (await sharing.wait(), await visit.wait()) == (0, 1)
 
 
 @pytest.mark.parametrize(
