@@ -63,6 +63,8 @@ class Clipboard:
         """By window and property what a program has yet to get."""
         self._coming: tuple[str, bytearray] | None = None
         self._one_at_a_time = trio.CapacityLimiter(1)
+        self.copies = 0
+        """How often a program has copied something. It tells a guest's page whose clipboard is the newer one."""
 
     async def put(self, text: str) -> None:
         """Have programs of this display paste this text."""
@@ -78,13 +80,18 @@ class Clipboard:
         copied: Callable[[str], None],
         pictured: Callable[[bytes], None] | None = None,
         refused: Callable[[int], None] = lambda _most: None,
+        changed: Callable[[], None] = lambda: None,
     ) -> None:
         """Answer programs that paste, and tell what one copies while it may leave, until cancelled.
 
-        `refused` hears of what is too large, and what would have been the most.
+        `refused` hears of what is too large, and what would have been the most. `changed` is called when `copies` has grown,
+        whether or not the content may leave.
         """
         while True:
-            for kind, data in await self._apart(lambda: self._news(is_wanted=may_leave())):
+            before, news = self.copies, await self._apart(lambda: self._news(is_wanted=may_leave()))
+            if self.copies != before:
+                changed()
+            for kind, data in news:
                 if data is None:
                     refused(most(kind))
                 elif kind == TEXT:
@@ -105,7 +112,7 @@ class Clipboard:
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._offered = {self._display.intern_atom(name): data for name, data in forms(what).items()}
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
-        self._display.flush()
+        self._display.sync()  # the key that pastes it comes over another connection, and must not overtake this
 
     def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """What was copied, by all that has happened since; None for what is too large."""
@@ -124,8 +131,10 @@ class Clipboard:
                 found += self._told(happened)
             elif happened.type == X.PropertyNotify:
                 found += self._go_on(happened)
-            elif is_wanted and happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
-                is_new = getattr(happened.owner, "id", happened.owner) != self._window.id
+            elif happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
+                owner = getattr(happened.owner, "id", happened.owner)
+                self.copies += owner not in {X.NONE, self._window.id}
+                is_new = is_wanted and owner != self._window.id
         self._display.flush()
         return found
 

@@ -38,6 +38,7 @@ class _Selection(WaylandSession):
         self._offers = dict[int, list[str]]()
         self._device = self._source = self._copied = 0
         self._offered = dict[str, bytes]()
+        self.copies = 0
         super().__init__(path, Portion("", ""))
 
     def _begin(self) -> None:
@@ -60,6 +61,7 @@ class _Selection(WaylandSession):
         for name in (*self._offered, OURS):
             self._send(self._source, 0, packed_text(name))
         self._send(self._device, 0, struct.pack("=I", self._source))
+        self._round()  # the key that pastes it comes over another connection, and must not overtake this
 
     def news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """What was copied since this was last asked, while it is wanted."""
@@ -67,6 +69,7 @@ class _Selection(WaylandSession):
         copied, self._copied = self._copied, 0
         kinds = self._offers.get(copied, [])
         kind = next((name for name in (*TEXTS, PICTURE) if name in kinds), None)
+        self.copies += bool(kinds) and OURS not in kinds
         if not is_wanted or kind is None or OURS in kinds:
             return []
         reading, writing = os.pipe()
@@ -110,12 +113,15 @@ class WaylandClipboard(Clipboard):
         """Raises NoDisplay."""
         self._display = self._selection = _Selection(path)
         self._one_at_a_time = trio.CapacityLimiter(1)
+        self.copies = 0
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._selection.own(what)
 
     def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
-        return self._selection.news(is_wanted=is_wanted)
+        news = self._selection.news(is_wanted=is_wanted)
+        self.copies = self._selection.copies
+        return news
 
 
 def clipboard_of(display: str) -> Clipboard:

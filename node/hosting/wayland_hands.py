@@ -1,20 +1,26 @@
 """The same hands in a Wayland session, through a keyboard and a pointer that its compositor takes from programs.
 
 wlroots' compositors do: labwc, which Raspberry Pi OS has, Sway, Wayfire. The keyboard brings its own layout: a US one, whose
-keys F13 to F24 mean whatever characters it lacks. Source: virtual-keyboard-unstable-v1.xml, wlr-virtual-pointer-unstable-v1.xml;
+keys F13 to F24 have eight levels for other characters. The owner's layout and locks do not apply to it.
+Source: virtual-keyboard-unstable-v1.xml, wlr-virtual-pointer-unstable-v1.xml;
 linux/input-event-codes.h.
 """
 
 import os
 import struct
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from itertools import chain
 from typing import Final
 
-from Xlib import XK
+from Xlib import XK, error
 
-from node.hosting.hands import LEARN_S, STEPS_MAX, Hands
+from node.hosting.hands import Hands
+from node.hosting.input_queue import InputQueue
+from node.hosting.key_readers import KeyReaders
+from node.hosting.keysyms import FUNCTION_KEYS, VOID
+from node.hosting.spare_keys import LEARN_S, Slot, SpareKeys
 from pipeline.sources.display import NoDisplay, open_display
 from pipeline.sources.monitors import Monitor, monitors
 from pipeline.sources.viewport import X_SESSION, Portion
@@ -49,6 +55,10 @@ NAMES: Final = {
     "Next": 109,
     "Insert": 110,
     "Delete": 111,
+    "Print": 99,
+    "Pause": 119,
+    "Alt_L": 56,
+    "Super_L": 125,
 }
 PLACES: Final = {
     ord(letter): (first + at, level)
@@ -59,12 +69,22 @@ PLACES: Final = {
 """By X's number of a symbol: its key, and whether that takes Shift."""
 BORROWED: Final = range(183, 195)
 """F13 to F24."""
+LEVELS: Final = (0, 1, 128, 129, 16, 17, 144, 145)
+"""The modifiers that select each level of those keys: Shift, Mod5 and Mod2, none of which makes a shortcut."""
+WHEEL: Final = {4: (-1, 0), 5: (1, 0), 6: (0, -1), 7: (0, 1)}
+"""X's buttons that are a step down and right."""
 BITS: Final = {"s": 1, "c": 4, "a": 8, "m": 64}
 """Of modifiers, as every layout has them."""
 BUTTONS: Final = {1: 0x110, 2: 0x112, 3: 0x111, 8: 0x113, 9: 0x114}
 LAYOUT: Final = """xkb_keymap {
 xkb_keycodes { include "evdev+aliases(qwerty)" };
-xkb_types { include "complete" };
+xkb_types { include "complete" type "SPARE" {
+    modifiers = Shift+Mod5+Mod2;
+    map[Shift] = 2; map[Mod5] = 3; map[Shift+Mod5] = 4;
+    map[Mod2] = 5; map[Shift+Mod2] = 6; map[Mod5+Mod2] = 7; map[Shift+Mod5+Mod2] = 8;
+    level_name[1] = "1"; level_name[2] = "2"; level_name[3] = "3"; level_name[4] = "4";
+    level_name[5] = "5"; level_name[6] = "6"; level_name[7] = "7"; level_name[8] = "8";
+}; };
 xkb_compat { include "complete" };
 xkb_symbols { include "pc+us+inet(evdev)" %s };
 };"""
@@ -134,14 +154,21 @@ class _Input(WaylandSession):
 class WaylandHands(Hands):
     """The input of one monitor."""
 
-    def __init__(self, path: str, monitor: str = "") -> None:
+    def __init__(self, path: str, monitor: str = "", xwayland: str = "") -> None:
+        """`xwayland` is the session's X display, if it is known. Raises NoDisplay."""
+        InputQueue.__init__(self)
         self._input = _Input(path, monitor)
-        self._pressed = set[int]()
-        self._meanings = dict.fromkeys(BORROWED, 0)
-        """What each borrowed key means, the one unused for longest first."""
-        self._input.layout(LAYOUT % "")
-        self._input.sync()
-        time.sleep(LEARN_S)  # programs that had no keyboard yet ask for it
+        # Wayland programs receive each keymap in order with the keys. Only X programs can read a key too late.
+        self._display = open_display(xwayland) if xwayland else None
+        self._x_readers = KeyReaders(self._display) if xwayland else None
+        self._spare = SpareKeys(self._x_readers.caught_up if self._x_readers else lambda: True)
+        self._spare.meanings = {Slot(code, level): 0 for level in range(len(LEVELS)) for code in BORROWED}
+        self._load_keymap()
+
+    @property
+    def owner_is_active(self) -> bool:
+        """False: a compositor does not report the owner's input to programs."""
+        return False
 
     def monitors(self) -> list[Monitor]:
         """None: one is shown alone."""
@@ -149,59 +176,91 @@ class WaylandHands(Hands):
 
     def close(self) -> None:
         """Let go; the devices are gone with the connection."""
-        with suppress(OSError, NoDisplay):  # the session may be over
-            self.release()
-        self._input.close()
-
-    def _area(self) -> tuple[int, int, int, int]:
-        return 0, 0, *self._input.size
+        with self._lock:
+            with suppress(OSError, NoDisplay):  # the session may be over
+                self.discard()
+                self._sync()
+            self._input.close()
+            if self._display is not None:
+                with suppress(OSError, error.ConnectionClosedError):
+                    self._display.close()
 
     def _sync(self) -> None:
         self._input.sync()
 
-    def _point(self, x: int, y: int) -> None:
-        self._input.pointer(1, struct.pack("=IIII", x, y, *self._input.size))
+    def _is_visible(self) -> bool:
+        return True
 
-    def _roll(self, steps: int, *, sideways: bool = False) -> None:
-        count = max(-STEPS_MAX, min(steps, STEPS_MAX))
-        if count:
-            self._input.pointer(7, struct.pack("=Iii", sideways, count * STEP, count))
+    def _focus(self) -> int:
+        return 0
+
+    def _give_up(self) -> None:
+        if self._x_readers:
+            self._x_readers.forget_unfocused()
+
+    def _point(self, x: int, y: int) -> None:
+        width, height = self._input.size
+        place = max(0, min(x, width - 1)), max(0, min(y, height - 1))
+        self._input.pointer(1, struct.pack("=IIII", *place, width, height))
+
+    def _roll(self, down: int, right: int) -> None:
+        for axis, count in enumerate((down, right)):
+            if count:
+                self._input.pointer(7, struct.pack("=Iii", axis, count * STEP, count))
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
-        if code := BUTTONS.get(number):
-            self._input.held(_bits(modifiers))
-            self._input.pointer(2, struct.pack("=II", code, down))
-            self._input.held(0)
-            (self._pressed.add if down else self._pressed.discard)(number)
+        self._input.held(_bits(modifiers))
+        if number in BUTTONS:
+            self._input.pointer(2, struct.pack("=II", BUTTONS[number], down))
+        elif down:
+            self._roll(*WHEEL[number])
+        self._input.held(0)
 
-    def _stroke(self, symbol: int, modifiers: str) -> None:
-        code, shift = PLACES.get(symbol) or (self._borrow(symbol), 0)
-        self._input.key(code, _bits(modifiers + "s" * shift))
+    def _stroke(self, keysym: int, modifiers: str) -> bool:
+        if keysym in PLACES:
+            code, shift = PLACES[keysym]
+            if (
+                keysym not in FUNCTION_KEYS and keysym != XK.XK_space
+            ):  # a symbol may need Shift on the guest's layout only
+                modifiers = modifiers.replace("s", "")
+            self._input.key(code, _bits(modifiers + "s" * shift))
+        elif slot := self._spare.find(keysym, level=_level(modifiers)):
+            if self._x_readers:
+                self._x_readers.note()
+            self._spare.use(slot)
+            self._input.key(slot.code, _bits(modifiers) | LEVELS[slot.level])
+        else:
+            return False
+        self._input.sync()  # a compositor disconnects programs that fall too far behind a burst
+        return True
 
-    def _borrow(self, symbol: int) -> int:
-        code = next((code for code, means in self._meanings.items() if means == symbol), 0)
-        if not code:
-            code = next(iter(self._meanings))
-            rows = " ".join(
-                f"key <FK{13 + one - BORROWED[0]}> {{[ {means:#x} ]}};"
-                for one, means in (self._meanings | {code: symbol}).items()
-                if means
-            )
-            self._input.layout(LAYOUT % rows)
-            self._input.sync()
-            time.sleep(LEARN_S)
-        del self._meanings[code]
-        self._meanings[code] = symbol
-        return code
+    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+        missing = (later for later in coming if later not in PLACES)
+        if not self._spare.assign(chain([keysym], missing), level=_level(modifiers)):
+            return False
+        self._load_keymap()
+        return True
+
+    def _load_keymap(self) -> None:
+        rows = list[str]()
+        for number, code in enumerate(BORROWED, 13):
+            levels = ", ".join(f"{self._spare.meanings[Slot(code, level)] or VOID:#x}" for level in range(len(LEVELS)))
+            rows.append(f'replace key <FK{number}> {{ type = "SPARE", [ {levels} ] }};')
+        self._input.layout(LAYOUT % " ".join(rows))
+        self._input.sync()
+        time.sleep(LEARN_S)  # programs that had no keyboard yet ask for it, and Xwayland passes the keymap on
 
 
 def session_of(display: str) -> str | None:
     """The socket of the Wayland session that a display is, or that its X server only serves; None for an X session."""
     if ":" in display:
         connection = open_display(display)
-        is_all = not any(one.name.startswith("XWAYLAND") for one in monitors(connection))
+        # Xwayland has the extension from 23.1 on. Older releases can be recognised by the names of their monitors.
+        is_xwayland = connection.query_extension("XWAYLAND") is not None or any(
+            monitor.name.startswith("XWAYLAND") for monitor in monitors(connection)
+        )
         connection.close()
-        if is_all:
+        if not is_xwayland:
             return None
     if (session := place(display)) is None:
         raise NoDisplay(f"there is no display {display}: X displays are called :0, :1 and so on")
@@ -210,8 +269,14 @@ def session_of(display: str) -> str | None:
 
 def hands_of(display: str, monitor: str = "") -> Hands:
     """The input of what is recorded of a display. Raises NoDisplay."""
-    session = session_of(display)
-    return Hands(display, monitor) if session is None else WaylandHands(session, monitor)
+    if (session := session_of(display)) is None:
+        return Hands(display, monitor)
+    return WaylandHands(session, monitor, display if ":" in display else "")
+
+
+def _level(modifiers: str) -> int | None:
+    """Return the level that a shortcut requires of a spare key, since any other would add modifiers to it."""
+    return int("s" in modifiers) if modifiers else None
 
 
 def _bits(modifiers: str) -> int:

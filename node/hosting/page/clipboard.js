@@ -1,36 +1,140 @@
 // The clipboards of the guest and of the desktop: text, pictures and files.
+//
+// Ctrl+V pastes what was copied last, on either side. The guest's clipboard is sent only when it is the one to be pasted
+// and pasting is allowed; in doubt it stays here. A button shows which clipboard is next, and switches to the other.
 "use strict"
 const TEXT_BYTES_MAX = 200000
+const CONFIRM_MS = 15000 // a desktop that reports copies has done so by then, even over a stalled connection
+const MIDDLE_CLICK_MS = 1000
+const COPY_KEYS = ["c c", "x c", "c cs", "x cs", "Insert c", "Delete s", "Copy ", "Cut "]
+const source = Object.assign(document.createElement("button"), {id: "clipboard", hidden: true})
+$("files").before(source)
+
+let isDesktopNewer = sessionStorage.getItem(location.pathname) === "desktop"
+let suspectedAt = null // when the guest last did something that may have copied on the desktop
+let copies = null // the desktop's count of copies; null if it does not report them
+let baseline = null // the guest's clipboard as first seen after the desktop's copy, to notice a newer copy here
+let hasLeft = false // whether the guest has been in another window since the desktop's copy
+let pasteKeys = null // the modifiers of a paste shortcut whose `paste` event is still to come
+let middleClickAt = -Infinity
+
+function pastesDesktop() {
+  return isDesktopNewer || (suspectedAt !== null && (copies === null || performance.now() - suspectedAt < CONFIRM_MS))
+}
+
+function preferDesktop(isPreferred) {
+  isDesktopNewer = isPreferred
+  suspectedAt = baseline = null
+  hasLeft = false
+  sessionStorage.setItem(location.pathname, isPreferred ? "desktop" : "guest")
+}
+
+function suspectCopy() {
+  suspectedAt = performance.now()
+  baseline = null
+  hasLeft = false
+}
+
+function noteCopies(count) { // from the desktop's status; the content is not part of it
+  if (count === undefined) return
+  if (copies !== null && count !== copies) preferDesktop(true)
+  copies = count
+}
+
+function noteShortcut(key, held) { if (COPY_KEYS.includes(`${key} ${held}`)) suspectCopy() }
+
+function noteButton(number) {
+  if (number === 2) middleClickAt = performance.now()
+  if (number === 3) suspectCopy() // a context menu has Copy and Cut
+}
+
+addEventListener("blur", () => { hasLeft = true })
+addEventListener("load", () => setInterval(() => {
+  const label = allowed.includes("paste") ? `Paste from: ${pastesDesktop() ? "remote desktop" : "this computer"}` : "Ask to paste"
+  source.hidden = !allowed.includes("keyboard")
+  if (source.textContent !== label) source.textContent = label
+}, TICK_MS))
+source.title = "Choose which clipboard Ctrl+V pastes"
+source.onclick = () => {
+  if (!allowed.includes("paste")) return askToPaste()
+  preferDesktop(!pastesDesktop())
+  say(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
+}
+
+function askToPaste() {
+  send("A", "paste")
+  say("your clipboard was not sent: the owner has to allow pasting first")
+}
+
+// ---------------------------------------------------------------- to the desktop
+
+function startPaste(key, held) { // returns whether this is a paste shortcut
+  if (key !== "v" || !["c", "cs"].includes(held)) return false
+  pasteKeys = held
+  setTimeout(finishPaste, 0)
+  return true
+}
+
+function finishPaste() { // a browser may fire no `paste` event when its clipboard is empty
+  if (pasteKeys) act("k", "v", pasteKeys)
+  pasteKeys = null
+}
 
 text.onpaste = event => {
   event.preventDefault()
+  const held = pasteKeys, strike = () => act("k", "v", held ?? "c")
+  pasteKeys = null
+  if (!held && performance.now() - middleClickAt < MIDDLE_CLICK_MS) return // on Linux that pastes the guest's selection
   const written = event.clipboardData.getData("text/plain"), files = [...event.clipboardData.files ?? []]
-  if (written || !files.length) pasteText(written)
-  else if (files.length === 1 && files[0].type === "image/png" && files[0].name === "image.png")  // as browsers call one without a file
-    offer(files, "paste", () => ({as: "image/png"}), strike)
-  else { // with the last one all of them are in the clipboard there
-    const beside = []
-    offer(files, "upload", () => beside.length === files.length - 1 ? {beside} : {}, name => {
-      if (beside.push(name) === files.length) strike()
-    })
+  const content = fingerprint(written, files)
+  if (!written && !files.length) return strike()
+  if (held && pastesDesktop() && (baseline ?? content) === content) {
+    if (baseline === null && hasLeft && allowed.includes("paste"))
+      say("pasted what was copied on the remote desktop; to paste your own clipboard, click “Paste from”")
+    baseline = content
+    return strike()
   }
+  if (!allowed.includes("paste")) {
+    askToPaste()
+    return held && strike()
+  }
+  preferDesktop(false)
+  if (written) pasteText(written, strike)
+  else pasteFiles(files, strike)
 }
-const strike = () => act("k", "v", "c")
 
-function pasteText(written) {
+const fingerprint = (written, files = []) => JSON.stringify([written.replaceAll("\r\n", "\n"), files.map(file => [file.name, file.size])])
+
+function pasteText(written, strike) {
   if (new TextEncoder().encode(written).length > TEXT_BYTES_MAX) return say("the clipboard takes 200 kB of text: send it as a file")
   send("P", written)
   strike()
 }
 
-function take(copied) { keep(() => navigator.clipboard.writeText(copied)) }
+function pasteFiles(files, strike) {
+  if (files.length === 1 && files[0].type === "image/png" && files[0].name === "image.png") // as browsers call one without a file
+    return offer(files, "paste", () => ({as: "image/png"}), strike)
+  const beside = [] // with the last one all of them are in the clipboard there
+  offer(files, "upload", () => beside.length === files.length - 1 ? {beside} : {}, name => {
+    if (beside.push(name) === files.length) strike()
+  })
+}
+
+// ---------------------------------------------------------------- from the desktop
+
+function take(copied) {
+  preferDesktop(true)
+  keep(() => navigator.clipboard.writeText(copied).then(() => { baseline = fingerprint(copied) }))
+}
 
 async function takePicture(told) {
+  preferDesktop(true)
   if (told.most) return say(`what was copied there is larger than ${size_of(told.most)}, and stays there`)
   const found = await fetch(`files/picture.png?as=${encodeURIComponent('"image/png"')}`)
   if (!found.ok) return
   const picture = await found.blob()
-  keep(() => navigator.clipboard.write([new ClipboardItem({"image/png": picture.slice(0, picture.size, "image/png")})]))
+  keep(() => navigator.clipboard.write([new ClipboardItem({"image/png": picture.slice(0, picture.size, "image/png")})])
+    .then(() => { baseline = null }))
 }
 
 function keep(write) { // a browser may want a click before it lets a page write to the clipboard

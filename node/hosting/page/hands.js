@@ -1,15 +1,19 @@
 // Mouse, fingers and keyboard of the guest, for the desktop.
 "use strict"
-const text = $("text"), TICK_MS = 33, STEP_PX = 100, HOLD_MS = 500, STILL_PX = 10, FINGER_PX = 30, ZOOM_MAX = 6
+const text = $("text"), TICK_MS = 33, STEP_PX = 100, HOLD_MS = 500, STILL_PX = 10, FINGER_PX = 30, ZOOM_MAX = 6, STEPS_MAX = 20
 const BUTTONS = [1, 2, 3, 8, 9] // X's numbers for a browser's left, middle, right, back and forward
-let waiting = [], moved = null, wheel = [0, 0], pressed = new Set()
+let waiting = [], moved = null, wheel = [0, 0], wheelModifiers = "", pressed = new Set()
 
 function flush() { // one message a tick, moves of the mouse joined
   if (moved) waiting.unshift(moved)
   const steps = wheel.map(Math.trunc)
-  if (steps.some(Boolean)) waiting.push(["w", ...steps])
+  if (steps.some(Boolean)) waiting.push(...wheelModifiers ? wheelButtons(steps) : [["w", ...steps]])
   if (waiting.length) send("I", JSON.stringify(waiting))
   waiting = []; moved = null; wheel = wheel.map((one, i) => one - steps[i])
+}
+function wheelButtons(steps) { // "w" has no modifiers, but every release knows the wheel as buttons 4 to 7
+  const numbers = steps.flatMap((count, axis) => Array(Math.min(Math.abs(count), STEPS_MAX)).fill(4 + 2 * axis + (count > 0)))
+  return numbers.flatMap(number => [true, false].map(isDown => ["b", number, isDown, wheelModifiers]))
 }
 function act(...done) { flush(); waiting.push(done); flush() }
 
@@ -30,6 +34,8 @@ const modifiers = event =>
 function press(number, isDown, event) {
   if (!isDown && !pressed.delete(number)) return
   if (isDown) pressed.add(number)
+  tapped = ""
+  noteButton(number)
   act("b", number, isDown, event ? modifiers(event) : "")
 }
 function letGo() { for (const number of pressed) press(number, false) }
@@ -40,14 +46,25 @@ function mouse(event) { // a second button comes as a move
   if (number && isDown !== pressed.has(number)) press(number, isDown, event)
 }
 
-function roll(x, y) { wheel = [wheel[0] + y, wheel[1] + x] }
+function roll(x, y, held = "") {
+  if (held !== wheelModifiers) {
+    flush()
+    wheel = [0, 0]
+  }
+  wheelModifiers = held
+  wheel = [wheel[0] + y, wheel[1] + x]
+}
 canvas.onwheel = event => { // a touchpad tells many small parts of a step
   const step = [STEP_PX, 3, 1][event.deltaMode]
-  roll(event.deltaX / step, event.deltaY / step)
+  tapped = ""
+  roll(event.deltaX / step, event.deltaY / step, modifiers(event))
   event.preventDefault()
 }
-canvas.oncontextmenu = event => event.preventDefault()
-onblur = letGo
+canvas.oncontextmenu = canvas.onauxclick = event => event.preventDefault()
+addEventListener("blur", () => {
+  tapped = ""
+  letGo()
+})
 setInterval(flush, TICK_MS)
 
 // ---------------------------------------------------------------- fingers
@@ -128,7 +145,7 @@ for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"])
     if (isTouched) touch(event)
     else {
       mouse(event)
-      if (type === "pointerdown") text.focus()
+      if (type === "pointerdown") focusKeyboard()
     }
   })
 
@@ -136,13 +153,49 @@ for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"])
 // Characters come as `input`, whatever keyboard, dead key or input method made them; all other keys as strokes.
 
 const FILLING = "\u200b" // what a telephone's keyboard has to delete, since it tells no key for that
-const SILENT = ["Dead", "Process", "Unidentified", "Shift", "Control", "Alt", "Meta", "AltGraph", "CapsLock"]
+const SILENT = [
+  "Dead", "Process", "Unidentified", "Compose", "Shift", "Control", "Alt", "Meta", "OS", "Super", "Hyper", "AltGraph",
+  "CapsLock", "NumLock", "ScrollLock", "GroupNext", "GroupPrevious", "GroupFirst", "GroupLast", "ModeChange"
+]
+const TAPS = {Meta: "Super_L", OS: "Super_L", Super: "Super_L", Alt: "Alt_L"} // modifiers that do something on their own
+const US_SYMBOLS = {
+  Backquote: "`~", Minus: "-_", Equal: "=+", BracketLeft: "[{", BracketRight: "]}", Backslash: "\\|", Semicolon: ";:",
+  Quote: "'\"", Comma: ",<", Period: ".>", Slash: "/?"
+}
+const IS_APPLE = /Mac|iPhone|iPad/.test(navigator.platform)
+let tapped = "" // the modifier that is down, as long as nothing else has happened
+
+function typesText({ctrlKey, altKey, metaKey}, hasAltGraph) {
+  if (metaKey) return false
+  if (hasAltGraph && ctrlKey === altKey) return true // Windows may report AltGr as Ctrl and Alt
+  return !ctrlKey && (!altKey || IS_APPLE) // Apple's Option key is its AltGr
+}
+
+function shortcutKey({key, code, shiftKey}) { // programs know shortcuts by Latin letters, and Caps Lock is no part of them
+  if ([...key].length !== 1) return key
+  if (/[\p{L}\p{M}]/u.test(key) && !/\p{Script=Latin}/u.test(key))
+    key = code.match(/^(?:Key|Digit)(.)$/)?.[1] ?? US_SYMBOLS[code]?.[Number(shiftKey)] ?? key
+  return [...key.toLowerCase()][0]
+}
+
 text.onkeydown = event => {
-  const isPlain = !(event.ctrlKey || event.altKey || event.metaKey) || event.getModifierState("AltGraph")
-  if (event.key.toLowerCase() === "v" && event.ctrlKey && allowed.includes("paste")) return  // `paste` has the text
-  if (event.isComposing || SILENT.includes(event.key) || (isPlain && [...event.key].length === 1)) return
+  const held = modifiers(event)
+  finishPaste()
+  tapped = event.key in TAPS && held.replace(event.key === "Alt" ? "a" : "m", "") === "" && (tapped || !event.repeat) ? event.key : ""
+  if (event.isComposing || SILENT.includes(event.key)) return
+  if ([...event.key].length === 1 && typesText(event, event.getModifierState("AltGraph"))) return
+  const key = shortcutKey(event)
+  if (startPaste(key, held)) return // the browser's `paste` event follows
   event.preventDefault()
-  act("k", event.key, modifiers(event))
+  noteShortcut(key, held)
+  act("k", key, held)
+}
+text.onkeyup = event => {
+  if (tapped && event.key === tapped) {
+    event.preventDefault() // Alt would move the focus to the browser's menu
+    act("k", TAPS[tapped], "")
+  }
+  tapped = ""
 }
 text.value = FILLING
 for (const name of ["input", "compositionend"])
@@ -153,5 +206,46 @@ for (const name of ["input", "compositionend"])
     else if (!text.value) act("k", "Backspace", "")
     text.value = FILLING
   })
-text.onblur = () => setTimeout(() => { if (!isTouched && document.activeElement === document.body) text.focus() }, 0)
-$("type").onclick = () => text.focus() // a telephone shows its keyboard then
+text.ondrop = event => event.preventDefault()
+
+// ---------------------------------------------------------------- focus
+// Keys belong to the desktop, unless a dialog is open or the guest is filling in a field of this page.
+
+function focusKeyboard() {
+  text.blur() // after a modal dialog, Chromium leaves the field focused but without a caret, and then it takes no text
+  text.focus()
+  text.setSelectionRange(text.value.length, text.value.length)
+}
+
+function reclaimFocus() {
+  const isField = document.activeElement?.matches("textarea:not(#text), input:not([type=file], [type=checkbox], [type=radio])")
+  if (!isField && !document.querySelector("dialog[open]")) focusKeyboard()
+}
+const reclaimSoon = () => setTimeout(() => { if (!isTouched) reclaimFocus() }, 0) // on a touch screen it would show the keyboard
+
+document.addEventListener("click", event => { if (event.target !== canvas && !event.target.closest("select")) reclaimSoon() })
+for (const name of ["change", "close", "cancel"]) document.addEventListener(name, reclaimSoon, true)
+document.addEventListener("keydown", event => { // the focus is still elsewhere, for example on a list that was closed unchanged
+  if (event.target === text) return
+  reclaimFocus()
+  if (document.activeElement === text) text.onkeydown(event)
+}, true)
+text.onblur = () => setTimeout(() => { if (!isTouched && document.activeElement === document.body) reclaimFocus() }, 0)
+$("type").onclick = focusKeyboard // a telephone shows its keyboard then
+
+// ---------------------------------------------------------------- shortcuts that the guest's browser or desktop keeps
+
+const RESERVED = {
+  "Ctrl+T": ["t", "c"], "Ctrl+W": ["w", "c"], "Ctrl+N": ["n", "c"], "Ctrl+Q": ["q", "c"], "Ctrl+Shift+T": ["t", "cs"],
+  "Ctrl+Tab": ["Tab", "c"], "Alt+Tab": ["Tab", "a"], "Alt+F4": ["F4", "a"], "Super": ["Super_L", ""],
+  "Print Screen": ["Print", ""], "Ctrl+Alt+Delete": ["Delete", "ca"]
+}
+const reserved = Object.assign(document.createElement("select"), {id: "shortcuts", hidden: true})
+reserved.title = reserved.ariaLabel = "Send a shortcut that your own browser or desktop would intercept"
+reserved.append(...["Send keys", ...Object.keys(RESERVED)].map(name => new Option(name)))
+reserved.onchange = () => {
+  if (reserved.selectedIndex) act("k", ...RESERVED[reserved.value])
+  reserved.selectedIndex = 0
+}
+$("files").before(reserved)
+addEventListener("load", () => setInterval(() => { reserved.hidden = !allowed.includes("keyboard") }, TICK_MS))
