@@ -77,7 +77,7 @@ class OwnerTerminal:
 async def _read_line() -> str:
     """Return the next line; empty once the input has ended or the terminal is gone."""
     try:
-        line = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
+        line: str = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
     except UnicodeDecodeError:
         return "?"
     except OSError:

@@ -214,7 +214,7 @@ async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_a
             await click_button(display, "deny")
             assert await sharing.until("Guests may use") == "Guests may use: mouse."
             await window.until("$('banner').hidden && allowed.join() === 'mouse'")
-            await xdotool(display, "key", hotkey.split()[0].lower())
+            await xdotool(display, "key", hotkey.split()[0])
             assert await sharing.until("Guests may use") == "Guests may use: nothing."
             await click_button(display, "stop")
             assert (await sharing.wait(), await visit.wait()) == (0, 1)
