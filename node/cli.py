@@ -7,13 +7,15 @@ import argparse
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from node import config, parsing, program
-from node.console import Console
+from node.console import Console, shell_word
 from node.exits import EPILOG, Usage
+from node.stopping import quit_as_terminate
 from node.words import (
     Add,
     backups,
@@ -196,11 +198,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     words, folders = sys.argv[1:] if argv is None else argv, list[Path]()
     console = Console(as_json="--json" in words)
 
+    other_home: config.Home | None = None
+
     def tell(sentence: str, code: int) -> None:
         console.warn(f"lucid-node: {sentence}")
         console.result({"error": sentence, "code": code})
 
     def work() -> int:
+        nonlocal other_home
         try:
             args = parser().parse_args(words)
         except Usage as error:
@@ -211,15 +216,27 @@ def main(argv: Sequence[str] | None = None) -> int:
                 setattr(args, name, None)
         console.as_json = bool(args.json)
         home = config.home(args.home)
+        other_home = home if args.home and not _is_default(home) else None
         module, _, function = args.target.partition(":")
         if os.geteuid() == 0 and module not in {"service", "update"}:
             _work_as_owner(home, console)
         folders.extend([home.path] if home.path.is_dir() else [])
         _name_last(args, home)
-        code: int = getattr(import_module(f"node.commands.{module}"), function)(args, home, console)
+        with quit_as_terminate():
+            code: int = getattr(import_module(f"node.commands.{module}"), function)(args, home, console)
         return code
 
-    return program.run(work, tell, folders)
+    code = program.run(work, tell, folders)
+    if other_home is not None and console.has_suggested and console.err.isatty():
+        console.warn(f"To run a suggested command on this node, add --home {shell_word(other_home.path)}")
+    return code
+
+
+def _is_default(home: config.Home) -> bool:
+    """Return whether a command without --home uses this data directory."""
+    with suppress(Usage):
+        return config.home(None).path == home.path
+    return False
 
 
 def _name_last(args: argparse.Namespace, home: config.Home) -> None:

@@ -1,14 +1,19 @@
 """What a command says: sentences for people on stdout, one JSON object as the last line with --json, progress on a terminal."""
 
 import json
+import re
+import shlex
 import shutil
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final, TextIO
 
 from node.exits import Unavailable, Usage, reason
+
+_SUGGESTION: Final = re.compile(r"(?:`|: +|^ +)lucid-node (?![^`]*--(?:home|help))\w")
 
 
 @dataclass
@@ -18,11 +23,35 @@ class Console:
     as_json: bool = False
     out: TextIO = field(default_factory=lambda: sys.stdout)
     err: TextIO = field(default_factory=lambda: sys.stderr)
+    has_suggested: bool = field(default=False, init=False)
+    """Whether a command without --home was suggested to the user."""
+    _on_failure: Callable[[OSError], None] | None = field(default=None, init=False, repr=False)
+
+    @contextmanager
+    def deferring_failures(self, notify: Callable[[], None]) -> Iterator[None]:
+        """Call `notify` when stdout cannot be written, and raise only at the end, so that the work can finish first."""
+        failures = list[OSError]()
+
+        def defer(error: OSError) -> None:
+            failures.append(error)
+            notify()
+
+        before, self._on_failure = self._on_failure, defer
+        try:
+            yield
+        finally:
+            self._on_failure = before
+        if failures:
+            raise _write_failure(failures[0])
 
     def say(self, sentence: str = "") -> None:
         """A line for people."""
         if not self.as_json:
+            self._note_suggestion(sentence)
             self._print(_shown(sentence))
+
+    def _note_suggestion(self, sentence: str) -> None:
+        self.has_suggested |= _SUGGESTION.search(sentence) is not None
 
     def result(self, facts: Mapping[str, object]) -> None:
         """The facts as one JSON object on a line of its own, if that was asked for; bytes become lowercase hex."""
@@ -34,10 +63,10 @@ class Console:
     def _print(self, text: str) -> None:
         try:
             print(text, file=self.out, flush=True)
-        except BrokenPipeError:
-            raise
         except OSError as error:
-            raise Unavailable(f"what this command says cannot be written: {reason(error)}") from error
+            if self._on_failure is None:
+                raise _write_failure(error) from None
+            self._on_failure(error)
 
     @property
     def is_live(self) -> bool:
@@ -51,8 +80,9 @@ class Console:
         return len(lines)
 
     def warn(self, sentence: str) -> None:
-        """A line on stderr, whatever the form of the output."""
-        print(_shown(sentence), file=self.err, flush=True)
+        """Print a line on stderr, whatever the form of the output. A closed stderr does not interrupt the work."""
+        self._note_suggestion(sentence)
+        _try_write(self.err, f"{_shown(sentence)}\n")
 
     def agrees(self, question: str, undone: str, *, yes: bool) -> bool:
         """Whether the owner says yes, on a terminal or beforehand by `--yes`; raises Usage where nobody can be asked."""
@@ -76,6 +106,17 @@ class Console:
     def progress(self, what: str, unit: str = "B", total: int | None = None) -> "Progress":
         """A progress line on stderr, if that is a terminal."""
         return Progress(what, unit, total, self.err if self.err.isatty() else None)
+
+
+def _write_failure(error: OSError) -> Exception:
+    if isinstance(error, BrokenPipeError):
+        return error
+    return Unavailable(f"what this command says cannot be written: {reason(error)}")
+
+
+def _try_write(stream: TextIO, text: str) -> None:
+    with suppress(OSError):
+        print(text, end="", file=stream, flush=True)
 
 
 _SHOWN: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\n\t"}
@@ -113,20 +154,24 @@ class Progress:
         rate = done / elapsed
         left = f", {clock((self.total - done) / rate)} left" if self.total and rate else ""
         share = f" of {size(self.total)}" if self.total else ""
-        print(
-            f"\r\x1b[K{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}", end="", file=self.out, flush=True
-        )
+        _try_write(self.out, f"\r\x1b[K{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}")
 
     def tell(self, text: str) -> None:
         """Show a line of the caller's own words, as much of it as the terminal has room for."""
         if self.out is not None:
             self.shown = time.monotonic()
-            print(f"\r\x1b[K{text[: shutil.get_terminal_size().columns - 1]}", end="", file=self.out, flush=True)
+            _try_write(self.out, f"\r\x1b[K{text[: shutil.get_terminal_size().columns - 1]}")
 
     def end(self) -> None:
         """Wipe the line."""
         if self.out is not None and self.shown:
-            print("\r\x1b[K", end="", file=self.out, flush=True)
+            _try_write(self.out, "\r\x1b[K")
+
+
+def shell_word(name: object) -> str:
+    """Format a file name for a suggested command, so that neither the shell nor the option parser misreads it."""
+    text = str(name)
+    return shlex.quote(f"./{text}" if text.startswith("-") else text)
 
 
 def size(count: float) -> str:

@@ -21,6 +21,7 @@ from node.sessions.pausing import PAUSE, RESUME, ask
 from node.sessions.recorder import DesktopOptions, Figures, Recorder, Subject
 from node.sessions.recording import Beside, record
 from node.settings import Config
+from node.stopping import is_ignored, terminal_signals, wait_disconnected
 from node.store import Busy
 from node.store.moving import ClusterAway
 from node.wallet.passphrases import unlock
@@ -32,7 +33,18 @@ from pipeline.sealing.chunk import Bounds
 
 def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node record`."""
+    if args.input is not None:
+        _refuse_screen_options(args)
     return guarded(partial(record_with, args, home, console))
+
+
+def _refuse_screen_options(args: argparse.Namespace) -> None:
+    given = [f"--{name}" for name in ("monitor", "window", "fps", "encoder", "audit") if getattr(args, name)]
+    given += ["--sound"] if args.sound not in {None, "off"} else []
+    if given:
+        raise Usage(
+            f"--input records bytes as they are, so options for a screen do not apply: remove {', '.join(given)}"
+        )
 
 
 async def record_with(args: argparse.Namespace, home: Home, console: Console, beside: Beside | None = None) -> int:
@@ -54,33 +66,38 @@ async def _record_into(
 ) -> int:
     recorder, manifest = Recorder(), None
     subject = await _subject(recorder, args, home.config())
+    # A file or a pipe ends by itself. A screen must not be recorded unnoticed, unless nohup asked for that.
+    is_attended = subject.can_pause and not is_ignored(signal.SIGHUP)
 
     def begun(session: SessionId) -> None:
         console.say(f"Recording session {session.hex()}")
         if subject.can_pause:
             console.say("Ctrl-C ends it; Ctrl-Z or `lucid-node pause` pauses it, fg or `lucid-node resume` goes on.")
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(_signals, recorder, nursery.cancel_scope, console)
-        if args.duration is not None:
-            nursery.start_soon(_stop_after, args.duration, recorder, subject)
-        if subject.can_pause:
-            nursery.start_soon(_suspended, recorder)
-        manifest = await record(
-            recorder,
-            subject,
-            home,
-            secrets,
-            lambda session: HomeLedger(home, session, tell=console.warn),
-            bounds=Bounds(*args.chunk_bytes) if args.chunk_bytes else Bounds(),
-            begun=begun,
-            beside=beside or partial(_show, subject, console),
-            warn=console.warn,
-        )
-        nursery.cancel_scope.cancel()
-    if manifest is None:
-        raise Unavailable("stopped at once: `lucid-node recover` closes this session with what its journals hold")
-    return _report(manifest, recorder, secrets, console)
+    with console.deferring_failures(recorder.stop.set if is_attended else lambda: None):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_signals, recorder, nursery.cancel_scope, console)
+            if args.duration is not None:
+                nursery.start_soon(_stop_after, args.duration, recorder, subject)
+            if subject.can_pause:
+                nursery.start_soon(_suspended, recorder)
+            if is_attended:
+                nursery.start_soon(_stop_when_disconnected, recorder, console)
+            manifest = await record(
+                recorder,
+                subject,
+                home,
+                secrets,
+                lambda session: HomeLedger(home, session, tell=console.warn),
+                bounds=Bounds(*args.chunk_bytes) if args.chunk_bytes else Bounds(),
+                begun=begun,
+                beside=beside or partial(_show, subject, console),
+                warn=console.warn,
+            )
+            nursery.cancel_scope.cancel()
+        if manifest is None:
+            raise Unavailable("stopped at once: `lucid-node recover` closes this session with what its journals hold")
+        return _report(manifest, recorder, secrets, console)
 
 
 async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config) -> Subject:
@@ -190,13 +207,24 @@ def line_of(recorder: Recorder, *, has_pictures: bool) -> str:
 
 
 async def _signals(recorder: Recorder, scope: trio.CancelScope, console: Console) -> None:
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        async for _ in signals:
-            if recorder.stop.is_set():
-                scope.cancel()  # asked twice: leave at once, the journals keep what is open
-                return
-            console.warn("stopping: sealing what is open")
-            recorder.stop.set()
+    """Seal the session at the first signal; abandon that only after a second Ctrl-C or SIGTERM."""
+    from_terminal, was_requested = terminal_signals(), False
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, *from_terminal) as signals:
+        async for number in signals:
+            # A closing terminal sends several SIGHUPs, and a logout adds SIGTERM: none of that is a second request.
+            if number not in from_terminal:
+                if was_requested:
+                    scope.cancel()  # the journals keep what is open
+                    return
+                was_requested = True
+            if not recorder.stop.is_set():
+                console.warn("stopping: sealing what is open")
+                recorder.stop.set()
+
+
+async def _stop_when_disconnected(recorder: Recorder, console: Console) -> None:
+    await wait_disconnected(console.out)
+    recorder.stop.set()
 
 
 async def _suspended(recorder: Recorder) -> None:

@@ -9,6 +9,7 @@ import trio
 
 from consensus.ids import SessionId
 from node.config import Home
+from node.exits import Ended
 from node.sessions.open_home import folder_of, recording
 from node.sessions.pausing import obey
 from node.sessions.recorder import Recorder, Subject, terms
@@ -53,6 +54,15 @@ async def record(
     session = agreed.opening.session
     folder = folder_of(home, session)
     places = Places(chunks, ledger_of(session), folder)
+    failures = list[Exception]()
+
+    async def run_beside() -> None:
+        try:
+            await beside(recorder, agreed.opening, folder)
+        except* (OSError, Ended) as group:  # such as a read from a closed terminal: seal first, then report it
+            failures.append(group)
+            recorder.stop.set()
+
     with recording(folder):
         if subject.policy is not None:
             signed = sign_policy(subject.policy, secrets.identity, agreed.opening.network)
@@ -61,7 +71,7 @@ async def record(
         async with trio.open_nursery() as nursery:
             if subject.can_pause:
                 nursery.start_soon(obey, recorder, folder)
-            nursery.start_soon(beside, recorder, agreed.opening, folder)
+            nursery.start_soon(run_beside)
             nursery.start_soon(watch_room, chunks, warn)
             manifest = await recorder.record(agreed, places, subject, partial(begun, session))
             nursery.cancel_scope.cancel()
@@ -72,4 +82,6 @@ async def record(
         warn(
             f"this session's records wait in {folder}: it is listed once the node answers, or `lucid-node recover` ran"
         )
+    if failures:
+        raise failures[0]
     return manifest

@@ -1,10 +1,31 @@
 """Recording a session, and closing what was interrupted."""
 
 import argparse
+from typing import Any, Final
 
 from node.hosting.rights import RIGHTS
-from node.parsing import chunk_bytes, duration, file_name, fps, screen
+from node.parsing import chunk_bytes, duration, file_name, fps, line, screen
 from node.words import Add
+
+NAME_CHARACTERS_MAX: Final = 40
+
+
+class _Once(argparse.Action):
+    """An option that limits what is recorded or allowed, so that dropping a value would expose more than was chosen."""
+
+    def __call__(self, _parser: object, namespace: argparse.Namespace, value: Any, _option: object = None) -> None:
+        if not value.strip():
+            raise argparse.ArgumentError(self, "is empty: give it a value, or leave it out")
+        if getattr(namespace, self.dest, None) not in {None, value}:
+            raise argparse.ArgumentError(self, "is given twice, but only one value can apply: remove one")
+        setattr(namespace, self.dest, value)
+
+
+def _display_name(text: str) -> str:
+    name = line(text)
+    if not 0 < len(name) <= NAME_CHARACTERS_MAX or not name.isprintable():
+        raise argparse.ArgumentTypeError(f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters on one line")
+    return name
 
 
 def policies(add: Add) -> None:
@@ -19,15 +40,24 @@ def recording(add: Add) -> None:
         "record", "record a session until it is stopped (Ctrl-C, SIGTERM) or its input ends", "record:run_record"
     )
     what = made.add_mutually_exclusive_group()
-    what.add_argument("--display", metavar=":N", help="the X display to record (DISPLAY)")
-    what.add_argument("--input", metavar="FILE", help="record these bytes instead of a screen; - is stdin")
+    what.add_argument("--display", action=_Once, metavar=":N", help="the X display to record (DISPLAY)")
+    what.add_argument(
+        "--input", action=_Once, metavar="FILE", help="record these bytes instead of a screen; - is stdin"
+    )
     part = made.add_mutually_exclusive_group()
-    part.add_argument("--monitor", metavar="NAME", help="one monitor alone: its name, its number from 1, or primary")
-    part.add_argument("--window", metavar="TITLE", help="one window alone: its title, a part of it, or its id")
+    part.add_argument(
+        "--monitor", action=_Once, metavar="NAME", help="one monitor alone: its name, its number from 1, or primary"
+    )
+    part.add_argument(
+        "--window", action=_Once, metavar="TITLE", help="one window alone: its title, a part of it, or its id"
+    )
     made.add_argument("--duration", type=duration, metavar="TIME", help="stop after 90, 90s, 5m or 2h")
     made.add_argument("--fps", type=fps, metavar="N", help="frames a second, 1 to 60 (setting record.fps, 15)")
     made.add_argument(
-        "--encoder", metavar="NAME", help="one of FFmpeg's H.264 encoders; auto takes the first that works"
+        "--encoder",
+        action=_Once,
+        metavar="NAME",
+        help="one of FFmpeg's H.264 encoders; auto takes the first that works",
     )
     made.add_argument(
         "--audit", action=argparse.BooleanOptionalAction, help="record key classes, focus, clipboard owner"
@@ -55,7 +85,7 @@ def sharing(add: Add) -> None:
         "share:share",
     )
     what = made.add_mutually_exclusive_group()
-    what.add_argument("--display", metavar=":N", help="the X display to share (DISPLAY)")
+    what.add_argument("--display", action=_Once, metavar=":N", help="the X display to share (DISPLAY)")
     what.add_argument(
         "--fresh",
         nargs="?",
@@ -65,14 +95,18 @@ def sharing(add: Add) -> None:
         help="instead of yours a desktop of its own, which ends with the session (1280x720)",
     )
     made.add_argument("--rdp", action="store_true", help="a fresh desktop to which RDP clients may come, too")
-    made.add_argument("--monitor", metavar="NAME", help="one monitor alone: its name, its number from 1, or primary")
+    made.add_argument(
+        "--monitor", action=_Once, metavar="NAME", help="one monitor alone: its name, its number from 1, or primary"
+    )
     made.add_argument(
         "--allow",
         action="append",
         choices=RIGHTS,
         help="from the beginning; else at the terminal",
     )
-    made.add_argument("--policy", metavar="FILE", help="what can be allowed at all; `policy check` tells what it says")
+    made.add_argument(
+        "--policy", action=_Once, metavar="FILE", help="what can be allowed at all; `policy check` tells what it says"
+    )
     made.add_argument("--for", dest="guests", metavar="NODE", action="append", help="who may come; can be repeated")
     made.add_argument("--visit-lasts", type=duration, metavar="TIME", help="how long a guest may stay")
     made.add_argument(
@@ -103,6 +137,12 @@ def sharing(add: Add) -> None:
         help="instead: by an agreement and its phrase, by its number or the host's first digits where there are several",
     )
     made.add_argument("--rdp", action="store_true", help="not in a browser: open a port here for your own RDP client")
+    made.add_argument(
+        "--name",
+        type=_display_name,
+        metavar="NAME",
+        help="show this name to the owner, as unverified text (default: none)",
+    )
     made.add_argument("--no-browser", dest="browser", action="store_false", help="only say where the page is")
     made = add("again", "list the agreements by which guests come to a desktop once more, or end one", "again:again")
     made.add_argument("--end", metavar="NUMBER", help="end this one, by its number or the other's first digits")

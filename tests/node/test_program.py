@@ -125,6 +125,7 @@ def test_usage_errors_are_one_sentence_and_json(capsys: pytest.CaptureFixture[st
 SLOW = """
 import signal, sys, threading, time, trio
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # also where the tests run under nohup
+signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 from node import cli, program
 from node.commands import play
 from node.output import output
@@ -172,7 +173,7 @@ def signalled(work: str, by: signal.Signals, folder: Path) -> tuple[int, str, st
 
 @pytest.mark.component
 @pytest.mark.parametrize("work", ["blocking", "in_trio"])
-@pytest.mark.parametrize("by", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("by", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT])
 def test_a_signal_ends_a_command_tidily(work: str, by: signal.Signals, tmp_path: Path) -> None:
     assert signalled(work, by, tmp_path) == (UNAVAILABLE, "", "lucid-node: interrupted\n")
     assert os.listdir(tmp_path) == []

@@ -1,0 +1,40 @@
+"""Options of `record`, `share` and `connect` are obeyed or refused, never ignored."""
+
+from pathlib import Path
+
+import pytest
+
+from node.cli import parser
+from node.exits import Usage
+from tests.node.test_cli import Typed, home, passphrase, typed
+
+__all__ = ["home", "passphrase", "typed"]
+
+
+@pytest.mark.component
+def test_screen_options_are_refused_for_a_file(home: Path, typed: Typed, passphrase: Path) -> None:
+    record = ("record", "--input", str(passphrase))
+    for option in ("--monitor=1", "--window=a", "--fps=15", "--encoder=auto", "--audit", "--sound=mic"):
+        code, facts, _ = typed(*record, option)
+        assert (code, facts["error"].endswith(f"remove {option.partition('=')[0]}")) == (2, True)
+    assert typed(*record, "--no-audit", "--sound", "off")[0] == 0
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        *[["record", option, ""] for option in ("--window", "--monitor", "--display", "--encoder")],
+        *[["share", option, " "] for option in ("--monitor", "--display")],
+        *[["record", option, "a", option, "b"] for option in ("--window", "--monitor", "--input")],
+        ["share", "--policy", "a", "--policy", "b"],
+        *[["connect", "--name", name] for name in ("", "x" * 41, "Ann\nBob", "\x1b[2J")],
+    ],
+)
+def test_a_value_that_cannot_be_obeyed_is_refused(words: list[str]) -> None:
+    with pytest.raises(Usage, match=words[1]):
+        parser().parse_args(words)
+
+
+def test_a_guest_has_no_name_unless_one_is_given() -> None:
+    assert parser().parse_args(["connect"]).name is None
+    assert parser().parse_args(["connect", "--name", "é" * 40]).name == "é" * 40

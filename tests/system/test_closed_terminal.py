@@ -1,0 +1,118 @@
+"""However the terminal of `record` or `share` goes away, the session is sealed and the command ends."""
+
+import os
+import pty
+import signal
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.terms.network_file import Carrier
+from node.testbed.devnet import devnet
+from pipeline.sources.desktop import virtual_display
+from tests.system.homes import connected, typed, typed_here
+from tests.system.waiting import within
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def home() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="ct-") as name:
+        typed_here(Path(name), "init", "--insecure-plaintext-keys")
+        yield Path(name)
+
+
+class Terminal:
+    """The far end of a command's terminal or pipe."""
+
+    def __init__(self, process: trio.Process, stream: trio.lowlevel.FdStream) -> None:
+        self.process, self.stream, self.printed = process, stream, ""
+
+    async def until(self, text: str) -> None:
+        with within(lambda: f"no {text!r} in {self.printed!r}"):
+            while text not in self.printed:
+                more = b""
+                with suppress(trio.BrokenResourceError):  # a terminal reports its end as an error
+                    more = await self.stream.receive_some()
+                assert more, self.printed
+                self.printed += more.decode(errors="replace")
+
+    async def exit_code(self) -> int:
+        with within(lambda: f"still running after {self.printed!r}"):
+            return await self.process.wait()
+        raise AssertionError
+
+
+@asynccontextmanager
+async def started(home: Path, *words: str, how: str = "terminal") -> AsyncIterator[Terminal]:
+    """Run a command on its controlling terminal, on one that sends no SIGHUP, with SIGHUP ignored, or into a pipe."""
+    ours, theirs = os.pipe() if how == "pipe" else pty.openpty()
+    prefix = ["env", "--default-signal=HUP,QUIT", *(["--ignore-signal=HUP"] if how == "nohup" else [])]
+    prefix += ["setsid", "--ctty"] if how in {"terminal", "nohup"} else []
+    command = [*prefix, sys.executable, "-m", "node", "--home", str(home), *words]
+    with open(os.devnull, "rb") as nothing:
+        stdin = nothing.fileno() if how == "pipe" else theirs
+        process = await trio.lowlevel.open_process(command, stdin=stdin, stdout=theirs, stderr=theirs)
+    os.close(theirs)
+    try:
+        async with trio.lowlevel.FdStream(ours) as stream:
+            yield Terminal(process, stream)
+    finally:
+        process.kill()
+        with trio.CancelScope(shield=True):
+            await process.wait()
+
+
+async def is_sealed(home: Path) -> bool:
+    return (await typed(home, "verify", "last"))["complete"] is True
+
+
+@pytest.mark.parametrize("how", ["terminal", "detached", "pipe"])
+async def test_record_is_sealed_when_its_output_closes(home: Path, how: str) -> None:
+    async with virtual_display(320, 240) as display, started(home, "record", "--display", display, how=how) as terminal:
+        await terminal.until("Ctrl-C ends it")
+        await terminal.stream.aclose()
+        assert await terminal.exit_code() in {0, 3}
+    assert await is_sealed(home)
+
+
+@pytest.mark.parametrize("signals", [[signal.SIGQUIT], [signal.SIGTERM, signal.SIGHUP]], ids=["quit", "logout"])
+async def test_record_is_sealed_after_signals_that_are_one_request(home: Path, signals: list[signal.Signals]) -> None:
+    async with virtual_display(320, 240) as display, started(home, "record", "--display", display) as terminal:
+        await terminal.until("Ctrl-C ends it")
+        for number in signals:
+            terminal.process.send_signal(number)
+        await terminal.until("Check it")
+        assert await terminal.exit_code() == 0
+    assert await is_sealed(home)
+
+
+async def test_with_hangups_ignored_the_recording_continues(home: Path) -> None:
+    async with virtual_display(320, 240) as display:
+        async with started(home, "record", "--display", display, how="nohup") as terminal:
+            await terminal.until("Ctrl-C ends it")
+            await terminal.stream.aclose()
+            assert (await typed(home, "pause"))["changed"]
+            assert (await typed(home, "resume"))["changed"]
+            terminal.process.terminate()
+            await terminal.exit_code()
+        assert await is_sealed(home)
+
+
+async def test_share_is_sealed_when_its_terminal_closes() -> None:
+    with tempfile.TemporaryDirectory(prefix="ct-") as name:
+        async with devnet(Path(name), 2, Carrier.LOOPBACK) as net, virtual_display(320, 240) as display:
+            await connected(net)
+            home = net.nodes[0].home.path
+            for how in ("terminal", "detached"):
+                async with started(home, "share", "--display", display, how=how) as terminal:
+                    await terminal.until("lucid-node connect ")
+                    await terminal.stream.aclose()
+                    assert await terminal.exit_code() in {0, 3}
+                assert await is_sealed(home), how
