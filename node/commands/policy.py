@@ -5,34 +5,62 @@ from dataclasses import replace
 
 from consensus.ids import NodeId
 from node.config import Home
-from node.console import Console
+from node.console import Console, clock
 from node.exits import DONE, Usage
 from node.hosting.policy import FREE, in_words
-from node.hosting.policy_file import read_policy
+from node.hosting.policy_file import parsed_entries, read_policy
 from node.terms.joined import network_of
-from pipeline.proofs.policy import Policy, policy_digest
+from pipeline.proofs.policy import ENTRIES_MAX, Policy, policy_digest
 
 
 def check(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node policy check FILE`."""
-    policy = read_policy(args.file)
-    told = policy_digest(policy, network_of(home)).hex()
+    warnings = list[str]()
+    policy = read_policy(args.file, warnings.append)
+    digest, entries = policy_digest(policy, network_of(home)).hex(), parsed_entries(policy)
+    console.say("Entries, one per line:")
+    for setting, values in entries.items():
+        for value in values:
+            console.say(f"  {setting:<20} {value}")
+    if policy.covered or policy.applications:
+        console.say("A window pattern matches a whole class or title: write *bank* to match a part.")
+    console.say()
     for sentence in in_words(policy):
         console.say(sentence)
-    console.say(f"A session that is shared under it names it as {told}.")
-    console.result({"policy": told, "words": [*in_words(policy)]})
+    console.say(f"A session that is shared under it names it as {digest}.")
+    _print_warnings(args.file, warnings, console)
+    console.result({"policy": digest, "words": [*in_words(policy)], "entries": entries, "warnings": warnings})
     return DONE
 
 
-def chosen(args: argparse.Namespace) -> Policy | None:
-    """What `share` was told with --policy, --for and --visit-lasts, None for nothing of it; raises Usage."""
+def chosen(args: argparse.Namespace, console: Console | None = None) -> Policy | None:
+    """Combine --policy, --for and --visit-lasts of `share` and print any warnings; None without these. Raises Usage."""
     if not (args.policy or args.guests or args.visit_lasts):
         return None
-    policy = read_policy(args.policy) if args.policy else FREE
+    warnings = list[str]()
+    policy = read_policy(args.policy, warnings.append) if args.policy else FREE
+    _print_warnings(args.policy, warnings, console or Console())
     guests = tuple(sorted({NodeId(bytes.fromhex(one)) for one in args.guests or ()}))
+    if len(guests) > ENTRIES_MAX:
+        raise Usage(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
     if policy.guests and (others := [one.hex() for one in guests if one not in policy.guests]):
         raise Usage(f"{args.policy} does not let {', '.join(others)} come: add them there, or leave --for away")
     if beyond := [right for right in args.allow or () if right not in policy.rights]:
         raise Usage(f"{args.policy} never allows {', '.join(beyond)}: leave it out of --allow")
-    visit_s = min([one for one in (policy.visit_s, round(args.visit_lasts or 0)) if one], default=0)
-    return replace(policy, guests=guests or policy.guests, visit_s=visit_s)
+    return replace(policy, guests=guests or policy.guests, visit_s=_visit_seconds(args, policy))
+
+
+def _visit_seconds(args: argparse.Namespace, policy: Policy) -> int:
+    if args.visit_lasts is None:
+        return policy.visit_s
+    seconds: int = round(args.visit_lasts)
+    if not seconds:  # zero would be signed as "no limit"
+        raise Usage("--visit-lasts is less than a second: give a longer time, such as 30m")
+    if 0 < policy.visit_s < seconds:
+        raise Usage(f"{args.policy} ends a visit after {clock(policy.visit_s)}: shorten --visit-lasts, or leave it out")
+    return seconds
+
+
+def _print_warnings(file: str, warnings: list[str], console: Console) -> None:
+    for warning in warnings:
+        console.warn(f"warning: {file}: {warning}")

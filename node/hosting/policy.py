@@ -1,6 +1,7 @@
 """What a signed policy means at a desktop, and in words: for its owner, his guests and auditors."""
 
 import json
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from fnmatch import fnmatchcase
@@ -13,6 +14,9 @@ from node.hosting.rights import RIGHTS
 from pipeline.proofs.policy import Hours, Policy
 
 DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
+EVERY_DAY: Final = 0b1111111
+_MISLEADING: Final = re.compile("[\u201c-\u201f\u202a-\u202e\u2066-\u2069]")
+"""Characters that look like the end of a quotation, or reorder the text around them."""
 
 FREE: Final = Policy(RIGHTS, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
 """Nothing is forbidden, and nothing is allowed until the owner says so: what holds without a policy."""
@@ -49,7 +53,7 @@ def unwelcome(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
     if policy.guests and node not in policy.guests:
         return f"the policy of this desktop names who may come, and your node {node.hex()} is not among them"
     if not is_open(policy, now):
-        return f"guests may be at this desktop {', '.join(map(_hours, policy.hours))} ({policy.clock})"
+        return f"guests may be at this desktop {'; '.join(map(hours_text, policy.hours))} ({policy.clock})"
     if policy.visit_s and now - came >= 1000 * policy.visit_s:
         return f"a visit to this desktop ends after {clock(policy.visit_s)}"
     return ""
@@ -81,29 +85,40 @@ def _sentences(policy: Policy) -> Iterator[str]:
         yield f"They never get: {', '.join(never)}."
     yield f"From the start they have: {', '.join(policy.begin) or 'nothing'}."
     if policy.files or policy.no_files or policy.file_bytes:
-        rules = [f"only {', '.join(policy.files)}"] * bool(policy.files)
-        rules += [f"never {', '.join(policy.no_files)}"] * bool(policy.no_files)
+        rules = [f"only {_listed(policy.files)}"] * bool(policy.files)
+        rules += [f"never {_listed(policy.no_files)}"] * bool(policy.no_files)
         rules += [f"{size(policy.file_bytes)} at the most"] * bool(policy.file_bytes)
         yield f"Files that pass: {'; '.join(rules)}."
     if policy.guests:
         yield f"Only these nodes may come: {', '.join(one.hex() for one in policy.guests)}."
     if policy.hours:
-        yield f"Guests may be here {', '.join(map(_hours, policy.hours))} ({policy.clock})."
+        yield f"Guests may be here {'; '.join(map(hours_text, policy.hours))} ({policy.clock})."
     if policy.visit_s:
         yield f"A visit ends after {clock(policy.visit_s)}."
     if policy.covered:
-        yield f"Windows that nobody sees, but as stripes: {', '.join(policy.covered)}."
+        yield f"Windows that nobody sees, but as stripes: {_listed(policy.covered)}."
     if policy.applications:
         others = "; the session ends when another one comes to the front" if policy.ends else ""
-        yield f"Only these applications are seen: {', '.join(policy.applications)}{others}."
+        yield f"Only these applications are seen: {_listed(policy.applications)}{others}."
     if policy.zones:
-        zones = ", ".join([f"{one.width}×{one.height} from {one.x}, {one.y}" for one in policy.zones])
+        zones = "; ".join([f"{one.width}×{one.height} from {one.x}, {one.y}" for one in policy.zones])
         yield f"Parts of the screen that nobody sees: {zones}."
 
 
-def _hours(hours: Hours) -> str:
+def quoted(pattern: str) -> str:
+    """Quote a pattern so that nothing in it can be mistaken for the boundary between two entries."""
+    return _MISLEADING.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(pattern, ensure_ascii=False))
+
+
+def _listed(patterns: tuple[str, ...]) -> str:
+    return ", ".join(map(quoted, patterns))
+
+
+def hours_text(hours: Hours) -> str:
+    """Format one entry of the visiting hours, always with its days."""
     days = [day for bit, day in enumerate(DAYS) if hours.days >> bit & 1]
-    return f"{'' if len(days) == 7 else ' '.join(days) + ' '}{_minute(hours.first)}–{_minute(hours.end)}"
+    overnight = " the next day" if 0 < hours.end <= hours.first else ""
+    return f"{'every day' if len(days) == 7 else ' '.join(days)} {_minute(hours.first)}–{_minute(hours.end)}{overnight}"
 
 
 def _minute(minute: int) -> str:

@@ -1,8 +1,8 @@
-"""A policy as people write it: a file of sections and settings, read with every mistake named by its line."""
+"""Read a policy file: sections and settings, with every mistake and warning named by its line."""
 
 import re
 from argparse import ArgumentTypeError
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -10,29 +10,39 @@ from zoneinfo import ZoneInfo
 
 from consensus.ids import NodeId
 from consensus.records import pack
+from node.console import clock, size
 from node.exits import Usage
-from node.hosting.policy import DAYS, FREE
+from node.hosting.policy import FREE, hours_text, quoted
+from node.hosting.policy_hours import read_hours
+from node.hosting.policy_lists import PolicyValueError, Warn, class_patterns, entries, file_patterns, window_patterns
 from node.hosting.rights import RIGHTS
 from node.input import contents
-from node.parsing import decoded, duration, key, line, settings
+from node.parsing import SCREEN_MAX, decoded, duration, key, line, settings
 from node.parsing import size as bytes_of
 from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
 
 TEXT_BYTES_MAX: Final = 1 << 17
-_QUOTES: Final = "\"'`“”„‘’«» "
-_HOURS: Final = re.compile(
-    r"(?:([a-z]+)(?:\s*[-–]\s*([a-z]+))?,?\s+)?(\d{1,2})(?:[:.](\d\d))?\s*[-–]\s*(\d{1,2})(?:[:.](\d\d))?"
-)
-_ZONE: Final = re.compile(r"(\d{1,5})\s*[x×]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})")
+_ZONE: Final = re.compile(r"(\d{1,5})\s*[x×*]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})(?:\s+|$)")
+_OPEN_WHEN_EMPTY: Final = {
+    # In the signed record an empty list means "no restriction", the opposite of how it reads.
+    "files": 'remove the line to let all files pass, or write deny = "*" to let none pass',
+    "hours": "remove the line to admit guests at all times, or name the hours",
+    "guests": "remove the line to admit anyone you invite, or name the nodes",
+    "applications": "remove the line to show all applications, or name those to show",
+}
 
 
-def read_policy(name: str) -> Policy:
-    """The policy in a file; raises Usage with all that is wrong in it, each with its line."""
-    return policy_in(contents(name, TEXT_BYTES_MAX, "policy"), name)
+def _ignore(_warning: str) -> None:
+    """Drop a warning."""
 
 
-def policy_in(data: bytes, name: str) -> Policy:
-    """The same of a file's bytes."""
+def read_policy(name: str, warn: Warn = _ignore) -> Policy:
+    """Read a policy file and pass each doubtful entry to `warn`; raise Usage with every mistake and its line."""
+    return policy_in(contents(name, TEXT_BYTES_MAX, "policy"), name, warn)
+
+
+def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
+    """Do the same for the bytes of a file."""
     try:
         text = decoded(data)
         table = settings(text)
@@ -42,38 +52,77 @@ def policy_in(data: bytes, name: str) -> Policy:
     for heading, of in table.items():
         section = _plain(heading)
         if section not in _SECTIONS or not isinstance(of, dict):
-            where = _line(text, heading)
+            where, _ = _line(text, heading)
             wrong.append(f"{where}{heading} is no section; there are {', '.join(f'[{one}]' for one in _SECTIONS)}")
             continue
         for word, value in of.items():
-            where, setting = f"{_line(text, word, heading)}{word}", _SECTIONS[section].get(_plain(word))
+            where, row = _line(text, word, heading)
+            setting = _SECTIONS[section].get(_plain(word))
             if setting is None:
-                wrong.append(f"{where} is no setting of [{section}], which has {', '.join(_SECTIONS[section])}")
+                wrong.append(f"{where}{word} is no setting of [{section}], which has {', '.join(_SECTIONS[section])}")
             elif setting[0] in found:
-                wrong.append(f"{where} is set twice: leave one of the two")
+                wrong.append(f"{where}{word} is set twice: leave one of the two")
             else:
+                warnings = list[str]()
                 try:
-                    found[setting[0]] = _bounded(setting[1](value))
-                except ArgumentTypeError as error:
-                    wrong.append(f"{where}: {error}")
-    rights = found.get("rights", FREE.rights)
-    if beyond := [right for right in found.get("begin", ()) if right not in rights]:
-        wrong.append(
-            f"{_line(text, 'begin', 'rights')}begin: {', '.join(beyond)} is not among the rights that `may` names"
-        )
-    if found.get("ends") and not found.get("applications"):
-        wrong.append(f"{_line(text, 'others', 'screen')}others: without `applications` there are no others")
-    if wrong:
+                    found[setting[0]] = _checked(setting[0], value, setting[1](_unwrapped(value, row), warnings.append))
+                except (ArgumentTypeError, PolicyValueError) as error:
+                    wrong.append(f"{where}{word}: {error}")
+                if setting[0] in {"covered", "no_files"} and re.match(r"[^\"'“„”#]*#\S", row):
+                    warnings.append("everything after # is a comment: put the value in quotes if # is part of a name")
+                for warning in warnings:
+                    warn(f"{where}{word}: {warning}")
+    if wrong := wrong or [*_contradictions(found, text)]:
         raise Usage(f"{name}: " + "; ".join(wrong))
+    if "clock" in found and "hours" not in found:
+        warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may come at all times")
     policy = replace(FREE, **found)
     if len(pack(policy)) > BYTES_MAX:
         raise Usage(f"{name}: it says more than a session can hold: shorten its lists")
     return policy
 
 
-def _bounded(value: object) -> object:
+def parsed_entries(policy: Policy) -> dict[str, list[str]]:
+    """Return the entries of each setting that has any, by `section.setting`."""
+    found = {
+        "rights.may": [*policy.rights],
+        "rights.begin": [*policy.begin],
+        "files.allow": [*policy.files],
+        "files.deny": [*policy.no_files],
+        "files.largest": [size(policy.file_bytes)] if policy.file_bytes else [],
+        "visits.guests": [node.hex() for node in policy.guests],
+        "visits.hours": [hours_text(hours) for hours in policy.hours],
+        "visits.clock": [policy.clock] if policy.hours else [],
+        "visits.longest": [clock(policy.visit_s)] if policy.visit_s else [],
+        "screen.cover": [*policy.covered],
+        "screen.zones": [f"{zone.width}x{zone.height}+{zone.x}+{zone.y}" for zone in policy.zones],
+        "screen.applications": [*policy.applications],
+        "screen.others": ["end" if policy.ends else "cover"] if policy.applications else [],
+    }
+    return {setting: values for setting, values in found.items() if values}
+
+
+def _contradictions(found: Mapping[str, Any], text: str) -> Iterator[str]:
+    rights = found.get("rights", FREE.rights)
+    if beyond := [right for right in found.get("begin", ()) if right not in rights]:
+        yield f"{_line(text, 'begin', 'rights')[0]}begin: {', '.join(beyond)} is not among the rights that `may` names"
+    if "ends" in found and "applications" not in found:
+        where, _ = _line(text, "others", "screen")
+        yield f"{where}others: without `applications` there are no others: name the applications to show"
+
+
+def _unwrapped(value: object, row: str) -> object:
+    """Remove the brackets of a list in a file that is not TOML, where every value is a text."""
+    is_list = isinstance(value, str) and re.match(r"[^=:]*[=:]\s*\[", row)
+    return str(value)[1:].removesuffix("]") if is_list else value
+
+
+def _checked(field: str, written: object, value: object) -> object:
     if isinstance(value, tuple) and len(value) > ENTRIES_MAX:
-        raise ArgumentTypeError(f"it has {len(value)} entries, and the limit is {ENTRIES_MAX}: use several policies")
+        raise PolicyValueError(f"it has {len(value)} entries, and the limit is {ENTRIES_MAX}: use several policies")
+    is_documented = field == "guests" and written == ""
+    if value == () and field in _OPEN_WHEN_EMPTY and not is_documented:
+        raise PolicyValueError(f"an empty list could mean all or none: {_OPEN_WHEN_EMPTY[field]}")
     return value
 
 
@@ -81,122 +130,118 @@ def _plain(word: str) -> str:
     return line(word).lower().replace("-", "_").replace(" ", "_")
 
 
-def _line(text: str, word: str, heading: str = "") -> str:
-    """Where a name stands below a heading, to begin a sentence with."""
+def _line(text: str, word: str, heading: str = "") -> tuple[str, str]:
+    """Find a name below a heading; return a prefix for messages, and the line."""
     inside = not heading
     for number, row in enumerate(text.splitlines(), 1):
         section = re.match(r"\s*\[\s*(.+?)\s*\]", row)
         inside = inside if section is None or not heading else _plain(section[1]) == _plain(heading)
-        if inside and re.match(rf"\W*{re.escape(word)}\b", line(row), 0 if heading else re.IGNORECASE):
-            return f"line {number}: "
-    return ""
+        if inside and re.match(rf"[^\w#;]*{re.escape(word)}\b", line(row), 0 if heading else re.IGNORECASE):
+            return f"line {number}: ", row
+    return "", ""
 
 
 # ------------------------------------------------------------------ values
 
 
-def _texts(value: object) -> list[str]:
-    """The texts of a list, or of one text with commas."""
-    if isinstance(value, dict | bool):
-        raise ArgumentTypeError("write one text, or a list of them")
-    parts = value if isinstance(value, list) else str(value).strip("[] ").split(",")
-    return [part for one in parts if (part := line(str(one)).strip(_QUOTES))]
-
-
 def _one(value: object) -> str:
     if isinstance(value, dict | list | bool):
-        raise ArgumentTypeError("write one text")
+        raise PolicyValueError("write one text")
     return line(str(value))
 
 
-def _rights(value: object) -> tuple[str, ...]:
-    named = [one.lower() for one in _texts(value)]
-    if wrong := [one for one in named if one not in RIGHTS]:
-        raise ArgumentTypeError(f"{', '.join(wrong)} is no right; there are {', '.join(RIGHTS)}")
+def _rights(value: object, _warn: Warn) -> tuple[str, ...]:
+    named = [word for entry in entries(value) for word in re.split(r"\s*[+&|]\s*|\s+", entry.lower()) if word != "and"]
+    if named in (["none"], ["nothing"]):
+        return ()
+    if named == ["all"]:
+        return RIGHTS
+    if wrong := [word for word in named if word not in RIGHTS]:
+        raise PolicyValueError(f"{', '.join(wrong)} is no right; there are {', '.join(RIGHTS)}")
     return tuple(right for right in RIGHTS if right in named)
 
 
-def _patterns(value: object) -> tuple[str, ...]:
-    found = tuple(sorted(set(_texts(value))))
-    if len(found) > ENTRIES_MAX or any(len(one) > 200 for one in found):
-        raise ArgumentTypeError(f"it can have {ENTRIES_MAX} names of 200 characters")
+def _largest(value: object, warn: Warn) -> int:
+    text = _one(value)
+    if len(text) > 30 or not 0 < (count := bytes_of(text)) < 1 << 63:
+        raise PolicyValueError(
+            f'{quoted(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to let no file pass'
+        )
+    if text.isdecimal() and count < 1000:
+        warn(f"{text} has no unit and means {count} bytes: did you mean {text} MB?")
+    return count
+
+
+def _guests(value: object, _warn: Warn) -> tuple[NodeId, ...]:
+    ids = [part for entry in entries(value) for part in re.split(r"(?<=[0-9a-fA-F]{64})\s+", entry)]
+    return tuple(sorted({NodeId(bytes.fromhex(key(part))) for part in ids}))
+
+
+def _hours(value: object, warn: Warn) -> tuple[Hours, ...]:
+    found = read_hours(value)
+    for hours in found:
+        if 0 < hours.end < hours.first < 17 * 60:
+            warn(f"{hours_text(hours)} lasts through the night: for an afternoon, write the end as 17:00 or 5pm")
     return found
 
 
-def _guests(value: object) -> tuple[NodeId, ...]:
-    return tuple(sorted({NodeId(bytes.fromhex(key(one))) for one in _texts(value)}))
+def _longest(value: object, warn: Warn) -> int:
+    text = _one(value)
+    if not (seconds := round(duration(text))):
+        raise PolicyValueError(f"{quoted(text)} is less than a second: write a longer time, such as 30 min")
+    if re.fullmatch(r"\d+:\d+", text) or (re.fullmatch(r"[\d.]+", text) and seconds <= 120):
+        warn(f"{text} has no unit and means {seconds} seconds: write it as 90 min or 2h")
+    return seconds
 
 
-def _day(word: str) -> int:
-    for number, day in enumerate(DAYS):
-        if len(word) >= 2 and day.lower().startswith(word[:3]):
-            return number
-    raise ArgumentTypeError(f"{word!r} is no day: write {', '.join(DAYS)}")
-
-
-def _hours(value: object) -> tuple[Hours, ...]:
-    found = set[tuple[int, int, int]]()
-    for one in _texts(value):
-        spelled = _HOURS.fullmatch(one.lower())
-        if spelled is None:
-            raise ArgumentTypeError(f"{one!r} are no hours: write them as Mon-Fri 08:00-18:00")
-        first, end = (60 * int(spelled[at]) + int(spelled[at + 1] or 0) for at in (3, 5))
-        if first >= 1440 or end > 1440 or first == end or max(spelled[4] or "", spelled[6] or "") >= "60":
-            raise ArgumentTypeError(f"{one!r} are no hours: a day goes from 00:00 to 24:00")
-        days = 127
-        if spelled[1]:
-            begin = _day(spelled[1])
-            last = _day(spelled[2]) if spelled[2] else begin
-            days = sum(1 << (begin + more) % 7 for more in range((last - begin) % 7 + 1))
-        found.add((days, first, end))
-    return tuple(Hours(*one) for one in sorted(found))
-
-
-def _clock(value: object) -> str:
+def _clock(value: object, warn: Warn) -> str:
     name = _one(value)
+    if re.fullmatch(r"Etc/GMT[+-][1-9]\d?", name):
+        warn(f"{name} has the opposite sign of the usual UTC offset: name a city, such as Europe/Berlin")
     with suppress(KeyError, ValueError, OSError):  # it is no name, or none that this machine knows
-        return name if name == "UTC" else ZoneInfo(name).key
-    raise ArgumentTypeError(f"{value!r} is no time zone that this machine knows: write it as Europe/Berlin, or UTC")
+        return "UTC" if name.upper() == "UTC" else ZoneInfo(name).key
+    raise PolicyValueError(f"{value!r} is no time zone that this machine knows: write it as Europe/Berlin, or UTC")
 
 
-def _zones(value: object) -> tuple[Zone, ...]:
+def _zones(value: object, warn: Warn) -> tuple[Zone, ...]:
     found = set[tuple[int, int, int, int]]()
-    for one in _texts(value):
-        spelled = _ZONE.fullmatch(one.lower())
-        if spelled is None or not int(spelled[1]) * int(spelled[2]):
-            raise ArgumentTypeError(f"{one!r} is no part of a screen: write WIDTHxHEIGHT+X+Y, as 300x40+0+0")
-        width, height, x, y = map(int, spelled.groups())
-        found.add((x, y, width, height))
-    return tuple(Zone(*one) for one in sorted(found))
+    for entry in entries(value):
+        zones = [tuple(map(int, numbers)) for numbers in _ZONE.findall(entry.lower())]
+        if _ZONE.sub("", entry.lower()) or not all(width * height for width, height, _, _ in zones):
+            raise PolicyValueError(f"{entry!r} is no part of a screen: write WIDTHxHEIGHT+X+Y, as 300x40+0+0")
+        if any(max(x, y) >= SCREEN_MAX for _, _, x, y in zones):
+            warn(f"{quoted(entry)} starts outside most screens, where it covers nothing: check X and Y")
+        found |= {(x, y, width, height) for width, height, x, y in zones}
+    return tuple(Zone(*numbers) for numbers in sorted(found))
 
 
-def _others(value: object) -> bool:
+def _others(value: object, _warn: Warn) -> bool:
     word = _one(value).lower()
     if word not in {"cover", "end"}:
-        raise ArgumentTypeError(
+        raise PolicyValueError(
             f"{value!r} is neither cover nor end: other applications are covered, or end the session"
         )
     return word == "end"
 
 
-_SECTIONS: Final[Mapping[str, Mapping[str, tuple[str, Callable[[object], Any]]]]] = {
+_SECTIONS: Final[Mapping[str, Mapping[str, tuple[str, Callable[[object, Warn], Any]]]]] = {
     # By section, each setting's name in Policy, and what reads it.
     "rights": {"may": ("rights", _rights), "begin": ("begin", _rights)},
     "files": {
-        "allow": ("files", _patterns),
-        "deny": ("no_files", _patterns),
-        "largest": ("file_bytes", lambda value: bytes_of(_one(value))),
+        "allow": ("files", file_patterns),
+        "deny": ("no_files", file_patterns),
+        "largest": ("file_bytes", _largest),
     },
     "visits": {
         "guests": ("guests", _guests),
         "hours": ("hours", _hours),
         "clock": ("clock", _clock),
-        "longest": ("visit_s", lambda value: round(duration(_one(value)))),
+        "longest": ("visit_s", _longest),
     },
     "screen": {
-        "cover": ("covered", _patterns),
+        "cover": ("covered", window_patterns),
         "zones": ("zones", _zones),
-        "applications": ("applications", _patterns),
+        "applications": ("applications", class_patterns),
         "others": ("ends", _others),
     },
 }

@@ -184,7 +184,7 @@ async def breaks_a_policy(owner: Path, guest: Path, page: Browser, display: str)
     verdict = await typed(owner, "verify", "last")
     assert (verdict["valid"], verdict["complete"], verdict["incidents"]) == (True, False, [verdict["reason"]])
     assert "Chat came to the front" in verdict["reason"]
-    assert "Only these applications are seen: xterm; the session ends" in " ".join(verdict["policy"])
+    assert 'Only these applications are seen: "xterm"; the session ends' in " ".join(verdict["policy"])
 
 
 async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_his_signature(folder: Path) -> None:

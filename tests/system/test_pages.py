@@ -186,7 +186,7 @@ async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> 
         await _handed_to_an_auditor(tab, where, pages[-1])
         await tab.show(f"{where}/policies")
         await tab.send("/policies#new", name="office", cover=LABEL)
-        await tab.says(f"Windows that nobody sees, but as stripes: {LABEL}.")
+        await tab.says(f'Windows that nobody sees, but as stripes: "{LABEL}".')
         await tab.show(f"{where}/keys")
         phrase = {"passphrase": "a phrase of its own"}
         await tab.send("/keys/export", **phrase, again="a phrase of its own", code=new_code(home, secret))

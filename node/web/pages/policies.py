@@ -14,6 +14,7 @@ from fastapi.responses import Response
 from consensus.ids import Network
 from consensus.records import unpack
 from node.config import Home
+from node.console import shell_word
 from node.exits import Ended, Refuted, Unavailable, Usage, reason
 from node.hosting.names import clean
 from node.hosting.policy import in_words
@@ -64,14 +65,17 @@ def _looked(home: Home) -> int | None:
 
 def _told(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, Any]:
     facts = {"name": place.name.removesuffix(SUFFIX), "place": str(place), "digest": "", "words": [], "wrong": ""}
+    facts["argument"] = shell_word(place)
+    warnings = list[str]()
     try:
-        policy = read_policy(str(place))
+        policy = read_policy(str(place), warnings.append)
     except Ended as error:  # somebody has edited it
-        return facts | {"wrong": str(error), "sessions": []}
+        return facts | {"wrong": str(error), "sessions": [], "warnings": []}
     name = policy_digest(policy, network).hex()
     return facts | {
         "digest": name,
         "words": [*in_words(policy)],
+        "warnings": warnings,
         "sessions": held.get(name, {"sessions": []})["sessions"],
     }
 
@@ -111,7 +115,7 @@ def _written(sent: Mapping[str, str]) -> str:
         for word in ("may", "begin"):
             yield f"{word} = {json.dumps([right for right in RIGHTS if sent.get(f'{word} {right}')])}"
         for section, names in SETTINGS.items():
-            given = {name: text for name in names if (text := " ".join(line(sent.get(name, "")).split()))}
+            given = {name: text for name in names if (text := line(sent.get(name, "")))}
             if given:
                 yield f"\n[{section}]"
                 yield from (f"{name} = {json.dumps(text, ensure_ascii=False)}" for name, text in given.items())

@@ -128,8 +128,8 @@ def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
 
 def test_the_words_name_all_that_it_says() -> None:
     text = " ".join(in_words(WANTED))
-    for part in ("never get: copy", "only *.pdf, *.txt; never secret*; 20.0 MB", GUEST.hex(), "Mon 22:00–06:00",
-                 "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)", "2:00:00", "KeePassXC", "firefox; the session ends", "300×40 from 0, 10"):  # fmt: skip
+    for part in ("never get: copy", 'only "*.pdf", "*.txt"; never "secret*"; 20.0 MB', GUEST.hex(), "Mon 22:00–06:00",
+                 "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)", "2:00:00", "KeePassXC", '"firefox"; the session ends', "300×40 from 0, 10"):  # fmt: skip
         assert part in text
 
 
