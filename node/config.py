@@ -124,9 +124,7 @@ class Home:
         """Return the advice for a directory that `backup restore` did not finish; None for any other."""
         if not os.path.exists(self.restoring) or os.path.exists(self.version):
             return None
-        return (
-            f"the restore of {self.path} was interrupted: run the same `lucid-node backup restore` again to finish it"
-        )
+        return f"the restore of {self.path} was interrupted: run the same `lucid-node backup restore DIR` again to finish it"
 
     def check_free(self) -> None:
         """Refuse a place where no home can be made, before anybody is asked for anything.
@@ -218,7 +216,7 @@ class Home:
             raise Unavailable(
                 self.interrupted_restore()
                 or f"{self.path} is no node's home yet: make it one with `lucid-node init`, or after a loss with "
-                "`lucid-node keys import` or `lucid-node backup restore`"
+                "`lucid-node keys import FILE` or `lucid-node backup restore DIR`"
             ) from None
         except OSError as error:
             raise Unavailable(

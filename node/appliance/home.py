@@ -64,7 +64,7 @@ def vault(home: Home) -> Iterator[Finding]:
         if lacks_keys(home):
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
-            mend = "`keys export` with a passphrase, and `keys import` into a new home"
+            mend = "run `lucid-node keys export --out FILE` with a passphrase, then `lucid-node keys import FILE --home NEW_HOME`"
             yield Finding("vault.plaintext", f"the keys lie in the clear, which is for tests only: {mend}")
         elif recovery.is_only_here(recovery.GENERATED):
             yield Finding(

@@ -111,7 +111,7 @@ def described(home: Home, user: str | None, *, closed: bool, versions: Versions 
 
 def require_systemd() -> None:
     """Raises Unavailable where no service can be installed, with what to do instead."""
-    instead = "`service install --print` writes the unit for a machine that has it"
+    instead = "`lucid-node service install --print` writes the unit for a machine that has it"
     if not BOOTED.exists():
         raise Unavailable(
             f"systemd does not run this machine, so `lucid-node run` has to be started another way; {instead}"

@@ -91,7 +91,9 @@ class RecordingBackup:
         """Compare the chunks of the snapshot's sessions with the destination. With `wanted`, a lost chunk is a fault."""
         for session, chunk in self._chunks():
             if chunk is None:
-                self.faults.add(f"a record of session {session.hex()} is damaged: `lucid-node verify` shows which")
+                self.faults.add(
+                    f"a record of session {session.hex()} is damaged: `lucid-node verify SESSION` shows which"
+                )
                 continue
             self._chunk_files.put(chunk.file)
             if session in self._deleted or session not in sessions:

@@ -105,7 +105,7 @@ class Chain:
 
     def _tell_of_window(self, fact: BeginsLater) -> None:
         """No peer has the blocks that this node lacks."""
-        mend = "`lucid-node checkpoint load` a file from a node of the network, or reach one that keeps the whole chain"
+        mend = "`lucid-node checkpoint load FILE` with a file from a node of the network, or reach one that keeps the whole chain"
         self._log.error("chain.begins_later", peer=fact.peer, slot=fact.slot, mend=mend)
 
     async def moved(self) -> None:
@@ -191,7 +191,7 @@ class Chain:
             except KeyError:
                 raise Unavailable(
                     "what the chain's accounts had is gone, and the blocks from which it would follow are not kept here: "
-                    "`lucid-node checkpoint load` a file of another node, which brings it back"
+                    "`lucid-node checkpoint load FILE` with a file of another node, which brings it back"
                 ) from None
 
     # ------------------------------------------------------------------ the head

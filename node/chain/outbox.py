@@ -256,7 +256,9 @@ class Outbox:
                 if call.signed in passed:
                     if not passed[call.signed]:
                         reason = "it may have been made in blocks that this node does not have, so it is not sent again"
-                        self._log.warning("transfer.unknown", reason=reason, mend="look at `lucid-node account`")
+                        self._log.warning(
+                            "transfer.unknown", reason=reason, mend="check the balance with `lucid-node status`"
+                        )
                         await self._end(key, replace(call, name=head, block=final))
                         continue
                     await self._keep(key, _unsigned(call))

@@ -18,7 +18,7 @@ from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import ChainRows, MemoryRows
 from node.chain.execution.index import HEAD
 from node.config import Home
-from node.console import Console, size
+from node.console import Console, shell_word, size
 from node.exits import DONE, Refuted, Unavailable, Usage
 from node.input import contents
 from node.output import output
@@ -52,7 +52,9 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
         data = b"".join(spell([*parts, *_accounts(home, offered)]))
         _checked(law, split(data), "the checkpoint of this home")  # the accounts too, as its recipient will
         file.write(data)
-    console.say(f"Wrote {out}, {size(len(data))}. A newcomer begins there: `lucid-node checkpoint load {out}`.")
+    console.say(
+        f"Wrote {out}, {size(len(data))}. A newcomer begins there: `lucid-node checkpoint load {shell_word(out)}`."
+    )
     return _show(offered, console, out, len(data))
 
 

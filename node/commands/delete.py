@@ -28,7 +28,9 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     ]
     if done:
         total = size(sum(plan["size"] for plan in new))
-        console.say(f"Deleted {counted(len(done), 'session')}, {total}. `lucid-node verify` shows what stays provable.")
+        console.say(
+            f"Deleted {counted(len(done), 'session')}, {total}. `lucid-node verify SESSION` shows what stays provable."
+        )
     before = [{"session": plan["session"], "deletion": plan["deletion"]} for plan in plans if plan["deletion"]]
     console.result({"deleted": done, "deleted_before": before, "bytes": sum(plan["size"] for plan in new)})
     return DONE

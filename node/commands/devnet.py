@@ -10,7 +10,7 @@ import trio
 
 from consensus.replicas.placement import REPLICAS
 from node.config import Home
-from node.console import Console
+from node.console import Console, shell_word
 from node.exits import DONE, Ended, Unavailable, Usage
 from node.terms.network_file import Carrier
 from node.testbed.devnet import LOOK_S, Devnet, devnet
@@ -78,8 +78,8 @@ async def _watch(net: Devnet, console: Console, *, once: bool) -> None:
 def _advise(net: Devnet, console: Console) -> None:
     home = net.nodes[1].home.path
     console.say("Try:")
-    console.say(f"  lucid-node record --home {home} --input FILE")
-    console.say(f"  lucid-node status --home {home}")
+    console.say(f"  lucid-node record --home {shell_word(home)} --input FILE")
+    console.say(f"  lucid-node status --home {shell_word(home)}")
     console.say("Ctrl-C stops them all.")
 
 

@@ -6,7 +6,7 @@ import sys
 from functools import partial
 
 from node.config import Home
-from node.console import Console, size
+from node.console import Console, shell_word, size
 from node.control.repairing import repair_session
 from node.exits import DONE, Refuted, Unavailable, Usage
 from node.output import output
@@ -67,13 +67,13 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     saved = "proof.tar" if args.in_page else args.out
     if args.in_page:
         console.say(f"It checks itself in any browser, offline, and saves its bundle as {saved}.")
-    console.say(f"Anyone checks it: lucid-node verify {saved}")
+    console.say(f"Anyone checks it: lucid-node verify {shell_word(saved)}")
     if page is not None:
         console.say(f"Or opens {page} in a browser and drops the bundle there: that page works offline.")
     if is_playable:
         who = f"The owner of {' or '.join(args.to)}" if args.to else "Whoever has it and the passphrase"
         console.say(f"{who} can watch this session and read its audit trail, and opens no other session with it:")
-        console.say(f"  lucid-node play {saved} --out video.mp4")
+        console.say(f"  lucid-node play {shell_word(saved)} --out video.mp4")
     console.result(
         {
             "session": manifest.session,

@@ -119,7 +119,9 @@ def _package(name: str) -> dict[str, str]:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     found = dict(row.partition(": ")[::2] for row in done.stdout.splitlines())
     if done.returncode or found.get("Package") != "lucid-node":
-        raise Usage(f"{name} is no Debian package of lucid-node: `./lucid release publish --debian OUT` writes one")
+        raise Usage(
+            f"{name} is no Debian package of lucid-node: `./lucid release publish DIR --debian OUT --key FILE` writes one"
+        )
     return found
 
 

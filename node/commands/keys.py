@@ -10,7 +10,7 @@ from typing import Final
 
 from node.appliance import recovery
 from node.config import Home, passphrase_file
-from node.console import Console, counted
+from node.console import Console, counted, shell_word
 from node.control.client import answers
 from node.exits import DONE, NO, Unavailable, Usage, reason
 from node.input import contents
@@ -64,7 +64,7 @@ def export_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         if lacks:
             console.warn(lacks)
         out.write(data)
-    console.say(f"Exported the keys to {args.out}. Try them: `lucid-node keys drill --from {args.out}`.")
+    console.say(f"Exported the keys to {args.out}. Try them: `lucid-node keys drill --from {shell_word(args.out)}`.")
     say_keys(home, secrets, console, {"complete": not lacks})
     return NO if lacks else DONE
 
@@ -92,7 +92,9 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Make a home from exported keys, or with --update add them to its vault."""
     data = contents(args.file, EXPORT_BYTES_MAX, "export of keys")
     if not is_vault(data):
-        raise Usage(f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export` wrote")
+        raise Usage(
+            f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` wrote"
+        )
     if args.update:
         return _update_keys(args, home, console, data)
     if home.vault.exists():
@@ -161,12 +163,12 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
             "Its LUCID and coins stay there until `lucid-node account collect` moves them, beside the running node."
         )
         console.say(
-            "USDT that come to it are shown by `lucid-node wallet`, and sent on by `lucid-node withdraw --from`."
+            "USDT that come to it are shown by `lucid-node wallet`, and sent on by `lucid-node withdraw all --from TRON-ACCOUNT --to ADDRESS`."
         )
     else:
         console.say(f"Sessions are now recorded under master key {len(secrets.masters) - 1}. Older ones keep theirs.")
     console.say(
-        "Exports made before do not hold it: `lucid-node keys export --out FILE`, then `keys drill --from FILE`."
+        "Exports made before do not hold it: `lucid-node keys export --out FILE`, then `lucid-node keys drill --from FILE`."
     )
     say_keys(home, secrets, console)
     return DONE
@@ -183,7 +185,7 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
     if phrase is None:
         raise Usage(
-            "this vault has no passphrase, so anybody can open it: `keys export`, then `keys import` into a home with one"
+            "this vault has no passphrase, so anybody can open it: run `lucid-node keys export --out FILE`, then `lucid-node keys import FILE --home NEW_HOME` with a passphrase"
         )
     seal(home.tpm, phrase)
     if unseal(home.tpm) != phrase:

@@ -14,7 +14,7 @@ from consensus.params import LeaderRule
 from consensus.records import pack
 from node.appliance.machine import free_bytes
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, moment, shell_word
 from node.exits import DONE, Usage
 from node.output import output
 from node.terms.joined import carrier_of, joined, keep, load
@@ -88,7 +88,14 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
         except Malformed as error:
             raise Usage(f"this network cannot be: {error}") from error
         file.write(write_file(signed, _comments(terms)).encode())
-    console.say(f"Wrote {out}. Give it to everybody who shall join: `lucid-node init --network {out}`.")
+    name = shell_word(out)
+    console.say(
+        f"Wrote {out}. Give it to everyone who should join: a new node runs `lucid-node init --network {name}`."
+    )
+    if not home.network.exists():
+        console.say(f"This node has not joined yet: run `lucid-node network join {name}`.")
+    elif terms.sequence > 1:
+        console.say(f"Nodes that have joined already run `lucid-node network update {name}`.")
     _show(signed, terms, console, {"out": str(out)})
     return DONE
 
@@ -157,7 +164,7 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     signed, terms = load(Path(args.file))
     held = joined(home)
     if held is None:
-        raise Usage(f"{home.path} has joined no network: `lucid-node network join {args.file}` does it")
+        raise Usage(f"{home.path} has joined no network: `lucid-node network join {shell_word(args.file)}` does it")
     if terms.network != held.network:
         raise Usage(f"{args.file} is of another network, {terms.network.hex()[:12]}: a home belongs to one for ever")
     if terms == held:

@@ -126,7 +126,9 @@ def take(args: argparse.Namespace) -> TakenOffer:
     except Unavailable as error:
         raise Unavailable(f"{error}; an offer is used once") from error
     except ValueError:
-        raise Usage(f"{args.pair} is no offer to pair a device: make one with `lucid-node pair offer`") from None
+        raise Usage(
+            f"{args.pair} is no offer to pair a device: make one with `lucid-node pair offer --out FILE`"
+        ) from None
     name, sealed = _name(args.name), pairing.read(text)
     found = pairing.unseal(sealed, _code(args.code_file), _now())
     if found.network and args.network:

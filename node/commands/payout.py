@@ -15,7 +15,7 @@ from consensus.rewards.revenue import USDT
 from node.commands.keys import put
 from node.commands.network import write_terms
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, moment, shell_word
 from node.control.client import ask, in_memory
 from node.exits import DONE, NO, Ended, Refuted, Usage
 from node.input import contents
@@ -57,7 +57,7 @@ def found(args: argparse.Namespace, home: Home, console: Console) -> int:
     if terms is None or terms.genesis.author != unlock(home, args.passphrase_file).identity.public:
         raise Refuted("the author of a network's file founds its payouts, and this home is not his")
     if payouts_of(terms) is not None:
-        raise Refuted("this network pays already: `lucid-node network show` says by which accounts")
+        raise Refuted("this network pays already: `lucid-node network show FILE` says by which accounts")
     asked = {
         "usdt": args.usdt,
         "signers": args.signer,
@@ -96,9 +96,9 @@ def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"  {_tron(account)} is due more than a router pays at once, ever: two signers pay him by hand.")
     if workers:
         console.say(
-            f"  {workers} go to people whose nodes work: `lucid-node payout attest {out}` by the compliance key comes first."
+            f"  {workers} go to people whose nodes work: `lucid-node payout attest {shell_word(out)} --approved FILE` by the compliance key comes first."
         )
-    console.say(f"  Then two of the three signers: `lucid-node payout sign {out}`")
+    console.say(f"  Then two of the three signers: `lucid-node payout sign {shell_word(out)}`")
     facts = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
     console.result(facts | {name: made[name] for name in ("later", "too_large")})
     return DONE
@@ -164,7 +164,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     whole = merged([file, BatchFile(file.network, file.batch, (made,))])
     name = _settle(args.file, whole, home, console)
     signed = len(whole.approvals)
-    mend = f"`lucid-node payout send {name}` pays." if signed > 1 else "One more signer is needed."
+    mend = f"`lucid-node payout send {shell_word(name)}` pays." if signed > 1 else "One more signer is needed."
     console.say(f"Signed {len(orders)} transactions by {written(made.signer)}. {mend}")
     console.result({"file": name, "signer": made.signer, "signatures": signed, "transactions": len(orders)})
     return DONE
@@ -238,7 +238,9 @@ def _opened(name: str, home: Home) -> tuple[BatchFile, Payouts]:
     terms = joined(home)
     payouts = None if terms is None else payouts_of(terms)
     if terms is None or payouts is None:
-        raise Usage(f"the network of {home.path} pays nothing out: `lucid-node payout found` is how its author begins")
+        raise Usage(
+            f"the network of {home.path} pays nothing out: `lucid-node payout found --help` shows how its author sets that up"
+        )
     try:
         file = read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))
     except Malformed as error:

@@ -43,7 +43,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     out = args.out or f"{facts['name']}-{made.month}.payroll"
     put(Path(out), Path(facts["file"]).read_bytes())
     console.say(
-        f"Wrote the payroll of MONTH {made.month} to {out}: `lucid-node payroll check` compares it with one's own."
+        f"Wrote the payroll of MONTH {made.month} to {out}: `lucid-node payroll check FILE` compares it with one's own."
     )
     console.result({**facts, "file": out})
     return DONE

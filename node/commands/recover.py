@@ -62,7 +62,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             if lost:
                 console.say(
                     f"INCOMPLETE: the records of {counted(len(lost), 'session are', 'sessions are')} missing: "
-                    "`lucid-node restore --all` or `lucid-node backup restore` may bring them back."
+                    "`lucid-node restore --all` or `lucid-node backup restore DIR` may bring them back."
                 )
             elif not (closed or back or desk.restored or is_lost):
                 console.say("No session was interrupted.")

@@ -12,7 +12,7 @@ from node.appliance.updates import building, debian
 from node.appliance.updates.publishing import KEYS, ReleaseFolder, public, signer
 from node.appliance.updates.releases import Release, RolloutStage, platform_of
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, moment, shell_word
 from node.exits import DONE, Unavailable, Usage, reason
 from node.input import contents
 from node.parsing import key as read_key
@@ -58,7 +58,7 @@ def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
         durable.create(Path(args.file), close(secrets, phrase))
     except OSError as error:
         raise Unavailable(f"{args.file} cannot be written: {reason(error)}") from error
-    console.say(f"{args.file} is a new key. Its public half, for `lucid-node release replace-key`:")
+    console.say(f"{args.file} is a new key. Its public half, for `lucid-node release replace-key DIR OLD NEW`:")
     console.say(f"  {secrets.identity.public.hex()}")
     console.result({"file": args.file, "public": secrets.identity.public})
     return DONE
@@ -130,7 +130,7 @@ def withdraw(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """`lucid-node release withdraw`."""
     folder = ReleaseFolder(Path(args.folder))
     if all(one.version != args.version for one in folder.releases()):
-        raise Usage(f"{folder.path} has no release {args.version}: `lucid-node release show` lists them")
+        raise Usage(f"{folder.path} has no release {args.version}: `lucid-node release show DIR` lists them")
     folder.list_releases(lambda known: tuple(one for one in known if one.version != args.version))
     folder.sign(_signers(args))
     return _tell(folder, console)
@@ -172,7 +172,7 @@ def _tell(folder: ReleaseFolder, console: Console, **more: Sequence[str]) -> int
         )
     for role, count in lacks.items():
         what = "the online key has to sign" if role == "timestamp" else f"{count} more of the {role} keys have to sign"
-        console.say(f"WAITS        {what}: `lucid-node release sign {folder.path} --key FILE`")
+        console.say(f"WAITS        {what}: `lucid-node release sign {shell_word(folder.path)} --key FILE`")
     if not lacks:
         console.say("Nodes see all of it.")
     facts = {

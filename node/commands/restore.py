@@ -10,7 +10,7 @@ from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
 from node.sessions.missing_keys import KEYS_MISSING
 
-_BACKUP: Final = "`lucid-node backup restore` brings back what your last backup has"
+_BACKUP: Final = "`lucid-node backup restore DIR` brings back what your last backup has"
 _RESULT: Final = (
     *("sessions", "missing", "chunks", "deleted", "known", "chunks_missing", "incomplete"),
     *("pages_missing", "pages_lost", "unreadable", "unindexed_chunks", "holders_unreached", "holders_outdated"),

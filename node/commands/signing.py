@@ -13,7 +13,7 @@ from consensus.encoding import Malformed
 from consensus.ids import Address
 from node.commands.keys import put
 from node.config import Home
-from node.console import Console, moment
+from node.console import Console, moment, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO, Refuted, Unavailable, Usage, reason
 from node.input import contents
@@ -56,7 +56,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     except OSError as error:
         raise Unavailable(f"{args.file} cannot be written: {reason(error)}") from error
     console.say(f"Signed by {written(address)}; {args.file} has {len(signatures)} of its signatures now.")
-    console.say(f"Hand it to the next signer, or send it: `lucid-node wallet send {args.file}`")
+    console.say(f"Hand it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
     console.result({"file": args.file, "txid": txid(signed.raw), "signer": address, "signatures": len(signatures)})
     return DONE
 
@@ -90,7 +90,7 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     if found["raw"] is not None and args.out:
         put(Path(args.out), _json(_made(bytes.fromhex(found["raw"]))))
         console.say(
-            f"Wrote {args.out}. Two of those who sign now bring the change about: `lucid-node wallet sign {args.out}`"
+            f"Wrote {args.out}. Two of those who sign now bring the change about: `lucid-node wallet sign {shell_word(args.out)}`"
         )
     elif found["raw"] is not None:
         console.say("With --out FILE this command writes the change, for two of those who sign now.")

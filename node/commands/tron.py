@@ -44,7 +44,7 @@ def _shown(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"Sending USDT costs {_plain(holder['sun'])} TRX now, and {_plain(stranger['sun'])} to who has none yet."
     for one in facts["former"]:
         has = f"{_plain(one['usdt'])} USDT, {_plain(one['sun'])} TRX and {_plain(one['staked'])} staked"
-        yield f"The former account {one['address']} still has {has}: `lucid-node withdraw all --from {one['address']}`"
+        yield f"The former account {one['address']} still has {has}: `lucid-node withdraw all --from {one['address']} --to ADDRESS`"
     if not facts["exists"]:
         yield "It begins when it first gets TRX: send it some to be able to pay."
     if facts["alone"]:

@@ -206,4 +206,6 @@ def read_handed(fd: int) -> BatchFile:
     try:
         return read_batch(data)
     except Malformed as error:
-        raise Usage(f"this is no batch of payments ({error}): `lucid-node payout prepare` writes one") from error
+        raise Usage(
+            f"this is no batch of payments ({error}): `lucid-node payout prepare MONTH --trx-price USDT` writes one"
+        ) from error

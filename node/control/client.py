@@ -74,7 +74,7 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
             sock.connect(path)
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
         sock.close()
-        raise NoDaemon(f"no daemon runs for {home}: start it with `lucid-node run`") from None
+        raise NoDaemon(f"no daemon runs for {home}: {start_hint(Home(home))}") from None
     except PermissionError as error:
         sock.close()
         raise Unavailable(f"{Home(home).control} belongs to another user: run this command as that user") from error
@@ -196,3 +196,9 @@ def _is_awake(home: Path, within_s: float) -> bool:
         except TimeoutError:
             return False
     return True
+
+
+def start_hint(home: Home) -> str:
+    """Return the steps that start the daemon, which needs a network."""
+    start = "start it with `lucid-node run`"
+    return start if home.network.exists() else f"join a network with `lucid-node network join FILE`, then {start}"

@@ -201,7 +201,9 @@ def holds(home: Home) -> Iterator[Finding]:
         count, taken = held_bytes(reader)
     room = home.config().quota_gb * 10**9 or taken + machine.free_bytes(home)
     if taken > HELD_PART * room:
-        mend = "`lucid-node hold --release` those that nobody needs any more, or give the home more room"
+        mend = (
+            "run `lucid-node hold SESSION --release` for those that nobody needs any more, or give the home more room"
+        )
         yield Finding(
             "hold.room",
             f"{counted(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {mend}",

@@ -51,7 +51,7 @@ class Moving:
     async def run(self) -> None:
         """Tell what changes, and move when it is time, until cancelled."""
         if self._days and self._is_named:
-            mend = "`lucid-node onion rotate`, then `lucid-node network revise`"
+            mend = "`lucid-node onion rotate`, then `lucid-node network revise FILE --out NEW`"
             self._log.warning("onion.named", reason="the network's file names this onion: it stays", mend=mend)
         while True:
             changed = self._onion.changed

@@ -199,7 +199,7 @@ class Preparing:
         if sun < needs:
             raise Unavailable(
                 f"these payments burn up to {needs / 1_000_000:.0f} TRX, and the treasury has {sun / 1_000_000:.2f}: "
-                f"send the rest to {written(payouts.treasury)}, or lend it energy by `lucid-node wallet lend`"
+                f"send the rest to {written(payouts.treasury)}, or lend it energy by `lucid-node wallet lend TRX --to ADDRESS`"
             )
         has = await balance(self._tron, payouts, payouts.treasury)
         if has < sum(lacks):
@@ -235,7 +235,7 @@ class Preparing:
         payroll = await self._lists.closed(batch.month)
         if batch.payroll != name_of(payroll):
             raise Refuted(
-                f"this batch follows another list of MONTH {batch.month} than this node's: `lucid-node payroll check` names the difference"
+                f"this batch follows another list of MONTH {batch.month} than this node's: `lucid-node payroll check FILE` names the difference"
             )
         due = {one.account: (one.gross, one.is_worker) for one in payroll.entitlements()}
         for one in batch.payments:

@@ -117,7 +117,9 @@ class Sessions:
         except Malformed as problem:
             self._open.pop(session, None)
             self._unclosable.add(session)
-            self._log.warning("session.damaged", session=session, reason=problem, mend="`lucid-node verify` tells more")
+            self._log.warning(
+                "session.damaged", session=session, reason=problem, mend="`lucid-node verify SESSION` tells more"
+            )
 
     async def _close(self, session: SessionId) -> None:
         kept = await load_one(self._desk.store, session)

@@ -22,6 +22,6 @@ def page_with(parts: Iterable[bytes]) -> bytes:
         if len(data) > CARRIED_BYTES_MAX:
             raise Usage(
                 f"a page carries a bundle of {size(CARRIED_BYTES_MAX)} at the most: leave the chunks out, or have the page "
-                "beside the bundle, by `lucid-node export --page`"
+                "beside the bundle, by `lucid-node export SESSION --out FILE --page`"
             )
     return PAGE.read_bytes().replace(_PLACE, _PLACE + b64encode(data), 1)

@@ -270,7 +270,7 @@ class Restoration:
             except (Malformed, KeyError):
                 progress.incomplete += 1
                 progress.reason = (
-                    f"the records of session {session.hex()[:12]} are damaged: `lucid-node verify` says more"
+                    f"the records of session {session.hex()[:12]} are damaged: `lucid-node verify SESSION` says more"
                 )
 
         await _in_parallel(self._store.scan(summaries.TABLE, reverse=True), restore_one)

@@ -126,7 +126,7 @@ async def _compared(home: Home, progress: RowProgress) -> AsyncIterator["MongoSt
 
 def _require_restored(home: Home) -> None:
     if home.restoring.exists():
-        raise Unavailable(f"a backup is being restored into {home.path}: finish `lucid-node backup restore` first")
+        raise Unavailable(f"a backup is being restored into {home.path}: finish `lucid-node backup restore DIR` first")
 
 
 def _use(home: Home, url: str, password_file: str) -> None:
@@ -170,7 +170,7 @@ async def _documents(rows: "MongoRows") -> int:
 
 def _occupied(finding: str) -> Usage:
     return Usage(
-        f"{finding}: name another database behind the last / of the URL, or remove them first with `lucid-node store drop`"
+        f"{finding}: name another database behind the last / of the URL, or remove them first with `lucid-node store drop URL`"
     )
 
 

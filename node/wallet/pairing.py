@@ -124,7 +124,7 @@ def read(text: str) -> SealedOffer:
         return unpack(SealedOffer, carried(PREFIX, text, TEXT_CHARACTERS_MAX))
     except (ValueError, Malformed):
         raise Usage(
-            "this is no offer to pair a device, or it was damaged: make one with `lucid-node pair offer`"
+            "this is no offer to pair a device, or it was damaged: make one with `lucid-node pair offer --out FILE`"
         ) from None
 
 
@@ -132,7 +132,7 @@ def unseal(sealed: SealedOffer, code: str, now: Millis) -> Offer:
     """What is offered; raises Refuted for a wrong code and for an offer that has expired, Usage for a damaged one."""
     if now >= sealed.expires:
         raise Refuted(
-            "the offer has expired, or this machine's clock is wrong: make another with `lucid-node pair offer`; "
+            "the offer has expired, or this machine's clock is wrong: make another with `lucid-node pair offer --out FILE`; "
             "nothing was changed"
         )
     key = sealed.key(spelled(code))
@@ -145,5 +145,5 @@ def unseal(sealed: SealedOffer, code: str, now: Millis) -> Offer:
     except Malformed as error:
         raise Usage(f"the offer is of a newer lucid-node ({error}): update this program") from error
     if not offer.masters:
-        raise Usage("the offer holds no keys: make another with `lucid-node pair offer`")
+        raise Usage("the offer holds no keys: make another with `lucid-node pair offer --out FILE`")
     return offer

@@ -129,7 +129,7 @@ def vault_bytes(home: Home) -> bytes:
         return home.vault.read_bytes()
     except FileNotFoundError:
         raise Unavailable(
-            f"{home.path} has no key vault: `lucid-node init` makes one, `keys import` brings one back"
+            f"{home.path} has no key vault: `lucid-node init` makes one, `lucid-node keys import FILE` brings one back"
         ) from None
     except OSError as error:
         raise Unavailable(f"{home.vault} cannot be read ({reason(error)}): check its owner and permissions") from error

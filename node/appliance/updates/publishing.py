@@ -108,7 +108,7 @@ class ReleaseFolder:
         made = self._next(Root.type)
         ids = [one for one in made.signed.keys if old and one.startswith(old)]
         if len(ids) != 1:
-            raise Usage(f"{len(ids)} keys begin with {old or 'nothing'}: `lucid-node release show` lists them")
+            raise Usage(f"{len(ids)} keys begin with {old or 'nothing'}: `lucid-node release show DIR` lists them")
         roles = [role for role, held in made.signed.roles.items() if ids[0] in held.keyids]
         for role in roles:
             made.signed.revoke_key(ids[0], role)
@@ -206,7 +206,7 @@ class ReleaseFolder:
             return _read(self._staged / f"{role}.json")
         found = self._newest(role)
         if found is None:
-            raise Usage(f"{self.path} has no releases: `lucid-node release begin` makes such a folder")
+            raise Usage(f"{self.path} has no releases: `lucid-node release begin DIR --keys KEYS` makes such a folder")
         return found
 
     def _newest(self, role: str) -> "Metadata[Any] | None":

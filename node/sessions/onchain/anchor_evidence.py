@@ -85,9 +85,7 @@ def _way_on(rows: Reading, newest: ChainProof, height: int) -> str:
         return "ask again in an HOUR or two"
     if len(newest.hand_overs) == HAND_OVERS_MAX:
         return f"a proof holds {HAND_OVERS_MAX} changes of voters, and this network has had more"
-    return (
-        "this node has lost who voted after whom; stop it, and `lucid-node checkpoint load` a new file of another node"
-    )
+    return "this node has lost who voted after whom; stop it, and `lucid-node checkpoint load FILE` with a new file of another node"
 
 
 def kept_row(evidence: AnchorEvidence) -> bytes:

@@ -107,7 +107,7 @@ class Recordings:
             raise Refuted(f"this recording does not play: {error}") from error
         if not is_video:
             raise Refuted(
-                "this session holds bytes that were given to it, and no picture: `lucid-node play` writes them"
+                "this session holds bytes that were given to it, and no picture: `lucid-node play SESSION --out FILE` writes them"
             )
         return PlayableRecording(recording, part)
 

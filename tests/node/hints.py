@@ -1,0 +1,64 @@
+"""Find the commands that messages and pages tell users to type."""
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+ROOT: Final = Path(__file__).parents[2]
+COMPUTED: Final = "\u2588"
+"""Stands for a part of a message that is computed at run time."""
+_PROGRAM: Final = r"(?:lucid-node|\./lucid)"
+_HINT: Final = re.compile(
+    rf"`(?:sudo )?({_PROGRAM} [^`]*)`|<code>({_PROGRAM} [^<]*)</code>|(?:^ +|: +)(?:sudo )?({_PROGRAM} [^`\n]*)",
+    re.MULTILINE,
+)
+
+
+class Hint(NamedTuple):
+    place: str
+    command: str
+
+
+def hints_in(text: str) -> list[str]:
+    """Return the commands in a text, without an explanation that follows after a gap."""
+    commands = [next(filter(None, found.groups())) for found in _HINT.finditer(text.replace("\\\n", " "))]
+    return [re.split(r" {3,}(?![ -])", command)[0].strip() for command in commands]
+
+
+def _strings(item: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield the line and text of each string that is not documentation."""
+    match item:
+        case ast.Expr(value=ast.Constant()):
+            return
+        case ast.Constant(value=str(text)):
+            yield item.lineno, text
+        case ast.JoinedStr(values=parts):
+            yield (
+                item.lineno,
+                "".join(str(part.value) if isinstance(part, ast.Constant) else COMPUTED for part in parts),
+            )
+            for part in parts:
+                if isinstance(part, ast.FormattedValue):
+                    yield from _strings(part.value)
+        case _:
+            for child in ast.iter_child_nodes(item):
+                yield from _strings(child)
+
+
+def source_hints() -> Iterator[Hint]:
+    for package in ("node", "pipeline", "consensus", "netsim", "monitoring"):
+        for path in sorted((ROOT / package).rglob("*")):
+            if path.suffix not in {".py", ".html", ".toml", ".js", ".mjs", ".yml"} or "node_modules" in path.parts:
+                continue
+            text = path.read_text()
+            if not re.search(_PROGRAM, text) or path.name == "verify.html":  # generated from the .mjs files
+                continue
+            if path.suffix == ".py":
+                strings = list(_strings(ast.parse(text)))
+            else:
+                rows = re.sub(r"\{\{ (?!_).*?\}\}|\$?\{\w+\}", COMPUTED, text).splitlines()
+                strings = [pair for pair in enumerate(rows, 1) if not pair[1].lstrip().startswith(("//", "/*", "*"))]
+            for number, string in strings:
+                yield from (Hint(f"{path.relative_to(ROOT)}:{number}", command) for command in hints_in(string))

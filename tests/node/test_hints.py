@@ -1,0 +1,120 @@
+"""Every command that a message suggests is accepted by the real parser, and the common ones work where they appear."""
+
+import os
+import pty
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from node.cli import main, parser
+from node.exits import Usage
+from tests.node.hints import COMPUTED, ROOT, hints_in, source_hints
+
+TRON_ACCOUNT: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
+PLACEHOLDERS: Final = {
+    "KEY": "ab" * 32,
+    "MONTH": "1",
+    "USDT": "0.3",
+    "TRX": "5",
+    "ADDRESS": TRON_ACCOUNT,
+    "TRON-ACCOUNT": TRON_ACCOUNT,
+    "SCOPE": "watch",
+}
+COMPUTED_VALUES: Final = ("ab" * 32, "ab" * 20, TRON_ACCOUNT, "1")
+NOT_HINTS: Final = {
+    ("node/appliance/updates/units.py", "lucid-node update follow"): "says which command wrote a file",
+    ("node/testbed/as_user.py", f"lucid-node {COMPUTED}"): "quotes a command that failed",
+    ("node/commands/play.py", "lucid-node verify"): "names the command for the session that was just given",
+    ("pipeline/video/samples.py", "lucid-node play"): "its options follow in the same sentence",
+}
+PARSER: Final = parser()
+
+
+def refusal(command: str) -> str:
+    """Return why a suggested command is refused, or nothing if it is accepted."""
+    program, *words = shlex.split(command.partition(" >")[0])
+    if program == "./lucid":
+        if not re.search(rf"^    {re.escape(words[0])}\)", (ROOT / "lucid").read_text(), re.MULTILINE):
+            return f"./lucid has no {words[0]}"
+        if words[0] != "release":
+            return ""
+    reason = ""
+    for value in COMPUTED_VALUES:
+        try:
+            PARSER.parse_args([PLACEHOLDERS.get(word, word).replace(COMPUTED, value) for word in words])
+        except Usage as error:
+            reason = str(error)
+        except SystemExit as ended:  # --help
+            return "" if ended.code == 0 else "it exits"
+        else:
+            return ""
+    return reason
+
+
+def test_every_suggested_command_parses() -> None:
+    hints = {(hint.place.partition(":")[0], hint.command) for hint in source_hints()}
+    assert len(hints) > 200
+    refused = {hint: reason for hint in hints - NOT_HINTS.keys() if (reason := refusal(hint[1]))}
+    assert not refused, "\n".join(map(str, refused.items()))
+
+
+@pytest.mark.parametrize(
+    "command", ["lucid-node pair offer", "lucid-node account", "lucid-node status --verbose", "./lucid instal"]
+)
+def test_an_incomplete_or_unknown_command_is_noticed(command: str) -> None:
+    assert refusal(command)
+
+
+@pytest.mark.component
+def test_a_new_user_can_follow_the_hints_as_printed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("LUCID_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "passphrase"))
+    (tmp_path / "passphrase").write_text("correct horse battery staple")
+
+    def run(command: str, code: int = 0) -> list[str]:
+        ended = main(shlex.split(command)[1:])
+        printed = capsys.readouterr()
+        assert ended == code, f"{command}: {printed.err}"
+        return hints_in(printed.out + printed.err)
+
+    initialise, *_ = run("lucid-node status", 3)
+    (export_keys,) = run(initialise)
+    (drill,) = run(export_keys.replace("FILE", "'my keys'"))
+    create = "network create help --mode devnet --transport loopback --bootstrap /ip4/127.0.0.1/tcp/21098"
+    for_others, join = run(f'lucid-node {create} --out "ann\'s file"')
+    assert run("lucid-node status", 3)[:2] == ["lucid-node network join FILE", "lucid-node run"]
+    run(f"{for_others} --home other")
+    run(join)
+    assert run("lucid-node status", 3) == ["lucid-node run"]
+    (verify,) = run("lucid-node record --input passphrase")
+    run(verify)
+    run(drill)
+    (tmp_path / "shared").write_text("another passphrase, for the auditor")
+    *_, verify_bundle, play = run(
+        "lucid-node export last '--out=-a b.tar' --playable --playable-passphrase-file shared"
+    )
+    run(verify_bundle)
+    monkeypatch.setenv("LUCID_PASSPHRASE_FILE", str(tmp_path / "shared"))
+    run(play)
+
+
+@pytest.mark.component
+def test_at_a_terminal_hints_name_the_home_that_was_given(tmp_path: Path) -> None:
+    ours, theirs = pty.openpty()
+    with os.fdopen(ours, "rb", buffering=0) as terminal, os.fdopen(theirs, "wb") as stderr:
+        words = [sys.executable, "-m", "node", "status", "--home", str(tmp_path / "a home")]
+        subprocess.run(words, stderr=stderr, check=False)
+        stderr.write(b"END")
+        stderr.flush()
+        printed = b""
+        while not printed.endswith(b"END"):
+            printed += terminal.read(4096)
+    assert f"add --home '{tmp_path}/a home'" in printed.decode()
