@@ -32,6 +32,8 @@ class Scope(StrEnum):
 
     READ_SESSIONS = "read:sessions"
     READ_PROOFS = "read:proofs"
+    WATCH = "watch"
+    """Access decrypted content: video, sound, the audit trail and the live desktop."""
     OPERATE = "operate"
     PAY = "pay"
 

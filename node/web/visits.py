@@ -120,7 +120,9 @@ async def visitor(request: Request) -> Visitor:
     """Who is asking; raises SignedOut, TooMany, and Refuted for what another page has sent in his name."""
     found = _found(request)
     if found is None:
-        raise SignedOut("sign in first, or bring a token that is still good: `lucid-node web token add` makes one")
+        raise SignedOut(
+            "sign in first, or bring a token that is still good: `lucid-node web token add NAME --scope SCOPE` makes one"
+        )
     request.app.state.pace.take(named(found))
     if found.csrf and request.method not in {"GET", "HEAD"}:
         brought = request.headers.get("x-csrf") or (await form(request))["csrf"]
@@ -145,6 +147,8 @@ def needs(scope: Scope) -> Any:
 
 
 async def _second_look(request: Request, who: Signed, sent: Form) -> None:
+    if not who.csrf:  # a token may have the same name as an account, and must not pass for it
+        raise Refuted("this requires an account and its code, not a token: sign in to the web UI")
     request.app.state.attempts.take(who.name)
     await trio.to_thread.run_sync(accounts(request).confirm, who, sent["code"])
 

@@ -8,7 +8,7 @@ from node.parsing import duration, port, since, whole
 from node.words import Add
 
 ROLES = ("observer", "auditor", "operator")
-SCOPES = ("read:sessions", "read:proofs", "operate", "pay")
+SCOPES = ("read:sessions", "read:proofs", "watch", "operate", "pay")
 
 
 days: Final = partial(whole, low=1, high=366, what="a number of days")

@@ -36,9 +36,11 @@ async def _typed_twice(sent: Form) -> None:
     chosen(sent["passphrase"], sent["again"])
 
 
-@router.post("/keys/export", dependencies=[needs(Scope.OPERATE), Depends(_typed_twice), second_look])
+@router.post(
+    "/keys/export", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), Depends(_typed_twice), second_look]
+)
 async def export(ask: Asked, sent: Form) -> Response:
-    """The keys as a file, sealed by the passphrase that was typed."""
+    """The keys as a file, sealed by the passphrase that was typed; they decrypt every recording."""
     made = await ask("export_keys", vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
     name = f"lucid-keys-{time.strftime('%Y-%m-%d')}.backup"
     headers = {"content-disposition": f'attachment; filename="{name}"'}

@@ -13,7 +13,7 @@ from node.web.playback.recordings import PlayableRecording, Recordings
 from node.web.rendering import page
 from node.web.visits import needs, still_may
 
-router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.OPERATE)])
+router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
 PART_BYTES_MAX: Final = 1 << 20
 """Of an answer to a range: a browser that seeks has not asked for all the rest in vain."""
 PIECE_BYTES: Final = 256 << 10
@@ -53,7 +53,7 @@ async def video(request: Request, session: str, part: str = "") -> Response:
             return Response(status_code=416, headers=headers | {"content-range": f"bytes */{size}"})
         status, headers["content-range"] = 206, f"bytes {first}-{after - 1}/{size}"
     headers["content-length"] = str(after - first)
-    parts = made_for(movie.read(first, after), lambda: still_may(request, Scope.OPERATE))
+    parts = made_for(movie.read(first, after), lambda: still_may(request, Scope.WATCH))
     return StreamingResponse(parts, status, headers, "video/mp4")
 
 
