@@ -13,10 +13,10 @@ from node.commands.recover import now
 from node.config import Home
 from node.console import Console, moment
 from node.exits import DONE, Refuted, Usage
-from node.hosting.agreements import Agreements, GuestAgreement, SignedAgreement
+from node.hosting.agreements import CHECK_INTERVAL_S, Agreements, GuestAgreement, SignedAgreement
 from node.hosting.invitation import Invitation
 from node.hosting.passage import Asked, passage, where
-from node.hosting.reentry import agree, come_again
+from node.hosting.reentry import ASK_ANOTHER, agree, come_again
 from node.hosting.viewer import Agree
 from node.wallet.passphrases import passphrase_from_others
 from node.wallet.phrase import new_phrase, pair
@@ -31,6 +31,10 @@ def again(args: argparse.Namespace, home: Home, console: Console) -> int:
         ended = _chosen(kept, args.end.strip() or "nobody")
         Agreements(home.agreements).end(ended)
         console.say(f"Ended: {_line(ended)}")
+        parties = ended.agreement.host, ended.agreement.guest
+        others = [other for other in _listed(home) if (other.agreement.host, other.agreement.guest) == parties]
+        for other in others:
+            console.warn(f"Another agreement still applies: {_line(other)}. `lucid-node again` lists its number.")
         console.result({"ended": ended.agreement.name})
         return DONE
     for number, one in enumerate(kept, 1):
@@ -96,9 +100,24 @@ def agreeing(home: Home, ask: Asked, invitation: Invitation) -> Agree:
     return agreed
 
 
-def invited(args: argparse.Namespace, home: Home, ask: Asked) -> Invitation:
+def agreement_to_use(args: argparse.Namespace, home: Home) -> SignedAgreement:
+    """Return the agreement that `connect --again` names; raise Usage."""
+    return _chosen([one for one in _listed(home) if one.key], args.again)
+
+
+async def wait_until_ended(home: Home, agreement: GuestAgreement) -> str:
+    """Wait until an agreement is ended in this home or expires, and return the reason for the guest."""
+    agreements = Agreements(home.agreements)
+    while agreements.is_valid(agreement.name, now()):  # noqa: ASYNC110 - another process removes the file
+        await trio.sleep(CHECK_INTERVAL_S)
+    if now() > agreement.until:
+        return f"this agreement ended on {moment(agreement.until)}: {ASK_ANOTHER}"
+    return f"you have ended this agreement: {ASK_ANOTHER}"
+
+
+def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreement | None = None) -> Invitation:
     """The invitation that an agreement and its phrase are worth now; raises Ended."""
-    kept = _chosen([one for one in _listed(home) if one.key], args.again)
+    kept = kept or agreement_to_use(args, home)
     of = kept.agreement
     phrase = passphrase_from_others(args.passphrase_file, f"your agreement with {of.host.hex()[:12]}")
     both = pair(kept.key, phrase.decode(errors="replace"))

@@ -8,11 +8,12 @@ from typing import Any
 
 import trio
 
-from node.commands.again import agreeing, invited
+from node.commands.again import agreeing, agreement_to_use, invited, wait_until_ended
 from node.config import Home, display
 from node.console import Console
-from node.control.client import NoDaemon, answers, ask
+from node.control.client import NoDaemon, answers, ask, start_hint
 from node.exits import DONE, Refuted, Unavailable, Usage
+from node.hosting.agreements import GuestAgreement
 from node.hosting.invitation import TEXT_CHARACTERS_MAX, Invitation, read
 from node.hosting.rdp_visit import RdpVisit
 from node.hosting.viewer import Visit, visit
@@ -28,7 +29,7 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     given = None if args.invitation is None else _given(args.invitation)
     home.check()
     if not answers(home.path):
-        raise Unavailable("the way leads through this home's node, and it does not run: start it with `lucid-node run`")
+        raise Unavailable(f"the way leads through this home's node, and it does not run: {start_hint(home)}")
 
     def asked(call: str, facts: dict[str, Any], fd: int | None) -> dict[str, Any]:
         try:
@@ -36,7 +37,8 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
         except NoDaemon as error:
             raise Unavailable(str(error)) from error
 
-    invitation = given or invited(args, home, asked)
+    kept = None if given else agreement_to_use(args, home)
+    invitation = given or invited(args, home, asked, kept)
 
     async def stay() -> None:
         stop, opens = trio.Event(), args.browser and display() is not None
@@ -49,6 +51,9 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
 
             nursery.start_soon(signals)
             one = (RdpVisit if args.rdp else Visit)(asked, invitation, told, agreeing(home, asked, invitation))
+            one.name = args.name or ""
+            if kept is not None:
+                nursery.start_soon(_leave_when_ended, home, kept.agreement, one)
             await visit(one, browser=opens and not args.rdp, stop=stop)
             nursery.cancel_scope.cancel()
 
@@ -56,12 +61,20 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(sentence)
         if url:
             console.result({"url": url, "session": invitation.session, "node": invitation.host})
+        elif console.as_json and args.rdp:  # there is no page to show the policy, the question and the phrase
+            console.warn(sentence)
 
     try:
         trio.run(stay)
     except* (Refuted, Unavailable) as group:
         raise cause(group) from None
     return DONE
+
+
+async def _leave_when_ended(home: Home, agreement: GuestAgreement, current: Visit) -> None:
+    reason = await wait_until_ended(home, agreement)
+    current.refusal = current.refusal or reason
+    current.ended.set()
 
 
 def _given(text: str) -> Invitation:

@@ -4,8 +4,10 @@ Host and guest have signed the same record. `entry` is the public half of what t
 (node/wallet/phrase), so neither the host nor a thief of one half can come in his place. Whoever takes his own copy away ends it.
 """
 
-from collections.abc import Sequence
-from contextlib import suppress
+import fcntl
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, ClassVar, Final
@@ -23,6 +25,8 @@ DAYS_MAX: Final = 730
 DAY_MS: Final = 86_400_000
 JOINED_MAX: Final = 2
 """Sessions in any 24 hours to which one comes uninvited."""
+CHECK_INTERVAL_S: Final = 0.25
+"""How often both sides check that an agreement in use is still valid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +114,34 @@ class Agreements:
                 path.unlink(missing_ok=True)
         durable.replace(self._folder / one.agreement.name.hex(), pack(one))
 
+    def is_valid(self, name: bytes, now: Millis) -> bool:
+        """Return whether an agreement has neither been ended nor expired."""
+        signed = self.get(name)
+        return signed is not None and now <= signed.agreement.until
+
+    def update(self, signed: SignedAgreement, now: Millis) -> bool:
+        """Store a changed agreement, unless it was ended in the meantime; return whether it was stored."""
+        with self._locked():
+            if not self.is_valid(signed.agreement.name, now):
+                return False
+            self.keep(signed, now)
+            return True
+
     def end(self, one: SignedAgreement) -> None:
         """Hold to it no longer."""
-        (self._folder / one.agreement.name.hex()).unlink(missing_ok=True)
+        with self._locked():
+            (self._folder / one.agreement.name.hex()).unlink(missing_ok=True)
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        """Keep `share` from writing back an agreement while `again --end` removes it."""
+        self._folder.mkdir(mode=0o700, exist_ok=True)
+        fd = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(fd)
 
 
 def _read(path: Path) -> SignedAgreement | None:

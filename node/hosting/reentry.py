@@ -19,12 +19,20 @@ from typing import Final
 import trio
 
 from consensus.encoding import Malformed
-from consensus.ids import Millis, NodeId
+from consensus.ids import Digest, Millis, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify
 from node.console import moment
 from node.exits import Refuted, Unavailable
-from node.hosting.agreements import DAY_MS, JOINED_MAX, Agreements, GuestAgreement, SignedAgreement, joined
+from node.hosting.agreements import (
+    CHECK_INTERVAL_S,
+    DAY_MS,
+    JOINED_MAX,
+    Agreements,
+    GuestAgreement,
+    SignedAgreement,
+    joined,
+)
 from node.hosting.desk import HELLO_S
 from node.hosting.guests import NotLetIn
 from node.hosting.invitation import Invitation, read
@@ -35,6 +43,7 @@ ENTRY: Final = "entry"
 """The domain in which a guest shows that he has both halves of the key."""
 NONCE_BYTES: Final = 32
 ASK_ANOTHER: Final = "ask the desktop's owner for an invitation"
+ENDED: Final = f"the owner of the desktop has ended this agreement: {ASK_ANOTHER}"
 Sign = Callable[[GuestAgreement], Awaitable[bytes]]
 """Has this node sign an agreement in which it takes part."""
 
@@ -57,12 +66,25 @@ class Door:
         self._offers = dict[NodeId, tuple[Role, Millis]]()
         self.refused_guest: Callable[[], None] = lambda: None
         """Hears of each who was not let in."""
+        self.reserve: Callable[[bytes, NodeId], None] = lambda _secret, _node: None
+        """Ties an invitation to a node, so that ending that node's visit also revokes an invitation not used yet."""
+        self._admitted = dict[Digest, NodeId]()
+        """The guest of each agreement that was used to enter this session."""
 
     def offer(self, guest: NodeId, role: Role, days: int) -> Millis:
         """Let a guest's node agree to this, once; until when he may come."""
         until = Millis(self._now() + days * DAY_MS)
         self._offers[guest] = role, until
         return until
+
+    async def watch(self, end: Callable[[NodeId], Awaitable[None]]) -> None:
+        """Call `end` for each guest who entered by an agreement that has since been ended or expired, until cancelled."""
+        while True:
+            await trio.sleep(CHECK_INTERVAL_S)
+            for name in [name for name in self._admitted if not self._agreements.is_valid(name, self._now())]:
+                node = self._admitted.pop(name)
+                self._offers.pop(node, None)
+                await end(node)
 
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
         """One who comes to the door; his node is proven."""
@@ -102,21 +124,25 @@ class Door:
         answer = await said.expect(Said.CONSENT)
         if not verify(agreement.entry, answer, ENTRY, agreement.network, name + question):
             raise NotLetIn("the phrase or the key of your node is not that of the agreement: type the phrase again")
+        kept = self._holds(node, name)  # the guest can take long to answer
         counts = joined(kept.joined, self._opening.session, self._now())
         if isinstance(counts, int):
             raise NotLetIn(
                 f"you have come to {JOINED_MAX} sessions within 24 hours: come after {moment(counts)}, or {ASK_ANOTHER}"
             )
-        self._agreements.keep(replace(kept, joined=counts), self._now())
+        if not self._agreements.update(replace(kept, joined=counts), self._now()):
+            raise NotLetIn(ENDED)
         self._told("again", node=node.hex(), agreement=name.hex())
-        text = self._invite(agreement.role).text()
-        await stream.send_all(DeskMessage(Said.WELCOME, text.encode()).pack())
+        invitation = self._invite(agreement.role)
+        self.reserve(invitation.secret, node)
+        self._admitted[agreement.name] = node
+        await stream.send_all(DeskMessage(Said.WELCOME, invitation.text().encode()).pack())
 
     def _holds(self, node: NodeId, name: bytes) -> SignedAgreement:
         """The agreement of that name, if it lets this node into this session; raises NotLetIn."""
         kept = self._agreements.get(name)
         if kept is None or (kept.agreement.host, kept.agreement.guest) != (self._opening.identity, node):
-            raise NotLetIn(f"the owner of the desktop has ended this agreement: {ASK_ANOTHER}")
+            raise NotLetIn(ENDED)
         agreement = kept.agreement
         if self._now() > agreement.until:
             raise NotLetIn(f"this agreement ended on {moment(agreement.until)}: {ASK_ANOTHER}")

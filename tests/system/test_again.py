@@ -2,19 +2,23 @@
 
 import tempfile
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 import trio
-from trio_websocket import WebSocketConnection, open_websocket_url
+from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
 
+from node.hosting.messages import Said
 from node.terms.network_file import Carrier
 from node.testbed.as_user import command
 from node.testbed.devnet import DevNode, devnet
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed
 from tests.system.test_desk import LIMIT_S, Program, program
+from tests.system.waiting import within
 
 pytestmark = pytest.mark.system
 
@@ -22,9 +26,13 @@ pytestmark = pytest.mark.system
 @asynccontextmanager
 async def page(visiting: Program) -> AsyncIterator[WebSocketConnection]:
     """The guest's page, as his browser opens it."""
-    url = (await visiting.until("The desktop is at ")).split()[-1]
-    async with open_websocket_url(url.replace("http", "ws") + "desk") as socket:
+    url = urlsplit((await visiting.until("The desktop is at ")).split()[-1])
+    # open_websocket_url leaks its socket when the server goes away first.
+    async with await trio.open_tcp_stream("127.0.0.1", url.port or 0) as stream, trio.open_nursery() as nursery:
+        socket = await wrap_client_stream(nursery, stream, url.netloc, f"{url.path}desk")
         yield socket
+        await socket.aclose()
+        nursery.cancel_scope.cancel()
 
 
 async def shared(sharing: Program, visiting: Program, guest: DevNode) -> str:
@@ -62,3 +70,29 @@ async def test_a_guest_comes_again_by_what_he_wrote_down_until_the_owner_ends_it
                     refused = await trio.run_process(command(guest.home.path, come), capture_stderr=True, check=False)
                 assert refused.returncode == 1
                 assert b"has ended this agreement: ask the desktop's owner" in refused.stderr
+
+
+@pytest.mark.parametrize("ending", ["owner, before the page opens", "owner, during the visit", "guest"])
+async def test_ending_an_agreement_ends_a_connect_that_is_already_running(ending: str, tmp_path: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="ag-") as name:
+        async with devnet(Path(name), 2, Carrier.LOOPBACK) as net, virtual_display(320, 240) as display:
+            await connected(net)
+            owner, guest = net.nodes
+            async with program(owner.home.path, "share", "--display", display) as sharing:
+                invitation = (await sharing.until("lucid-node connect ")).split()[-1]
+                async with program(guest.home.path, "connect", invitation, "--no-browser") as visiting:
+                    (tmp_path / "phrase").write_text(await shared(sharing, visiting, guest))
+                come = ("connect", "--again", "--no-browser", "--passphrase-file", str(tmp_path / "phrase"))
+                end = partial(typed, (guest if ending == "guest" else owner).home.path, "again", "--end", "1")
+                async with program(guest.home.path, *come) as visiting:
+                    await sharing.until("comes again, as you agreed.")
+                    if ending == "owner, before the page opens":
+                        await end()
+                    async with page(visiting) as socket:
+                        if ending != "owner, before the page opens":
+                            await sharing.until(" is here.")
+                            await end()
+                        with within(lambda: "the guest's page is still connected"), suppress(ConnectionClosed):
+                            while (await socket.get_message())[0] != Said.NO:
+                                pass
+                    assert await visiting.wait() == 1

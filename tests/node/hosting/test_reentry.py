@@ -232,3 +232,42 @@ def test_a_phrase_is_the_same_however_it_is_written_down(data: bytes, between: s
 def test_what_is_no_phrase_is_told_so(text: str) -> None:
     with pytest.raises(Usage, match="five letters"):
         phrase.said(text)
+
+
+@pytest.mark.parametrize("how", ["ended", "expired"])
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_guest_who_entered_by_an_agreement_is_sent_away_once_when_it_is_over(how: str, tmp_path: Path) -> None:
+    kept = await Hosting(tmp_path).agrees()
+    later, reserved, ended = Hosting(tmp_path, LATER), dict[bytes, NodeId](), list[NodeId]()
+    later.door.reserve = reserved.__setitem__
+
+    async def end(node: NodeId) -> None:
+        ended.append(node)
+
+    await later.lets_in(kept.agreement)
+    assert reserved == {INVITATION.secret: GUEST.public}
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(later.door.watch, end)
+        await trio.sleep(10)
+        assert ended == []
+        if how == "ended":
+            later.agreements.end(kept)
+        else:
+            later.now = kept.agreement.until + 1
+        await trio.sleep(10)
+        nursery.cancel_scope.cancel()
+    assert ended == [GUEST.public]
+
+
+async def test_an_agreement_that_is_ended_during_the_handshake_stays_ended(tmp_path: Path) -> None:
+    kept = await Hosting(tmp_path).agrees()
+    later, name = Hosting(tmp_path, LATER), kept.agreement.name
+    async with later.visited() as stream:
+        said = DeskMessages(stream.receive_some, 1 << 16)
+        await stream.send_all(DeskMessage(Said.HELLO, name).pack())
+        answer = entry().sign("entry", LATER.network, name + await said.expect(Said.TERMS))
+        later.agreements.end(kept)
+        await stream.send_all(DeskMessage(Said.CONSENT, answer).pack())
+        assert (await anext(said)).kind is Said.NO
+    assert not later.agreements.update(kept, Millis(0))
+    assert (later.agreements.get(name), later.roles) == (None, [])
