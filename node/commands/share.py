@@ -20,7 +20,7 @@ from node.commands.record import line_of, record_with
 from node.commands.recover import guarded
 from node.config import Home, display, downloads
 from node.console import Console, clock
-from node.control.client import answers, ask, short_name
+from node.control.client import answers, ask, short_name, start_hint
 from node.control.server import Control, Request
 from node.exits import Ended, Unavailable, Usage
 from node.hosting.agreements import Agreements, GuestAgreement
@@ -37,6 +37,7 @@ from node.hosting.owner_view import OwnerView
 from node.hosting.policy import FREE, refused_file
 from node.hosting.rdp import RdpServer, rdp_server
 from node.hosting.reentry import Door
+from node.hosting.rights import DOWNLOAD, UPLOAD
 from node.hosting.terminal import OwnerTerminal, event_sentence
 from node.hosting.wayland_clipboard import clipboard_of
 from node.hosting.wayland_hands import hands_of
@@ -60,33 +61,37 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     args.fps = args.fps or (FPS if home.leaves_open("fps") else home.config().fps)
     args.audit = home.config().audit
-    if args.rdp and args.display:
-        raise Usage("RDP clients come to a desktop of their own: leave --display out")
-    if args.rdp and args.fresh:
-        raise Usage(
-            "the RDP client sets the size of the desktop: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT"
-        )
-    args.policy = chosen(args)
-    if forbidden := [right for right in args.allow or () if right not in (args.policy or FREE).rights]:
-        raise Usage(
-            f"the policy never allows {', '.join(forbidden)}: leave out --allow, or add it to `may` in the policy"
-        )
-    if args.policy and args.policy.ends and not args.audit:
-        raise Usage(
-            'others = "end" in the policy needs the audit trail: set audit = true under [record] in config.toml'
-        )
-    if args.rdp and args.policy and (args.policy.covered or args.policy.applications or args.policy.zones):
-        raise Usage(
-            "an RDP client gets a picture of its own, in which nothing is covered: take [screen] out of the policy"
-        )
+    args.policy = chosen(args, console)
+    _check_options(args)
     if not answers(home.path):
-        raise Unavailable("guests come by way of this home's node, and it does not run: start it with `lucid-node run`")
+        raise Unavailable(f"guests come by way of this home's node, and it does not run: {start_hint(home)}")
     if args.fresh is not None or args.rdp:
         return guarded(partial(_share_fresh, args, home, console))
     args.display = args.display or display()
     if args.display is None:
         raise Usage("there is no display to share: name one with --display :N")
     return guarded(partial(record_with, args, home, console, partial(_host, args, home, console)))
+
+
+def _check_options(args: argparse.Namespace) -> None:
+    """Refuse options and settings that cannot all be obeyed."""
+    policy = args.policy or FREE
+    if args.rdp and args.display:
+        raise Usage("RDP clients come to a desktop of their own: leave --display out")
+    if args.rdp and args.fresh:
+        raise Usage("the RDP client sets the desktop's size: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT")
+    if args.rdp and args.monitor:
+        raise Usage("an RDP client sees the whole desktop: leave --monitor out")
+    if args.rdp and (policy.covered or policy.applications or policy.zones):
+        raise Usage(
+            "an RDP client gets a picture of its own, in which nothing is covered: take [screen] out of the policy"
+        )
+    if args.files and not {UPLOAD, DOWNLOAD} & {*policy.rights}:
+        raise Usage("the policy allows no file transfers: leave --files out")
+    if policy.ends and not args.audit:
+        raise Usage(
+            'others = "end" in the policy needs the audit trail: set audit = true under [record] in config.toml'
+        )
 
 
 async def _share_fresh(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -166,6 +171,7 @@ async def _host(
 
     door = Door(opening, Agreements(home.agreements), partial(_signed, home), invitation, recorder.now, told)
     desk.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
+    door.reserve = desk.invitations.reserve
     orders = DeskOrders(desk, door, files, recorder, invite, console.say)
     try:
         async with trio.open_nursery() as nursery:
@@ -173,6 +179,7 @@ async def _host(
             await nursery.start(_listen, door.serve, folder / AGAIN)
             await nursery.start(_answer, args, home, orders, folder / OWNER)
             nursery.start_soon(_be_found, home, opening)
+            nursery.start_soon(door.watch, desk.end)
             nursery.start_soon(desk.steer)
             nursery.start_soon(desk.share_clipboard, files.copied)
             nursery.start_soon(files.announce, desk.guests)

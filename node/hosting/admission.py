@@ -36,6 +36,10 @@ class Invitations:
         self._entries[secret] = _Entry(watches, expires)
         return secret
 
+    def reserve(self, secret: bytes, node: NodeId) -> None:
+        """Bind an unused invitation to a node, so that `revoke` withdraws it."""
+        self._entries[secret].node = node
+
     def redeem(self, secret: bytes, node: NodeId, now: Millis, objection: str) -> bool:
         """Bind an invitation to a node, and return whether it is for an observer. Raises NotLetIn.
 

@@ -91,7 +91,7 @@ class SharedDesktop:
         self._came, self._front = dict[NodeId, Millis](), ""
         self._pacing, self._hands, self._clipboard = pacing, hands, clipboard
         self._fps, self._now, self._told = fps, now, told
-        self._invitations = Invitations()
+        self.invitations = Invitations()
         self._epoch, self._number, self._gap_patience = b"", 0, 0.0
         self._monitors: list[Monitor] | None = None
         """None when they may be others than before."""
@@ -112,7 +112,7 @@ class SharedDesktop:
     def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
         """A secret for the first who comes with it, and until when he may."""
         expires = Millis(self._now() + lasts_ms)
-        return self._invitations.add(expires, watches=watches), expires
+        return self.invitations.add(expires, watches=watches), expires
 
     def allow(self, right: str, *, yes: bool = True, once: bool = False) -> None:
         """Allow something, also for one time alone, or no longer: it holds from this moment. Raises Forbidden."""
@@ -143,14 +143,14 @@ class SharedDesktop:
             "allowed": [right for right in RIGHTS if right in self.allowed],
             "once": [right for right in RIGHTS if right in self.grants.once],
             "possible": list(self.policy.rights),
-            "invitations": self._invitations.unused(now),
+            "invitations": self.invitations.unused(now),
             "missing": self.grants.missing,
             "paused": self.grants.is_paused,
         }
 
     def is_guest(self, node: NodeId) -> bool:
         """Whether somebody has come to work here, and is welcome still, even if his line is broken now."""
-        return self._invitations.is_guest(node)
+        return self.invitations.is_guest(node)
 
     def refusal(self, node: NodeId, right: str) -> str:
         """Why somebody may not do something now; empty while he may."""
@@ -194,12 +194,12 @@ class SharedDesktop:
 
     async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
         """Tell everybody that the session is over; nobody does anything here from this moment on."""
-        self._invitations.clear()
+        self.invitations.clear()
         await self._send_away(self.guests, why)
 
     async def end(self, node: NodeId) -> None:
         """Have a guest leave, and not come back: he does nothing here from this moment on."""
-        self._invitations.revoke(node)
+        self.invitations.revoke(node)
         his = [one for one in self.guests if one.node == node]
         await self._send_away(his, "the owner of the desktop has ended your visit")
 
@@ -322,7 +322,7 @@ class SharedDesktop:
     async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest | None:
         """Admit a guest; return None for an RDP client that has to try again after a pause. Raises NotLetIn."""
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
-        watches = self._invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        watches = self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
         guest = self._made(hello)(node, self._now(), stream.send_all, watches=watches)
         if self.grants.is_paused and not guest.needs_key:
             await stream.send_all(DeskMessage(Said.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack())
@@ -359,7 +359,7 @@ class SharedDesktop:
 
     def _check_entry(self, secret: bytes, node: NodeId) -> None:
         """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
-        self._invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
         if sum(one.node != node for one in self.guests) >= GUESTS_MAX:
             raise NotLetIn(f"{GUESTS_MAX} are here, which is the most: try again later")
 

@@ -222,7 +222,11 @@ async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_a
 
 @pytest.mark.parametrize(
     ("options", "cause"),
-    [(("--rdp", "--fresh", "1280x720"), "sets the size"), (("--allow", "copy", "--policy", "POLICY"), "never allows")],
+    [
+        (("--rdp", "--fresh", "1280x720"), "sets the size"),
+        (("--rdp", "--monitor", "1"), "whole desktop"),
+        (("--files", "x", "--policy", "POLICY"), "no file transfers"),
+    ],
 )
 async def test_options_that_cannot_be_obeyed_are_refused(folder, options, cause):
     (policy := folder / "policy").write_text('[rights]\nmay = "mouse"\n')

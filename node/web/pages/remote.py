@@ -25,7 +25,7 @@ async def remote(request: Request, ask: Asked) -> Response:
     return page(request, "remote.html", **await ask("desks"), invitation="", wrong="", confirmation=None)
 
 
-@router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.OPERATE)])
+@router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH)])
 async def look_on(request: Request, ask: Asked, session: str) -> Response:
     """What is on the desktop, as it is recorded."""
     if not FULL_ID.fullmatch(session):
@@ -34,7 +34,7 @@ async def look_on(request: Request, ask: Asked, session: str) -> Response:
     async def parts() -> AsyncIterator[bytes]:
         async with aclosing(film(ask.home, session)) as coming:
             async for part in coming:
-                if not still_may(request, Scope.OPERATE):
+                if not still_may(request, Scope.WATCH):
                     return
                 yield part
 

@@ -20,9 +20,15 @@ function clock(seconds) {
   return hours ? `${hours}:${two(minutes)}:${two(rest)}` : `${minutes}:${two(rest)}`
 }
 
+// Characters that look like the end of a quotation, or reorder the text around them.
+const MISLEADING = /[\u201c-\u201f\u202a-\u202e\u2066-\u2069]/g
+const quoted = (pattern) => JSON.stringify(pattern).replace(MISLEADING, (found) => `\\u${found.charCodeAt(0).toString(16)}`)
+const listed = (patterns) => patterns.map(quoted).join(", ")
+
 function hours({ days, first, end }) {
   const named = DAYS.filter((_, bit) => (days >> bit) & 1)
-  return `${named.length === 7 ? "" : `${named.join(" ")} `}${minute(first)}–${minute(end)}`
+  const overnight = end > 0 && end <= first ? " the next day" : ""
+  return `${named.length === 7 ? "every day" : named.join(" ")} ${minute(first)}–${minute(end)}${overnight}`
 }
 
 function* sentences(policy) {
@@ -32,18 +38,18 @@ function* sentences(policy) {
   if (others.length) yield `They never get: ${others.join(", ")}.`
   yield `From the start they have: ${begin.join(", ") || "nothing"}.`
   const rules = []
-  if (files.length) rules.push(`only ${files.join(", ")}`)
-  if (never.length) rules.push(`never ${never.join(", ")}`)
+  if (files.length) rules.push(`only ${listed(files)}`)
+  if (never.length) rules.push(`never ${listed(never)}`)
   if (most) rules.push(`${size(most)} at the most`)
   if (rules.length) yield `Files that pass: ${rules.join("; ")}.`
   if (guests.length) yield `Only these nodes may come: ${guests.map(hex).join(", ")}.`
-  if (policy.hours.length) yield `Guests may be here ${policy.hours.map(hours).join(", ")} (${policy.clock}).`
+  if (policy.hours.length) yield `Guests may be here ${policy.hours.map(hours).join("; ")} (${policy.clock}).`
   if (visit) yield `A visit ends after ${clock(Number(visit))}.`
-  if (covered.length) yield `Windows that nobody sees, but as stripes: ${covered.join(", ")}.`
+  if (covered.length) yield `Windows that nobody sees, but as stripes: ${listed(covered)}.`
   const ends = policy.ends ? "; the session ends when another one comes to the front" : ""
-  if (applications.length) yield `Only these applications are seen: ${applications.join(", ")}${ends}.`
+  if (applications.length) yield `Only these applications are seen: ${listed(applications)}${ends}.`
   const parts = zones.map(({ x, y, width, height }) => `${width}×${height} from ${x}, ${y}`)
-  if (parts.length) yield `Parts of the screen that nobody sees: ${parts.join(", ")}.`
+  if (parts.length) yield `Parts of the screen that nobody sees: ${parts.join("; ")}.`
 }
 
 export const inWords = (policy) => [...sentences(policy)].map((sentence) => sentence.trim().replace(/\s+/g, " "))
