@@ -15,12 +15,13 @@ import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from node.terms.network_file import TIMINGS, Mode
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.freezes import PictureWatch, shows_counter
@@ -170,9 +171,13 @@ async def hold_session(day: Workday) -> None:
 
 
 def make_homes(folder: Path) -> None:
-    """Create the nodes in a child process, which keeps their output out of the report."""
-    script = "import pathlib, sys; from tests.system.homes import Homes; Homes(pathlib.Path(sys.argv[1])).make([0, 1])"
-    subprocess.run([sys.executable, "-P", "-c", script, str(folder)], check=True, capture_output=True)
+    """Create the nodes with mainnet's timing, in a child process that keeps their output out of the report."""
+    script = (
+        "import pathlib, sys; from tests.system.homes import Homes;"
+        "Homes(pathlib.Path(sys.argv[1])).make([0, 1], *sys.argv[2:])"
+    )
+    timing = [f"{name}={value}" for name, value in asdict(TIMINGS[Mode.MAINNET]).items()]
+    subprocess.run([sys.executable, "-P", "-c", script, str(folder), *timing], check=True, capture_output=True)
 
 
 def messages(error: BaseException) -> list[str]:
