@@ -17,13 +17,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import trio
 
 from node.terms.network_file import TIMINGS, Mode
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
+from tests.browser import Browser
 from tests.system.freezes import PictureWatch, shows_counter
 from tests.system.homes import Homes, typed
 from tests.system.slow_link import DIRECTIONS, SlowLink, slow_link
@@ -87,6 +88,17 @@ async def editor(display: str, document: Path) -> AsyncIterator[None]:
         yield
 
 
+def serialise_scripts(page: Browser) -> None:
+    """Let the typist and the picture's reader share a page. Firefox's driver mixes up concurrent replies."""
+    lock, run_script = trio.Lock(), page.run
+
+    async def run_alone(script: str) -> Any:
+        async with lock:
+            return await run_script(script)
+
+    page.run = run_alone  # type: ignore[method-assign]
+
+
 async def stall_at_random(day: Workday, link: SlowLink) -> None:
     """Start with the longest stall, so that a short run has it too. Some stalls affect only one direction."""
     draw = day.draw("stalls")
@@ -147,6 +159,7 @@ async def hold_session(day: Workday) -> None:
         await enter(window_manager(display))
         await enter(editor(display, document))
         window = await enter(windowed(day.browser))
+        serialise_scripts(window.page)
         await trio.run_process(["setxkbmap", "-display", window.display, LAYOUT])
         await homes.met([OWNER, GUEST])
         rights = [word for right in ("keyboard", "mouse", "paste", "copy") for word in ("--allow", right)]
