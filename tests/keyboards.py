@@ -211,7 +211,8 @@ class Receiver:
 def _received(event: str) -> Received:
     found = re.search(r"state (0x\w+), (?:keycode \d+ \(keysym \w+, |button )(\w+)", event)
     assert found, event
-    text = re.search(r"XmbLookupString gives \d+ bytes: \(([\w ]+)\)", event)
+    is_composing = "XFilterEvent returns: True" in event
+    text = None if is_composing else re.search(r"XmbLookupString gives \d+ bytes: \(([\w ]+)\)", event)
     held = [name for name, bit in BITS.items() if int(found[1], 16) & bit]
     return Received("+".join([*held, found[2]]), bytes.fromhex(text[1]).decode() if text else "")
 

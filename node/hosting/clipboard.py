@@ -117,7 +117,7 @@ class Clipboard:
     def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """What was copied, by all that has happened since; None for what is too large."""
         found, is_new = list[tuple[str, bytes | None]](), False
-        while self._display.pending_events() or is_new:
+        while self._has_events() or is_new:
             if not self._display.pending_events():
                 time.sleep(SETTLE_S)
                 if not self._display.pending_events():
@@ -135,8 +135,11 @@ class Clipboard:
                 owner = getattr(happened.owner, "id", happened.owner)
                 self.copies += owner not in {X.NONE, self._window.id}
                 is_new = is_wanted and owner != self._window.id
-        self._display.flush()
         return found
+
+    def _has_events(self) -> bool:
+        self._display.flush()  # first, because it also reads: the socket would not show those events any more
+        return bool(self._display.pending_events())
 
     # ------------------------------------------------------------------ what is copied here
 

@@ -127,6 +127,7 @@ class InputQueue(ABC):
                 self._move(event)
             elif self.owner_is_active:
                 self._aimed_at = self._focus() if self._aimed_at is None else self._aimed_at
+                self._busy_since = None
                 return self._defer()
             elif self._aimed_at is not None:
                 if self._aimed_at != self._focus():

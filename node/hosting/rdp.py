@@ -11,6 +11,7 @@ Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XIChangeHierarchy.
 import os
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -26,13 +27,15 @@ from node.hosting.fresh import FORBIDDEN
 from node.hosting.guests import Guest, NotLetIn
 from node.hosting.messages import READ_BYTES, DeskMessage, Said
 from node.hosting.rights import KEYBOARD, MOUSE, PASTE
+from node.hosting.xkb import Xkb
 from node.net.nursery import bare_nursery
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display, x_server
 from pipeline.sources.display import open_display
 
 XORG, XRDP = "/usr/lib/xorg/Xorg", "/usr/sbin/xrdp"
-PLACES: Final = (XORG, XRDP, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
+LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
+PLACES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
 PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
 START_S: Final = 15.0
 DEVICES: Final = {KEYBOARD: ("xrdpKeyboard", 3), MOUSE: ("xrdpMouse", 2)}
@@ -121,24 +124,42 @@ class RdpServer:
         self._numbers = {one.name: one.deviceid for one in self._connection.xinput_query_device(0).devices}
         self._moves = dict[str, bool]()
         """What the devices do, by right."""
-        self.allow(())
+        self._xkb = Xkb(self._connection)
+        self._mover = ThreadPoolExecutor(1, "RDP devices")
+        """Keeps the moves in order, and an X server that does not answer from blocking the session."""
+        for right in DEVICES:
+            self._moves[right] = False
+            self._move(right, attach=False)
 
     def allow(self, rights: Collection[str]) -> None:
         """What the guest's devices do from now on; what is pressed on one that is taken away comes up."""
-        for right, (name, master) in DEVICES.items():
-            if (is_his := right in rights) is not self._moves.get(
+        for right in DEVICES:
+            if (is_allowed := right in rights) is not self._moves.get(
                 right
-            ):  # to move it again would let go of what is held
-                self._moves[right] = is_his
-                _MoveDevice(
-                    display=self._connection.display,
-                    opcode=self._connection.display.get_extension_major("XInputExtension"),
-                    changes=1,
-                    change=ATTACH if is_his else DETACH,
-                    words=2,
-                    device=self._numbers[name],
-                    master=master if is_his else 0,
-                )
+            ):  # moving it again would release what is held
+                self._moves[right] = is_allowed
+                self._mover.submit(self._move, right, attach=is_allowed)
+
+    def close(self) -> None:
+        """Disconnect from the displays."""
+        self.clipboard.close()
+        self._mover.submit(self._connection.close)
+        self._mover.shutdown(wait=False)
+
+    def _move(self, right: str, *, attach: bool) -> None:
+        name, master = DEVICES[right]
+        if attach and right == KEYBOARD:
+            # The detached keyboard has followed the guest's Caps Lock and Num Lock. Attaching gives it the display's.
+            self._xkb.lock(self._xkb.state(self._numbers[name]))
+        _MoveDevice(
+            display=self._connection.display,
+            opcode=self._connection.display.get_extension_major("XInputExtension"),
+            changes=1,
+            change=ATTACH if attach else DETACH,
+            words=2,
+            device=self._numbers[name],
+            master=master if attach else 0,
+        )
         self._connection.flush()
 
     def admit(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> Guest:
@@ -253,10 +274,12 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
             await certifying.wait()
             (place / "config").write_text(CONFIG.format(place=place, number=display[1:], lock=lock[1:]))
             (place / "channels").write_text(CHANNELS)
+            (place / "layouts").write_text(_layouts())
             server = await trio.to_thread.run_sync(RdpServer, display, lock, place)
             # fmt: off
             wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc", "--tmpfs", "/run",
-                    "--dir", "/run/xrdp/sockdir", "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini", "--"]
+                    "--dir", "/run/xrdp/sockdir", "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini",
+                    "--ro-bind", f"{place}/layouts", LAYOUTS, "--"]
             # fmt: on
             begin = f"DISPLAY={lock} HOME={place} {XRDP}-chansrv & exec {XRDP} -n -c {place}/config"
             async with child([*wall, "sh", "-c", begin]):
@@ -266,7 +289,12 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
                 if not server.door.exists():
                     raise Unavailable(f"xrdp did not start: {_last_words(place / 'log')}")
                 yield server
-                server.clipboard.close()
+                server.close()
+
+
+def _layouts() -> str:
+    """Return xrdp's table of layouts with a Latin one behind the Russian: programs need it to recognise Ctrl+C."""
+    return Path(LAYOUTS).read_text(errors="replace").replace("=ru\n", "=ru,us\n")
 
 
 def _last_words(log: Path) -> str:

@@ -161,7 +161,7 @@ class WaylandHands(Hands):
         # Wayland programs receive each keymap in order with the keys. Only X programs can read a key too late.
         self._display = open_display(xwayland) if xwayland else None
         self._x_readers = KeyReaders(self._display) if xwayland else None
-        self._spare = SpareKeys(self._x_readers.caught_up if self._x_readers else lambda: True)
+        self._spare = SpareKeys(self._x_caught_up)
         self._spare.meanings = {Slot(code, level): 0 for level in range(len(LEVELS)) for code in BORROWED}
         self._load_keymap()
 
@@ -196,7 +196,13 @@ class WaylandHands(Hands):
 
     def _give_up(self) -> None:
         if self._x_readers:
-            self._x_readers.forget_unfocused()
+            with suppress(error.ConnectionClosedError):
+                self._x_readers.forget_unfocused()
+
+    def _x_caught_up(self) -> bool:
+        with suppress(error.ConnectionClosedError):  # the session outlives its Xwayland
+            return self._x_readers is None or self._x_readers.caught_up()
+        return True
 
     def _point(self, x: int, y: int) -> None:
         width, height = self._input.size
@@ -217,8 +223,8 @@ class WaylandHands(Hands):
         self._input.held(0)
 
     def _stroke(self, keysym: int, modifiers: str) -> bool:
-        if keysym in PLACES:
-            code, shift = PLACES[keysym]
+        code, shift = PLACES.get(keysym, (0, 0))
+        if code and not (shift and _level(modifiers) == 0):  # an added Shift would make another shortcut
             if (
                 keysym not in FUNCTION_KEYS and keysym != XK.XK_space
             ):  # a symbol may need Shift on the guest's layout only
@@ -226,7 +232,8 @@ class WaylandHands(Hands):
             self._input.key(code, _bits(modifiers + "s" * shift))
         elif slot := self._spare.find(keysym, level=_level(modifiers)):
             if self._x_readers:
-                self._x_readers.note()
+                with suppress(error.ConnectionClosedError):
+                    self._x_readers.note()
             self._spare.use(slot)
             self._input.key(slot.code, _bits(modifiers) | LEVELS[slot.level])
         else:

@@ -25,7 +25,9 @@ class _Command(rq.Request):  # type: ignore[misc]
 
 class _Query(rq.ReplyRequest):  # type: ignore[misc]
     _request = _BODY
-    _reply = rq.Struct(rq.ReplyCode(), rq.Pad(1), rq.Card16("sequence_number"), rq.ReplyLength(), rq.Binary("data", pad=0))
+    _reply = rq.Struct(
+        rq.ReplyCode(), rq.Pad(1), rq.Card16("sequence_number"), rq.ReplyLength(), rq.Binary("data", pad=0)
+    )
 
 
 class LockState(NamedTuple):
@@ -119,9 +121,9 @@ class Xkb:
         """Fetch the current layout."""
         return _parsed(self._query(_GET_MAP, struct.pack("=HH20x", CORE_KEYBOARD, _TYPES_SYMBOLS_MODIFIERS)))
 
-    def state(self) -> LockState:
-        """Fetch the current locks."""
-        reply = self._query(_GET_STATE, struct.pack("=H2x", CORE_KEYBOARD))
+    def state(self, device: int = CORE_KEYBOARD) -> LockState:
+        """Fetch the current locks of the display, or of one input device."""
+        reply = self._query(_GET_STATE, struct.pack("=H2x", device))
         return LockState(locked=reply[3], group=reply[5], latched=reply[2])
 
     def lock(self, state: LockState) -> None:

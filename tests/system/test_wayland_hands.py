@@ -7,10 +7,14 @@ from pathlib import Path
 
 import pytest
 import trio
+from Xlib.display import Display
 
 from node.hosting.clipboard import PICTURE
 from node.hosting.wayland_clipboard import clipboard_of
-from node.hosting.wayland_hands import hands_of
+from node.hosting.wayland_hands import hands_of, session_of
+from pipeline.sources.desktop import virtual_display
+from tests.keyboards import TEXTS
+from tests.node.hosting.test_hands import RARE, stopped
 from tests.system import test_wayland
 from tests.system.waiting import awaited
 
@@ -47,11 +51,17 @@ async def test_a_guest_types_points_and_pastes_in_a_wayland_session(
         async def does(*what: object, says: bytes) -> None:
             before = received.read_bytes()
             await trio.to_thread.run_sync(hands.play, what, {"keyboard", "mouse"}.__contains__)
-            await awaited(f"{says!r}", lambda: received.read_bytes() == before + says)
+            await awaited(f"{says!r}", lambda: len(received.read_bytes()) >= len(before + says))
+            assert received.read_bytes() == before + says
 
         await does(["t", "Grüße für 5 €\n"], says="Grüße für 5 €\n".encode())
+        for text in (*TEXTS.values(), RARE):
+            await does(["t", text], says=text.encode())
+        await does(["k", "B", "c"], ["k", "и", "c"], ["k", "Tab", "s"], says=b"\x02\x02\x1b[Z")
+        await does(["k", "_", "a"], says=b"\x1b_")
         await does(["k", "b", "c"], ["k", "ArrowLeft", ""], says=b"\x02\x1b[D")
         await does(["m", 300, 300], ["m", 5, 5], ["b", 1, True, ""], ["b", 1, False, ""], says=b"\x1b[M !!\x1b[M#!!")
+        await does(["b", 4, True, "a"], ["b", 4, False, "a"], says=b"\x1b[Mh!!" * 3)  # foot scrolls three lines
         nursery.start_soon(clipboard.watch, lambda: True, copied.append, copied.append)
         await clipboard.put("mitgebracht: ✓")
         await does(["k", "v", "cs"], says="mitgebracht: ✓".encode())
@@ -60,8 +70,44 @@ async def test_a_guest_types_points_and_pastes_in_a_wayland_session(
         await trio.run_process(["wl-copy", "-t", PICTURE], stdin=picture)
         await awaited("a picture that was copied", lambda: len(copied) > 1)
         assert copied == ["von hier: ✓", picture]
+        assert clipboard.copies == 2
         await clipboard.offer({PICTURE: picture[::-1]})
         assert (await trio.run_process(["wl-paste", "-t", PICTURE], capture_stdout=True)).stdout == picture[::-1]
         nursery.cancel_scope.cancel()
     hands.close()
     clipboard.close()
+
+
+@pytest.mark.parametrize("terminal", ["foot", "xterm -u8 -e"])
+async def test_a_stopped_wayland_or_x_program_reads_every_character(
+    terminal: str, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = TERMINAL.replace("exec foot", f"echo $$ >process; LC_ALL=C.UTF-8 exec {terminal}")
+    monkeypatch.setattr(test_wayland, "SESSION", script)
+    received = folder / "received"
+    async with test_wayland.session(folder) as display:
+        monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
+        await awaited("terminal", received.exists)
+        hands = await trio.to_thread.run_sync(hands_of, display)
+        await awaited("first key", lambda: hands.play([["t", "."]], lambda _right: True) or received.read_bytes())
+        with stopped(int((folder / "process").read_text())):
+            await trio.to_thread.run_sync(hands.play, [["t", RARE + "\n"]], lambda _right: True)
+            await trio.sleep(1.5)  # time in which a spare key could be given away too early
+        await awaited("text", lambda: received.read_bytes().endswith(b"\n"))
+        assert received.read_text().lstrip(".") == RARE + "\n"
+        hands.close()
+
+
+async def test_xwayland_is_recognised_by_its_extension_whatever_its_monitors_are_called(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Debian 12's Xwayland is too old to have the extension, so Xvfb is made to report it."""
+    (folder / "wayland-0").touch()
+    monkeypatch.setenv("WAYLAND_DISPLAY", "wayland-0")
+    async with virtual_display(64, 64) as display:
+        assert session_of(display) is None
+        query = Display.query_extension
+        monkeypatch.setattr(
+            Display, "query_extension", lambda self, name: query(self, name.replace("XWAYLAND", "XTEST"))
+        )
+        assert session_of(display) == str(folder / "wayland-0")

@@ -48,7 +48,12 @@ function noteButton(number) {
   if (number === 3) suspectCopy() // a context menu has Copy and Cut
 }
 
-addEventListener("blur", () => { hasLeft = true })
+addEventListener("blur", () => {
+  hasLeft = true
+  pasteKeys = null
+})
+// Chromium reports a copy in another window. With other browsers it shows only as a difference from `baseline`.
+navigator.clipboard?.addEventListener("clipboardchange", () => { if (hasLeft) preferDesktop(false) })
 addEventListener("load", () => setInterval(() => {
   const label = allowed.includes("paste") ? `Paste from: ${pastesDesktop() ? "remote desktop" : "this computer"}` : "Ask to paste"
   source.hidden = !allowed.includes("keyboard")
@@ -71,11 +76,10 @@ function askToPaste() {
 function startPaste(key, held) { // returns whether this is a paste shortcut
   if (key !== "v" || !["c", "cs"].includes(held)) return false
   pasteKeys = held
-  setTimeout(finishPaste, 0)
   return true
 }
 
-function finishPaste() { // a browser may fire no `paste` event when its clipboard is empty
+function finishPaste() { // at the next key event: a browser may fire no `paste` event when its clipboard is empty
   if (pasteKeys) act("k", "v", pasteKeys)
   pasteKeys = null
 }

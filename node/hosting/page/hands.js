@@ -191,6 +191,7 @@ text.onkeydown = event => {
   act("k", key, held)
 }
 text.onkeyup = event => {
+  finishPaste()
   if (tapped && event.key === tapped) {
     event.preventDefault() // Alt would move the focus to the browser's menu
     act("k", TAPS[tapped], "")

@@ -12,7 +12,7 @@ from node.hosting import clipboard as hosting_clipboard
 from node.hosting.clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX, Clipboard
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.system.waiting import PATIENCE_S
+from tests.system.waiting import PATIENCE_S, awaited
 
 pytestmark = pytest.mark.component
 
@@ -50,6 +50,20 @@ async def test_what_a_program_copies_is_heard_whole_or_refused(kind: str, tmp_pa
                     found = await heard.receive()
             expected = content.decode(errors="replace") if kind == TEXT else content
             assert found == (most if len(content) > most else expected)
+
+
+async def test_copies_are_counted_without_their_content_leaving(tmp_path: Path) -> None:
+    (file := tmp_path / "content").write_text("secret")
+    async with virtual_display(64, 48) as display, trio.open_nursery() as nursery:
+        ours, heard = Clipboard(display), list[object]()
+        changed = lambda: heard.append(ours.copies)  # noqa: E731
+        nursery.start_soon(ours.watch, lambda: False, heard.append, heard.append, heard.append, changed)
+        await ours.put("from the guest")
+        async with child(["xclip", "-display", display, "-selection", "clipboard", "-quiet", "-i", str(file)]):
+            await awaited("notice of the copy", lambda: heard)
+        assert heard == [1]
+        ours.close()
+        nursery.cancel_scope.cancel()
 
 
 async def test_programs_paste_each_form_that_is_offered_whole() -> None:

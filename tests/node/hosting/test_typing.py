@@ -5,6 +5,7 @@ import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from node.hosting.invitation import Invitation
 from node.hosting.messages import DeskMessage, Said
 from node.hosting.viewer import Visit
 from pipeline.child import child
+from tests import browser as browsers
 from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
 from tests.node.hosting.test_hands import KEYS, Desktop, desktop
 from tests.node.hosting.test_page import MONITORS
@@ -28,6 +30,13 @@ from tests.windowed import BROWSERS, Window, windowed
 pytestmark = pytest.mark.component
 
 F9, C, V, X_KEY = 75, 54, 55, 53
+
+
+@pytest.fixture(autouse=True)
+def _real_focus(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A remotely controlled Firefox only pretends to have the focus, and then composes no dead keys."""
+    write = partial(browsers.write_firefox_profile, settings={"focusmanager.testmode": False})
+    monkeypatch.setattr(browsers, "write_firefox_profile", write)
 
 
 class Line:
@@ -149,6 +158,17 @@ async def test_letters_arrive_after_every_control_and_the_wheel_keeps_its_modifi
         guest.keyboard.send(X.KeyRelease, CTRL)
 
 
+async def visits_another_window(window: Window, selection: str) -> None:
+    """Leave the browser, put a text into a selection, and come back."""
+    browser = await window.xdotool("getactivewindow")
+    async with child(["xterm", "-display", window.display]):
+        await window.xdotool("search", "--sync", "--onlyvisible", "--class", "xterm", "windowactivate", "--sync")
+        command = ["xclip", "-display", window.display, "-selection", selection]  # it ends with the display
+        await trio.run_process(command, stdin=b"elsewhere")
+        await window.xdotool("sleep", 0.5)
+    await window.xdotool("windowactivate", "--sync", browser, "sleep", 0.5)
+
+
 @pytest.mark.parametrize("kind", BROWSERS)
 async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(kind: str, tmp_path: Path) -> None:
     async with session(kind, tmp_path) as guest, trio.open_nursery() as nursery:
@@ -178,14 +198,26 @@ async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(ki
         await window.click("#clipboard")
         await window.until("$('clipboard').textContent === 'Paste from: this computer'")
         assert await guest.pastes() == ["a command"]
-        await guest.keyboard.set(Setting("ru", caps_lock=True))
+        await guest.keyboard.set(Setting("us,ru", 1, caps_lock=True))
         assert await guest.pastes() == ["a command"]
         guest.line.say(Said.COPIED, "from the desktop")
         await window.until("pastesDesktop()")
         assert await guest.pastes() == [], "its own copy does not come back as plain text"
         await window.click("#clipboard")
+        await guest.received([CTRL, C])
+        await visits_another_window(window, "primary")
+        assert await guest.pastes() == [], "only looking elsewhere changes nothing"
+        await guest.received([CTRL, C])
+        await visits_another_window(window, "clipboard")
+        if (
+            kind == "firefox"
+        ):  # it does not report the copy, so the page leaves the clipboard here and explains the button
+            assert await guest.pastes() == []
+            await window.until("$('state').textContent.includes('Paste from')")
+            await window.click("#clipboard")
+        assert await guest.pastes() == ["elsewhere"]
         async with child(["xclip", "-display", window.display, "-quiet", "-selection", "primary", __file__]):
             await window.xdotool("mousemove", *await window.place("canvas"), "sleep", 0.5, "click", 2, "sleep", 0.5)
             assert (names_of(await guest.received()), guest.line.pasted) == (["2"], [])
+        own.close()
         nursery.cancel_scope.cancel()
-    own.close()

@@ -1,0 +1,86 @@
+"""What a guest types in xfreerdp arrives in a program behind xrdp, whatever happened while the keyboard was denied."""
+
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+from Xlib.ext import xinput
+
+from node.hosting.hands import Hands
+from node.hosting.rdp import rdp_server
+from pipeline.child import child
+from pipeline.sources.desktop import virtual_display
+from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
+from tests.node.hosting.test_fresh import walls
+from tests.system.waiting import awaited, within
+from tests.system.windows import window_manager
+from tests.windowed import xdotool
+
+__all__ = ["walls"]  # a fixture
+
+pytestmark = pytest.mark.system
+
+F9, C = 75, 54
+
+
+async def forward(door: Path, client: trio.SocketStream) -> None:
+    async def copy(source: trio.SocketStream, target: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            async for data in source:
+                await target.send_all(data)
+        nursery.cancel_scope.cancel()
+
+    async with await trio.open_unix_socket(str(door)) as server, trio.open_nursery() as nursery:
+        nursery.start_soon(copy, client, server)
+        nursery.start_soon(copy, server, client)
+
+
+@pytest.mark.parametrize(("layout", "text"), [("de", "Öl für zy@€ê"), ("ru", "Привет, 1")], ids=["de", "ru"])
+async def test_text_and_ctrl_c_arrive_with_locks_that_were_set_while_the_keyboard_was_denied(
+    layout: str, text: str, walls: None, tmp_path: Path
+) -> None:
+    async with (
+        rdp_server() as server,
+        receiver(server.display, tmp_path) as program,
+        virtual_display(1100, 800) as display,
+        window_manager(display),
+        trio.open_nursery() as nursery,
+    ):
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        nursery.start_soon(trio.serve_listeners, partial(forward, server.door), [listener])
+        guest, desktop, hands = Keyboard(display), Keyboard(server.display), Hands(server.display)
+        await guest.set(Setting(layout, caps_lock=True, num_lock=True))
+        guest.press(F9)  # makes the layout that of XTEST's keyboard
+
+        async def allow(*rights: str) -> None:
+            server.allow(["mouse", *rights])
+            device = desktop.device("xrdpKeyboard")
+            query = partial(desktop.connection.xinput_query_device, device)
+            await awaited(
+                "change of the right", lambda: (query().devices[0].use == xinput.SlaveKeyboard) is bool(rights)
+            )
+
+        address = f"/v:127.0.0.1:{listener.socket.getsockname()[1]}"
+        async with child(
+            ["env", f"DISPLAY={display}", f"HOME={tmp_path}", "xfreerdp", address, "/u:g", "/p:g", "/cert:ignore"]
+        ):
+            await allow()
+            with within(lambda: "xfreerdp does not connect"):
+                while b"ButtonPress" not in (tmp_path / "xev.log").read_bytes():
+                    await xdotool(display, "mousemove", 550, 400, "click", 1, "sleep", 0.3)
+            await allow("keyboard")
+            for letter in text:
+                for chord in guest.chords(letter):
+                    guest.press(*chord)
+            guest.press(CTRL, C)
+            guest.press(F9)
+            assert text_of(await program.take("F9")) == text + "\x03"
+            assert not hands.owner_is_active, "an RDP guest is not the owner"
+            hands.play([["t", "Zß€я"], ["k", "F9", ""]], lambda _right: True)
+            assert text_of(await program.take("F9")) == "Zß€я", "a guest with a browser types beside it"
+        hands.close()
+        for keyboard in (guest, desktop):
+            keyboard.connection.close()
+        nursery.cancel_scope.cancel()
