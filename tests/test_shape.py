@@ -33,6 +33,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "argparse": (  # what works takes plain values, so that a page can call it, too
         "netsim/",
         "pipeline/sources/",
+        "pipeline/video/reencode.py",
         "node/cli.py",
         "node/commands/",
         "node/config.py",
@@ -44,7 +45,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/web/pages/",
         "node/words/",
     ),
-    "av": ("pipeline/sources/screen.py",),  # FFmpeg's libraries: only in the process that may die of them
+    # FFmpeg's libraries: only in the processes that may die of them
+    "av": ("pipeline/sources/screen.py", "pipeline/video/reencode.py"),
     "nacl": (
         "consensus/signing.py",
         "consensus/members/admission.py",

@@ -71,6 +71,8 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
             for part in watching.movie(joined, span).parts if is_indexed else watching.plain(stream):
                 written += out.write(part)
         except MalformedVideo as error:
+            if span is not None:
+                raise Refuted(f"this clip cannot be cut from the recording: {error}") from error
             raise Refuted(
                 f"no MP4 with an index can be made of this recording: {error}; --raw writes it as it was recorded"
             ) from error
@@ -176,7 +178,7 @@ def _span(args: argparse.Namespace) -> tuple[int, int] | None:
         return None
     if args.raw or args.stream == "audit":
         raise Usage("--from and --to choose a part of the picture or the sound: leave --raw and --stream audit out")
-    since, until = round(1000 * (args.since or 0)), round(1000 * (args.until or 1e9))
+    since, until = round(1000 * (args.since or 0)), round(1000 * (1e9 if args.until is None else args.until))
     if since >= until:
         raise Usage("--from has to be before --to: both count from the beginning of the video")
     return since, until

@@ -55,11 +55,12 @@ class Recording:
         first = next(chunk.first for chunk in self.chunks if chunk.stream is stream)
         return self.opening.started if self.is_timed(stream) else first
 
-    def chapters(self, stream: Stream) -> list[tuple[int, str]]:
-        """Where a stream's gaps begin and end, with what was wrong."""
+    def chapters(self, stream: Stream, *, lengths: bool = True) -> list[tuple[int, str]]:
+        """Where a stream's gaps begin and end, with what was wrong. A clip omits their lengths, which may reach beyond it."""
         zero, marks = self.zero(stream), [(0, "recording")]
         for gap in sorted((gap for gap in self.gaps if gap.stream is stream), key=lambda gap: gap.first):
-            lost = f"nothing for {clock(max(0, gap.last - gap.first) / 1000)}: {gap.reason}"
+            length = f"for {clock(max(0, gap.last - gap.first) / 1000)}" if lengths else "recorded"
+            lost = f"nothing {length}: {gap.reason}"
             marks += [(gap.first - zero, lost), (gap.last - zero, "recording")]
         return marks if len(marks) > 1 else []
 
@@ -71,7 +72,8 @@ class Recording:
         starts = {0: 0} | {offset: end for offset, end in ends.items() if offset}
         last = ends.get(sum(chunk.plain for chunk in mine), 0)
         begins = [0, *accumulate(chunk.plain for chunk in mine)]
-        return Take(lambda: self.plain(stream), starts, last, partial(self._piece, mine, begins))
+        gaps = [(gap.first - zero, gap.last - zero) for gap in self.gaps if gap.stream is stream]
+        return Take(lambda: self.plain(stream), starts, last, partial(self._piece, mine, begins), gaps)
 
     def _piece(self, chunks: Sequence[Chunk], begins: Sequence[int], place: int, size: int) -> memoryview:
         """So many bytes of a stream from a place on, at most up to its chunk's end; raises Damaged."""
@@ -109,4 +111,4 @@ class Recording:
 
         Raises MalformedVideo, Damaged.
         """
-        return movie([self.take(one) for one in streams], self.chapters(streams[0]), span)
+        return movie([self.take(one) for one in streams], self.chapters(streams[0], lengths=span is None), span)

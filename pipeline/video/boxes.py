@@ -34,12 +34,13 @@ def box(name: bytes, *parts: bytes | int) -> bytes:
     return struct.pack(">I4s", 8 + len(body), name) + body
 
 
-def beginning(parameters: Sequence[bytes], width: int, height: int) -> bytes:
-    """`ftyp` and `moov` of an epoch whose pictures need these parameter sets. Colours are BT.709 in limited range."""
+def beginning(parameters: Sequence[bytes], width: int, height: int, *, bt709: bool = True) -> bytes:
+    """`ftyp` and `moov` of an epoch whose pictures need these parameter sets. `bt709` declares BT.709 in limited range."""
+    colours = box(b"colr", b"nclx", b"\0\1\0\1\0\1\0") if bt709 else b""
     # fmt: off
     entry = box(
         b"avc1", bytes(6), b"\0\1", bytes(16), struct.pack(">HHIIIH", width, height, _DPI, _DPI, 0, 1), bytes(32),
-        b"\0\x18\xff\xff", box(b"avcC", _configuration(parameters)), box(b"colr", b"nclx", b"\0\1\0\1\0\1\0"),
+        b"\0\x18\xff\xff", box(b"avcC", _configuration(parameters)), colours,
     )
     # fmt: on
     empty = box(b"stts", 0, 0), box(b"stsc", 0, 0), box(b"stsz", 0, 0, 0), box(b"stco", 0, 0)

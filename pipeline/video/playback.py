@@ -19,15 +19,16 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from pipeline.video.boxes import MATRIX, box
+from pipeline.video.clips import H264, cut_sound, cut_video
 from pipeline.video.fmp4 import MalformedVideo, epochs
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescaled
 
 _VIDEO: Final = b"vide"
 _CHAPTERS, _TITLE_BYTES = 255, 255  # a byte counts them
-_AVC: Final = {b"avc1", b"avc3"}
 _AVCC_AT: Final = 86  # in a sample entry of pictures, of the boxes that it holds
 
 
@@ -43,6 +44,8 @@ class Take:
     """The ms up to which its last picture stands, if it would end before."""
     piece: Callable[[int, int], bytes | memoryview] | None = None
     """At most so many of its bytes from a place on, for whoever seeks."""
+    gaps: Sequence[tuple[int, int]] = ()
+    """From which ms to which nothing was recorded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +87,7 @@ class SeekableMovie:
 
 def seekable(takes: Sequence[Take], chapters: Sequence[tuple[int, str]] = ()) -> SeekableMovie:
     """What `movie` makes, to be read anywhere. Reads each take once for the index; raises MalformedVideo."""
-    return SeekableMovie(*_laid_out(takes, chapters, None)[:3])
+    return SeekableMovie(*_laid_out(_tracks(takes, None), chapters)[:3])
 
 
 def movie(
@@ -92,12 +95,14 @@ def movie(
 ) -> Movie:
     """The takes as the tracks of one MP4, and where chapters begin in ms, with their titles; a take without samples is left out.
 
-    `span` asks for a part, in ms from the first picture on; it begins with the keyframe before. Reads each take once now,
-    and once more as the parts are taken; holds a part of each, and some 30 bytes a sample. Raises MalformedVideo for a
-    take that is not fragmented MP4 of one track.
+    `span` asks for a clip, in ms from the start of the whole movie; the clip holds nothing from outside that span. Reads each
+    take once now, and once more as the parts are taken; holds a part of each, and some 30 bytes a sample. Raises
+    MalformedVideo for a take that is not fragmented MP4 of one track.
     """
-    head, tracks, order, lasts = _laid_out(takes, chapters, span)
+    return _streamed(*_laid_out(_tracks(takes, span), chapters))
 
+
+def _streamed(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], lasts: int) -> Movie:
     def parts() -> Iterator[bytes]:
         yield head
         chunks = [track.chunks() for track in tracks]
@@ -107,18 +112,25 @@ def movie(
     return Movie(len(head) + sum(sum(track.lengths) for track in tracks), lasts, parts())
 
 
-def _laid_out(
-    takes: Sequence[Take], chapters: Sequence[tuple[int, str]], span: tuple[int, int] | None
-) -> "tuple[bytes, list[_Track], list[int], int]":
-    """All before the first picture, the tracks, whose chunk stands where, and how many ms it lasts."""
-    held = [*_indexed(takes, span)]
+def _tracks(takes: Sequence[Take], span: tuple[int, int] | None) -> "list[_Track]":
+    """Index the takes that have samples, and cut them to a span."""
+    held = [(samples, take) for samples, take in _indexed(takes, span) if samples.sizes]
+    if not held:
+        raise MalformedVideo("it holds no whole picture")
     for samples, take in held:
         samples.lengthen(take.ends)
-    if not any(samples.sizes for samples, _ in held):
-        raise MalformedVideo("it holds no whole picture")
     if span is not None:
-        _cut([samples for samples, _ in held if samples.sizes], *span)
-    tracks = [_Track(samples, take) for samples, take in held if samples.sizes]
+        zero = min(samples.origin for samples, _ in held)
+        held = [(samples, _cut(samples, take, (zero + span[0], zero + span[1]))) for samples, take in held]
+    if not any(samples.sizes for samples, _ in held):
+        raise MalformedVideo("it ends before the part that is asked for")
+    return [_Track(samples, take) for samples, take in held if samples.sizes]
+
+
+def _laid_out(
+    tracks: "list[_Track]", chapters: Sequence[tuple[int, str]]
+) -> "tuple[bytes, list[_Track], list[int], int]":
+    """All before the first picture, the tracks, whose chunk stands where, and how many ms it lasts."""
     begins = min(track.ms(track.samples.begins) for track in tracks)
     seconds = [zip(track.samples.seconds, itertools.repeat(number)) for number, track in enumerate(tracks)]
     order = [number for _, number in heapq.merge(*seconds)]
@@ -148,17 +160,25 @@ def _indexed(takes: Sequence[Take], span: tuple[int, int] | None) -> Iterator[tu
         yield samples, take
 
 
-def _cut(tables: Sequence[Samples], since: int, until: int) -> None:
-    """Keep of all tracks what the first one shows from the keyframe before a moment on, up to another."""
-    lead, zero = tables[0], min(samples.origin for samples in tables)
-    if rescaled(lead.ends, lead.scale, MS) <= zero + since:
-        raise MalformedVideo("it ends before the part that is asked for")
-    key = lead.key_before(zero + since)
-    begins = lead.time_of(key)
-    for samples in tables:
-        has_ended = rescaled(samples.ends, samples.scale, MS) <= begins
-        first = len(samples.sizes) if has_ended else samples.shown_at(begins)
-        samples.keep(key if samples is lead else first, zero + until)
+def _cut(samples: Samples, take: Take, span: tuple[int, int]) -> Take:
+    """Reduce a table to a span, and return the take that it then refers to."""
+    if rescaled(samples.ends, samples.scale, MS) <= span[0]:
+        samples.keep(len(samples.sizes), span[1])
+    elif samples.handler == _VIDEO:
+        reencoded = cut_video(samples, span, take.gaps, partial(_mux, take))
+        return Take(lambda: itertools.chain([reencoded], take.parts()))
+    else:
+        cut_sound(samples, span)
+    return take
+
+
+def _mux(take: Take, samples: Samples) -> Iterator[bytes]:
+    """Make an MP4 of some samples, without reading the take from its start if it can seek."""
+    layout = _laid_out([_Track(samples, take)], ())
+    if take.piece is None:
+        return _streamed(*layout).parts
+    part = SeekableMovie(*layout[:3])
+    return part.read(0, part.size)
 
 
 def _lasts(tracks: "Sequence[_Track]", begins: int) -> int:
@@ -177,7 +197,7 @@ class _Track:
         self._sets: dict[int, bytes] = {}
         """The parameter sets that a keyframe needs before it, by its number."""
         self.entries = list(dict.fromkeys(epoch.entry for epoch in samples.epochs))
-        if len(self.entries) > 1 and all(entry[4:8] in _AVC for entry in self.entries):
+        if len(self.entries) > 1 and all(entry[4:8] in H264 for entry in self.entries):
             self._bring_sets()
 
     def _bring_sets(self) -> None:

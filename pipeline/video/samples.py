@@ -12,7 +12,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate, takewhile
+from itertools import accumulate, pairwise, takewhile
 from typing import Final, NamedTuple
 
 from pipeline.video.boxes import BRAND, frame
@@ -277,7 +277,9 @@ class Samples:
         if self.durations:
             self.durations[-1] = max(1, min(self.durations[-1], until_ms * self.scale // MS - self._last))
         begun = bisect_right(self.chunks, first) - 1
-        self.chunks = array("I", (max(chunk, first) - first for chunk in self.chunks[begun:] if chunk < after))
+        self.chunks = array(
+            "I", (max(chunk, first) - first for chunk in self.chunks[begun:] if max(chunk, first) < after)
+        )
         self.seconds = self.seconds[begun : begun + len(self.chunks)]
         ends = [*(epoch.first for epoch in self.epochs[1:]), after]
         self.epochs = [
@@ -285,6 +287,35 @@ class Samples:
             for epoch, end in zip(self.epochs, ends, strict=True)
             if epoch.first < after and end > first
         ]
+
+    def start_at(self, ms: int) -> None:
+        """Shorten the first sample so that it begins no earlier than a moment."""
+        if self.durations:
+            late = max(0, min(ms * self.scale // MS - self.begins, self.durations[0] - 1))
+            self.begins, self.durations[0] = self.begins + late, self.durations[0] - late
+            self._last = max(self._last, self.begins)
+
+    def move(self, ms: int) -> None:
+        """Shift all samples in time."""
+        ticks = rescaled(ms, MS, self.scale)
+        self.begins, self._last = self.begins + ticks, self._last + ticks
+
+    def prepend(self, head: "Samples", length: int, span: tuple[int, int]) -> None:
+        """Insert samples that fill a span in ms before these. Their stream, of `length` bytes, precedes this one."""
+        count = len(head.sizes)
+        offsets = accumulate(head.durations[:-1], initial=0)
+        times = [(span[0] + rescaled(offset, head.scale, MS)) * self.scale // MS for offset in offsets]
+        times.append(max(times[-1] + 1, self.begins if self.sizes else span[1] * self.scale // MS))
+        if not self.sizes:
+            self._last, self.epochs = times[-2], []
+        self.begins, self.shifts = times[0], array("i")
+        self.durations = array("Q", (after - before for before, after in pairwise(times))) + self.durations
+        self.seconds = array("I", (times[chunk] // self.scale for chunk in head.chunks)) + self.seconds
+        self.places = head.places + array("Q", (place + length for place in self.places))
+        self.keys = head.keys + array("I", (number + count for number in self.keys))
+        self.chunks = head.chunks + array("I", (number + count for number in self.chunks))
+        self.epochs = head.epochs + [replace(epoch, first=epoch.first + count) for epoch in self.epochs]
+        self.sizes = head.sizes + self.sizes
 
     def lengthen(self, until_ms: int) -> None:
         """Have the last sample stand until then, if it would end before."""

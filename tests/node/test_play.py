@@ -77,13 +77,15 @@ def test_a_recording_of_today_gets_an_index_and_one_of_old_stays_as_it_was(
 
 
 def test_a_part_of_a_session_is_played(folder: Path, sessions: dict[str, str]) -> None:
-    """Its pictures are 120 ms apart, and each eighth is a keyframe."""
+    """Its pictures are 120 ms apart, and each eighth is a keyframe. They cannot be decoded, so no other can start a clip."""
     part = ("--from", "2s", "--to", "0:04")
     assert typed("play", sessions["new"], *part, "--out", "part.mp4", *OWNER)[0] == 0
-    times = [ms for ms in PICTURES if 1920 <= ms < 4000]
-    assert [data for _, data, _ in tracks((folder / "part.mp4").read_bytes())[0].samples] == [
-        PICTURES[ms] for ms in times
-    ]
+    (track,) = tracks((folder / "part.mp4").read_bytes())
+    assert [data for _, data, _ in track.samples] == [PICTURES[ms] for ms in PICTURES if 1920 <= ms < 4000]
+    assert track.duration == 2000
+    code, _, said = typed("play", sessions["new"], "--from", "2.5s", "--out", "undecodable.mp4", *OWNER)
+    assert (code, "cannot be decoded" in said, (folder / "undecodable.mp4").exists()) == (1, True, False)
+    assert typed("play", sessions["new"], "--to", "0", "--out", "x.mp4", *OWNER)[0] == 2
     for wrong, code in ((("--from", "1h"), 1), (("--from", "5s", "--to", "4s"), 2), (("--to", "4s", "--raw"), 2)):
         assert typed("play", sessions["new"], *wrong, "--out", "x.mp4", *OWNER)[0] == code
 

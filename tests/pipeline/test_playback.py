@@ -138,18 +138,18 @@ def test_a_box_that_claims_more_than_there_can_be_is_refused_at_once() -> None:
             film(whole[:at] + claim + whole[at + 8 :])
 
 
-def test_a_part_begins_with_the_keyframe_before_it() -> None:
+def test_a_clip_that_starts_while_a_keyframe_is_shown_is_copied() -> None:
     first = recorded({ms: (b"K" if ms % 1000 == 500 else b"p") + b"%d" % ms for ms in range(500, 6500, 250)})
     second = recorded({ms: (b"K" if ms % 1000 == 500 else b"p") + b"%d" % ms for ms in range(6500, 9000, 250)}, 2)
 
     def part(since: int, until: int) -> list[tuple[int, bytes]]:
         chapters = [(500, "recording"), (7000, "nothing"), (8000, "recording")]
         (found,) = tracks(b"".join(movie([Take(lambda: [first + second])], chapters, (since, until)).parts))
-        assert found.duration == min(until, 8750) - since // 1000 * 1000
+        assert found.duration == min(until, 8750) - since
         return [(ms, data[-4:]) for ms, data, _ in found.samples]
 
-    assert part(1200, 1900) == [(0, b"1500"), (250, b"1750"), (500, b"2000"), (750, b"2250")]
-    assert [data for _, data in part(5700, 6600)] == [b"5500", b"5750", b"6000", b"6250", b"6500", b"6750", b"7000"]
+    assert part(1200, 1900) == [(0, b"1500"), (50, b"1750"), (300, b"2000"), (550, b"2250")]
+    assert [data for _, data in part(5100, 6600)] == [b"5500", b"5750", b"6000", b"6250", b"6500", b"6750", b"7000"]
     assert part(0, 1) == [(0, b"K500")]
     assert len(part(0, 99_000)) == 34
     with pytest.raises(MalformedVideo, match="ends before"):
@@ -262,13 +262,13 @@ def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pyte
     heard = tone(440, 20, "aac")
     sound = since_opening(heard, 100) + since_opening(heard, 49_000)
     takes = [Take(lambda: [video]), Take(lambda: [sound])]
-    spans = [(since, since + 2_000) for since in (*range(0, 28_000, 2_300), *range(50_000, 69_000, 2_300))]
+    spans = [(since, since + 2_000) for since in (*range(200, 28_000, 2_000), *range(49_900, 69_000, 2_000))]
     expected = [b"".join(movie(takes, (), span).parts) for span in spans]
     monkeypatch.setattr("pipeline.video.samples.SAMPLES_MAX", 250)
     assert [
         span for span, one in zip(spans, expected, strict=True) if b"".join(movie(takes, (), span).parts) != one
     ] == []
-    for span in (None, (10_000, 20_000)):
+    for span in (None, (10_200, 20_000)):
         with pytest.raises(MalformedVideo, match=r"more than 250 frames.*--from and --to"):
             movie(takes, (), span)
 

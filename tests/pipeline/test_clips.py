@@ -1,0 +1,104 @@
+"""A clip lasts as long as was asked, and a decoder that ignores edit lists finds nothing from outside its span."""
+
+import subprocess
+from array import array
+from pathlib import Path
+
+import pytest
+
+from pipeline.video.playback import Take, movie
+from tests.pipeline.films import ffmpeg, since_opening, tracks
+
+pytestmark = pytest.mark.component
+
+RECORDER = ("-c:v", "libx264", "-preset", "ultrafast", "-tune", "zerolatency")
+ENCODERS = {"recorder": RECORDER, "reordered": ("-c:v", "libx264", "-bf", "3"), "mpeg4": ("-c:v", "mpeg4", "-q:v", "1")}
+
+
+def numbered(seconds: int, encoder: tuple[str, ...] = RECORDER, size: str = "64x48") -> bytes:
+    """Make a video of 10 frames a second with a keyframe every 2 s. Frame n has the brightness 30 + 3n."""
+    source = f"color=size={size}:rate=10:duration={seconds},format=yuv420p,geq=lum=30+3*N:cb=128:cr=128"
+    return ffmpeg("-f", "lavfi", "-i", source, *encoder, "-g", "20", "-sc_threshold", "0")
+
+
+def clip(folder: Path, takes: list[Take], span: tuple[int, int]) -> Path:
+    made, file = movie(takes, (), span), folder / "clip.mp4"
+    file.write_bytes(b"".join(made.parts))
+    assert file.stat().st_size == made.size
+    return file
+
+
+def decode(file: Path, *options: str) -> bytes:
+    command = ["ffmpeg", "-v", "error", "-xerror", "-nostdin", "-ignore_editlist", "1", "-i", str(file), *options, "-"]
+    return subprocess.run(command, check=True, capture_output=True).stdout
+
+
+def numbers(file: Path) -> list[int | None]:
+    """Read the number of every frame in a file; None is a black frame."""
+    data = decode(file, "-fps_mode", "passthrough", "-s", "16x16", "-f", "rawvideo", "-pix_fmt", "yuv420p")
+    return [None if luma < 20 else round((luma - 30) / 3) for luma in data[:: 16 * 16 * 3 // 2]]
+
+
+def duration_ms(file: Path) -> int:
+    command = ["ffprobe", "-v", "error", "-show_entries", "format=duration", "-of", "csv=p=0", str(file)]
+    return round(1000 * float(subprocess.run(command, check=True, capture_output=True).stdout))
+
+
+@pytest.mark.parametrize(
+    ("encoder", "since", "until"),
+    [
+        ("recorder", 1500, 1700),
+        ("recorder", 1550, 4450),
+        ("recorder", 2050, 4000),
+        ("recorder", 1900, 2000),
+        ("recorder", 5310, 5350),
+        ("recorder", 4500, 60_000),
+        ("reordered", 1550, 4450),
+        ("reordered", 0, 1300),
+        ("mpeg4", 1550, 4450),
+    ],
+)
+def test_a_clip_has_exactly_the_frames_of_its_span(encoder: str, since: int, until: int, tmp_path: Path) -> None:
+    video = since_opening(numbered(6, ENCODERS[encoder]), 700)
+    file, end = clip(tmp_path, [Take(lambda: [video])], (since, until)), min(until, 6000)
+    assert numbers(file) == list(range(since // 100, -(-end // 100)))
+    assert duration_ms(file) == pytest.approx(end - since, abs=1)
+
+
+def test_frames_after_the_next_keyframe_are_copied_also_across_a_change_of_size(tmp_path: Path) -> None:
+    video = since_opening(numbered(3), 0) + since_opening(numbered(2, size="96x64"), 3000)
+    takes = [Take(lambda: [video], piece=lambda place, size: video[place : place + size])]
+    (whole,) = tracks(b"".join(movie(takes).parts))
+    file = clip(tmp_path, takes, (1500, 3500))
+    assert numbers(file) == [*range(15, 30), *range(5)]
+    assert [data for _, data, _ in tracks(file.read_bytes())[0].samples[5:]] == [
+        data for _, data, _ in whole.samples[20:35]
+    ]
+
+
+@pytest.mark.parametrize(
+    ("span", "expected"), [((3000, 5200), [None, 0, 1]), ((3000, 4000), [None]), ((4950, 5100), [None, 0])]
+)
+def test_a_clip_that_starts_in_a_gap_does_not_show_the_frame_before_the_gap(
+    span: tuple[int, int], expected: list[int | None], tmp_path: Path
+) -> None:
+    video = since_opening(numbered(1), 0) + since_opening(numbered(1), 5000)
+    file = clip(tmp_path, [Take(lambda: [video], gaps=[(900, 4900)])], span)
+    assert (numbers(file), duration_ms(file)) == (expected, span[1] - span[0])
+
+
+@pytest.mark.parametrize("with_video", [True, False])
+@pytest.mark.parametrize(("codec", "delay_ms"), [("aac", 22), ("libopus", 7)])
+def test_no_sound_from_outside_the_span_is_in_a_clip(
+    codec: str, delay_ms: int, with_video: bool, tmp_path: Path
+) -> None:
+    """The recording is loud right up to both cuts, and quiet between them. The encoder delays it by `delay_ms`."""
+    source = "aevalsrc='sin(2*PI*440*t)*if(between(t,1.5,3.5),0.02,0.9)':s=48000:d=5"
+    sound = since_opening(ffmpeg("-f", "lavfi", "-i", source, "-ac", "2", "-c:a", codec), 0)
+    video = since_opening(numbered(5), 0)
+    takes = [Take(lambda: [video])] * with_video + [Take(lambda: [sound])]
+    file = clip(tmp_path, takes, (1500 + delay_ms, 3499 + delay_ms))
+    heard = array("f", decode(file, "-vn", "-ac", "1", "-f", "f32le"))
+    assert 0.01 < max(heard) < 0.06
+    assert len(heard) / 48 == pytest.approx(2000, abs=45)
+    assert duration_ms(file) == pytest.approx(1999, abs=1)
