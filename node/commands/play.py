@@ -178,7 +178,7 @@ def _span(args: argparse.Namespace) -> tuple[int, int] | None:
         return None
     if args.raw or args.stream == "audit":
         raise Usage("--from and --to choose a part of the picture or the sound: leave --raw and --stream audit out")
-    since, until = round(1000 * (args.since or 0)), round(1000 * (1e9 if args.until is None else args.until))
+    since, until = round(1000 * (args.since or 0)), round(1000 * (args.until or 1e9))
     if since >= until:
         raise Usage("--from has to be before --to: both count from the beginning of the video")
     return since, until

@@ -114,7 +114,8 @@ def _streamed(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], las
 
 def _tracks(takes: Sequence[Take], span: tuple[int, int] | None) -> "list[_Track]":
     """Index the takes that have samples, and cut them to a span."""
-    held = [(samples, take) for samples, take in _indexed(takes, span) if samples.sizes]
+    indexed = [(read(take.parts(), take.starts, span), take) for take in takes]
+    held = [(samples, take) for samples, take in indexed if samples.sizes]
     if not held:
         raise MalformedVideo("it holds no whole picture")
     for samples, take in held:
@@ -148,16 +149,6 @@ def _laid_out(
     head = ftyp + _moov(tracks, begins, before, marks) + struct.pack(">I4sQ", 1, b"mdat", 16 + content)
 
     return head, tracks, order, lasts
-
-
-def _indexed(takes: Sequence[Take], span: tuple[int, int] | None) -> Iterator[tuple[Samples, Take]]:
-    """Read each take's samples; the later takes are needed from the first one's keyframe on."""
-    has_lead = False
-    for take in takes:
-        samples = read(take.parts(), take.starts, span)
-        if span is not None and samples.sizes and not has_lead:
-            span, has_lead = (samples.time_of(samples.key_before(span[0])), span[1]), True
-        yield samples, take
 
 
 def _cut(samples: Samples, take: Take, span: tuple[int, int]) -> Take:

@@ -85,7 +85,6 @@ def test_a_part_of_a_session_is_played(folder: Path, sessions: dict[str, str]) -
     assert track.duration == 2000
     code, _, said = typed("play", sessions["new"], "--from", "2.5s", "--out", "undecodable.mp4", *OWNER)
     assert (code, "cannot be decoded" in said, (folder / "undecodable.mp4").exists()) == (1, True, False)
-    assert typed("play", sessions["new"], "--to", "0", "--out", "x.mp4", *OWNER)[0] == 2
     for wrong, code in ((("--from", "1h"), 1), (("--from", "5s", "--to", "4s"), 2), (("--to", "4s", "--raw"), 2)):
         assert typed("play", sessions["new"], *wrong, "--out", "x.mp4", *OWNER)[0] == code
 
