@@ -9,7 +9,8 @@ letters are not. Key codes and key symbols are forgotten inside one function, be
 Every line is an object with sorted keys, no spaces, UTF-8: `t` Unix ms (of a window: its start) and `k`, one of
 - `key`: `w` the window in ms, `n` {class: presses}, `m` {class: of these, with Control, Alt or Super held};
 - `button`: `w`, `n` {button: presses} (4 to 7 are wheel steps);
-- `focus`: `class`, `pid` and, if wanted, `title` of the window that became active; null when there is none;
+- `focus`: `class`, `pid` and, if wanted, `title` of the window that became active; null when there is none. The title
+  of a window that is covered, or is not the one window that is recorded, is null too;
 - `clipboard`: `selection`, and `class` and `pid` of its new owner, whose content is never asked for;
 - `gap`: `source` that this X server cannot tell of and the `reason`; `dropped`: `n` events beyond what a window keeps;
 - `start`, `end`, `clock` and the `gap` of a `stream`: written by the session (node/sessions/recorder).
@@ -24,15 +25,19 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
-from Xlib import X, Xatom, error
+from Xlib import X, error
 from Xlib.ext import record
 from Xlib.protocol import rq
 
 from consensus.ids import Millis
 from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.ownership import Hidden
+from pipeline.sources.properties import title as title_of
+from pipeline.sources.selection import has_identity
+from pipeline.sources.stacking import WindowTracker
 from pipeline.stream import Fragment, Gap, Piece
 
 WINDOW_MS: Final = 500
@@ -79,6 +84,13 @@ def key_class(keysym: int) -> str:
     if 0x20 <= keysym < 0xFE00 or 0xFE50 <= keysym <= 0xFE93 or keypad or 0x01000100 <= keysym <= 0x0110FFFF:
         return "char"
     return "other"
+
+
+class _TitleScope(NamedTuple):
+    """Which windows' titles stay out of the trail."""
+
+    hidden: Hidden
+    only: str
 
 
 class Log:
@@ -145,6 +157,8 @@ async def audit(
     now: Callable[[], Millis],
     stop: trio.Event,
     titles: bool = True,
+    hidden: str = "",
+    only: str = "",
     window_ms: int = WINDOW_MS,
     patient: bool = False,
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
@@ -154,7 +168,9 @@ async def audit(
     Its X server may end and another take its place, stall, or cut a connection: a Gap says for how long nothing was heard,
     and why. Started when it can hear everything it ever will. A server without RECORD gives a `gap` line for keys and
     buttons. `now` is also called from threads. Raises NoDisplay when there is no display to begin with, unless `patient`.
+    `hidden` is what a policy covers, as Hidden.text writes it; `only` is the identity of the one window that is recorded.
     """
+    scope = _TitleScope(Hidden.read(hidden), only) if titles else None
     hearing = _Hearing(send, now, Log(now, window_ms), task_status.started)
     begun, wait = trio.current_time(), RETRY_S[0]
     connections: _Connections | None = None
@@ -169,7 +185,7 @@ async def audit(
             connections = await _reconnected(display, stop, wait)
             begun, wait = trio.current_time(), min(2 * wait, RETRY_S[1])
             continue
-        reason = await _listen(connections, hearing, stop, titles=titles)
+        reason = await _listen(connections, hearing, stop, titles=scope)
         if not stop.is_set():
             hearing.lose(f"the X server of {display} has gone: {reason}")
         # A server that ends again at once is not asked all the time: each time leaves a gap.
@@ -271,7 +287,7 @@ async def _cancel_when(event: trio.Event, scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
-async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event, *, titles: bool) -> str:
+async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event, *, titles: _TitleScope | None) -> str:
     """Sends what happens until `stop` or until a connection is lost, and why it was."""
     control, keys, view = connections
     limiter, heard, over = trio.CapacityLimiter(2), [trio.Event(), trio.Event()], trio.Event()
@@ -378,10 +394,11 @@ def _watch_keys(control: Any, keys: Any, log: Log, ready: Callable[[], None]) ->
     raise OSError("it no longer tells of keys")
 
 
-def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, titles: bool) -> None:
+def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, titles: _TitleScope | None) -> None:
     """Tells which window is active and who owns the clipboard, at the start and at every change."""
     log, root, active = hearing.log, view.screen().root, view.intern_atom("_NET_ACTIVE_WINDOW")
     root.change_attributes(event_mask=X.PropertyChangeMask)
+    tracker = WindowTracker(view, titles.hidden, X.PropertyChangeMask) if titles and titles.hidden != Hidden() else None
     selections = {view.intern_atom(name): name for name in _SELECTIONS}
     clipboard = view.has_extension("XFIXES")
     if clipboard:
@@ -399,7 +416,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
         window = _number(root, active) or 0
         if window != shown:
             shown = window
-            title = {"title": _title(view, window)} if titles else {}
+            title = {"title": _title(view, window, tracker, titles.only)} if titles else {}
             log.tell("focus", **_owner(view, window), **title)
 
     look()
@@ -412,7 +429,9 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
                 view.sync()
             hearing.answered()
         event = view.next_event()
-        if event.type == X.PropertyNotify and event.atom == active:
+        if tracker is not None:
+            tracker.update(event)
+        if event.type == X.PropertyNotify and event.atom == active and event.window == root:
             look()
         elif clipboard and event.type == view.extension_event.SetSelectionOwnerNotify[0]:
             owner = getattr(event.owner, "id", event.owner)
@@ -429,16 +448,12 @@ def _owner(view: Any, window: int) -> dict[str, object]:
     return {"class": name, "pid": pid}
 
 
-def _title(view: Any, window: int) -> str | None:
-    if not window:
-        return None
-    for atom, coding in ((view.intern_atom("_NET_WM_NAME"), "utf-8"), (Xatom.WM_NAME, "latin-1")):
+def _title(view: Any, number: int, tracker: WindowTracker | None, only: str) -> str | None:
+    window, text = view.create_resource_object("window", number), None
+    if number and (not only or has_identity(view, window, only)):
         with contextlib.suppress(error.XError):
-            found = view.create_resource_object("window", window).get_full_property(atom, X.AnyPropertyType)
-            if found is not None and found.value:
-                text = found.value if isinstance(found.value, bytes) else str(found.value).encode()
-                return str(text.decode(coding, "replace"))[:TEXT_MAX]
-    return None
+            text = title_of(view, window) if tracker is None else tracker.visible_title(number)
+    return text[:TEXT_MAX] if text else None
 
 
 def _number(window: Any, atom: int) -> int | None:

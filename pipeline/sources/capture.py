@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import trio
@@ -105,6 +105,8 @@ class Viewing:
     """Each picture: its time, and whether it differs from the one before."""
     missing: Callable[[str], None] = lambda _reason: None
     """Why there is no picture at the moment; told again and again while it lasts."""
+    identity: str = ""
+    """The window or monitor that `resolve` found."""
 
 
 async def probe(names: Sequence[str] | None = None) -> Encoder:
@@ -126,14 +128,25 @@ async def probe(names: Sequence[str] | None = None) -> Encoder:
 
 async def screen_size(display: str, view: Viewing | None = None) -> tuple[int, int]:
     """Width and height of a picture that was really grabbed. Raises NoDisplay, NoPicture where only that is not to be had."""
+    width, height, _ = await _look(display, view)
+    return width, height
+
+
+async def resolve(display: str, view: Viewing) -> Viewing:
+    """Check that a view can be recorded, and bind it to the window or monitor that it names now. Raises as screen_size does."""
+    *_, identity = await _look(display, view)
+    return replace(view, identity=identity)
+
+
+async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
     try:
         status, told, said = await _ask("--display", display, *_of(view))
     except NoEncoder as error:
         raise NoDisplay(str(error)) from error
     if status:
         raise (NoDisplay if status == NO_SERVER else NoPicture)(said)
-    width, height = json.loads(told)
-    return width, height
+    width, height, identity = json.loads(told)
+    return width, height, identity
 
 
 def _command(*words: str) -> list[str]:
@@ -144,7 +157,8 @@ def _command(*words: str) -> list[str]:
 
 
 def _of(view: Viewing | None) -> list[str]:
-    return [] if view is None else [f"--monitor={view.monitor}", f"--window={view.window}", f"--hidden={view.hidden}"]
+    names = ("monitor", "window", "identity", "hidden")
+    return [] if view is None else [f"--{name}={getattr(view, name)}" for name in names]
 
 
 async def _ask(*words: str) -> tuple[int, bytes, str]:
@@ -176,10 +190,13 @@ async def capture(
 
     `now` is the session's clock, which never goes back; `since` is the session's opening, from which a recording counts its
     times (the beginning of this call, unless given). After `stop` the receiver must go on receiving until this returns, and
-    then has the last picture. The channel stays open. `on_start` hears each process's pid. Raises NoDisplay when there is no
+    then has the last picture. The channel stays open. A caller that captures more than once passes a `view` from `resolve`.
+    `on_start` hears each process's pid. Raises NoDisplay when there is no
     picture to begin with, unless it is `patient`, and CaptureLost after one of the Limits; the gap up to then has been sent.
     """
     bounds, shown, steered = limits or Limits(), view or Viewing(), steering or Steering()
+    if (shown.window or shown.monitor) and not shown.identity:
+        shown = await resolve(display, shown)
     outlet = _Outlet(send, now, now() if since is None else since, shown, patient=patient)
     command = _command("--display", display, "--encoder", encoder.name, "--fps", str(fps), *_of(shown))
     backoff, failing = BACKOFF_S[0], trio.current_time()

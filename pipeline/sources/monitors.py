@@ -38,10 +38,12 @@ def chosen(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
     """The one of this name, of this number from 1, or "primary"; raises NoDisplay with what there is."""
     if wanted == "primary" and known:
         return next((one for one in known if one.is_primary), known[0])  # where none was chosen the first has the panel
-    for number, one in enumerate(known, 1):
-        if one.name.lower() == wanted.lower():
-            return one
-        if wanted == str(number) and all(other.name != wanted for other in known):
-            return one
+    named = [one for one in known if one.name == wanted] or [one for one in known if one.name.lower() == wanted.lower()]
+    found = named or [one for number, one in enumerate(known, 1) if wanted == str(number)]
+    if len(found) == 1:
+        return found[0]
+    if found:
+        names = ", ".join(one.name for one in found)
+        raise NoDisplay(f"{len(found)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name")
     there = ", ".join(f"{number} {one.name} ({one.width}×{one.height})" for number, one in enumerate(known, 1))
     raise NoDisplay(f"{display} has no monitor “{wanted}”; there is {there or 'none'}")

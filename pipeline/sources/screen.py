@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from fractions import Fraction
+from functools import partial
 from itertools import pairwise
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ from av.video.frame import PictureType
 from pipeline.sources.display import NoDisplay
 from pipeline.sources.encoders import Encoder, encoder
 from pipeline.sources.ffmpeg import Program, ProgramFailed
+from pipeline.sources.isolation import IsolatedWindow
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
 from pipeline.sources.shield import Hidden, Shield
 from pipeline.sources.viewport import X_SESSION, Area, NoServer, Portion, Viewport
@@ -55,6 +57,7 @@ _memcmp: Final = ctypes.CDLL(None).memcmp
 _memcmp.argtypes = [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
 
 Tell = Callable[[ScreenMessage], None]
+Cover = Callable[[Callable[[], av.VideoFrame]], av.VideoFrame]
 
 
 def clock(which: int = time.CLOCK_BOOTTIME) -> int:
@@ -86,8 +89,8 @@ class Wishes:
 class Grabber:
     """Pictures of one area, as they are on the screen or with a part of it covered, with the pointer or without it."""
 
-    def __init__(self, display: str, area: Area, shield: Shield | None = None, *, pointer: bool = True) -> None:
-        self._area, self._shield = area, shield
+    def __init__(self, display: str, area: Area, cover: Cover | None = None, *, pointer: bool = True) -> None:
+        self._cover = cover
         options = {"framerate": "1000", "draw_mouse": str(int(pointer)), "video_size": f"{area.width}x{area.height}"}
         options |= {"grab_x": str(area.x), "grab_y": str(area.y)}
         options |= {"fflags": "nobuffer"}  # else what FFmpeg took to get to know its input would come first, outdated
@@ -98,9 +101,7 @@ class Grabber:
 
     def grab(self) -> av.VideoFrame:
         """The picture of this moment."""
-        if self._shield is None:
-            return self._frame()
-        return self._shield.cover(self._frame, self._area.x, self._area.y)  # type: ignore[no-any-return]
+        return self._frame() if self._cover is None else self._cover(self._frame)
 
     def _frame(self) -> av.VideoFrame:
         frame: av.VideoFrame = next(self._frames)
@@ -115,10 +116,18 @@ class XScreen(Viewport):
     """A part of an X display, and its pictures, without what is hidden."""
 
     def __init__(self, display: str, part: Portion, hidden: Hidden) -> None:
-        self._shield: Shield | None = None  # closed as well where the screen is refused
+        if part.window and hidden != Hidden():
+            raise NoDisplay("one window alone cannot be recorded while others are covered: record the whole screen")
+        self._shield: Shield | IsolatedWindow | None = None  # closed as well where the screen is refused
         super().__init__(display, part)
-        if hidden != Hidden():
-            self._shield = Shield(display, hidden)
+        try:
+            if part.window:
+                self._shield = IsolatedWindow(display, self.area().window)
+            elif hidden != Hidden():
+                self._shield = Shield(display, hidden)
+        except BaseException:
+            self.close()
+            raise
 
     def close(self) -> None:
         """Ends its connections, the server's as well."""
@@ -128,9 +137,9 @@ class XScreen(Viewport):
 
     def grabber(self, area: Area) -> Grabber:
         """What takes pictures of an area that stays."""
-        if self._shield is not None and area.window:
-            raise NoDisplay("one window alone cannot be recorded while others are covered: record the whole screen")
-        return Grabber(self.name, area, self._shield)
+        if isinstance(self._shield, Shield):
+            return Grabber(self.name, area, partial(self._shield.cover, x=area.x, y=area.y))
+        return Grabber(self.name, area, None if self._shield is None else self._shield.cover)
 
     def is_dark(self, area: Area) -> bool:
         """Whether all is black but for the pointer."""
@@ -434,12 +443,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--display")
     parser.add_argument("--monitor", default="")
     parser.add_argument("--window", default="")
+    parser.add_argument("--identity", default="")
     parser.add_argument("--hidden", default="")
     parser.add_argument("--encoder", default="")
     parser.add_argument("--fps", type=int, default=15)
     parser.add_argument("--wishes", type=int)
     options = parser.parse_args(arguments)
-    part, chosen = Portion(options.monitor, options.window), encoder(options.encoder)
+    part, chosen = Portion(options.monitor, options.window, options.identity), encoder(options.encoder)
     hidden = Hidden.read(options.hidden)
     try:
         if options.display is None and chosen is not None:
@@ -463,10 +473,11 @@ def _tell(message: ScreenMessage) -> None:
 
 
 def _look(display: str, part: Portion, hidden: Hidden) -> None:
-    """Grabs one picture; its size goes to stdout."""
+    """Grabs one picture; its size and the identity of what it shows go to stdout."""
     with closing(opened(display, part, hidden)) as screen:
         frame = screen.grabber(screen.area()).grab()
-    json.dump([frame.width, frame.height], sys.stdout)
+        identity = screen.identity() if part.monitor or part.window else ""
+    json.dump([frame.width, frame.height, identity], sys.stdout)
 
 
 def _try(chosen: Encoder) -> None:

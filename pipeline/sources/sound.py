@@ -1,8 +1,8 @@
 """The sound of a session: what its desktop plays, or its microphone hears, as AAC in fragmented MP4.
 
-    sound server ─→ FFmpeg ─→ frames of 1024 samples ─→ SoundClock ─→ fragments of half a second
+    sound server ─→ pipeline.sources.pulse ─→ FFmpeg ─→ frames of 1024 samples ─→ SoundClock ─→ fragments of half a second
 
-FFmpeg is a process of its own and may die; it is told the server's socket on this machine and nothing else. It counts
+FFmpeg is a process of its own and may die; it reads from a pipe and nothing else. It counts
 samples by the sound card's clock, which is not ours: SoundClock follows the moments at which frames arrive, so that sound
 stays beside the picture for hours. Decode times are samples since the session's opening, through all epochs. AAC, because
 every player that shows H.264 in MP4 plays it, which none can say of Opus.
@@ -11,6 +11,7 @@ Source: ISO/IEC 14496-3 §1.A.2 (ADTS), 14496-12 §8, 14496-1 §7.2.6 (esds).
 
 import os
 import struct
+import sys
 import tempfile
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -21,12 +22,12 @@ import trio
 
 from consensus.ids import Millis
 from pipeline.child import child
+from pipeline.sources.pulse import RATE
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import BRAND, box
 
 SOURCES: Final = {"desktop": "@DEFAULT_MONITOR@", "mic": "@DEFAULT_SOURCE@"}
 """What can be heard, and what the sound server calls it."""
-RATE: Final = 48_000
 SAMPLES: Final = 1024
 FRAMES: Final = 23
 """Frames of a fragment: 491 ms."""
@@ -68,17 +69,19 @@ def server(named: str | None, runtime: str | None) -> str:
 
 
 def command(place: str, source: str) -> list[str]:
-    """The FFmpeg command that writes what a source hears as AAC to its standard output, a frame at once."""
+    """The command that writes what a source hears as AAC to its standard output, a frame at once."""
     # fmt: off
     return [
+        *_listener(place, source),
         "ffmpeg", "-hide_banner", "-nostats", "-nostdin", "-loglevel", "error", "-fflags", "nobuffer",
-        "-probesize", "32", "-analyzeduration", "0",
-        # Without a size the server delivers sound when two seconds are full.
-        "-f", "pulse", "-server", f"unix:{place}", "-name", "lucid-node", "-stream_name", "recording", "-wallclock", "0",
-        "-sample_rate", str(RATE), "-channels", "2", "-fragment_size", str(RATE // 50 * 4), "-i", SOURCES[source],
+        "-probesize", "32", "-analyzeduration", "0", "-f", "s16le", "-ar", str(RATE), "-ac", "2", "-i", "pipe:0",
         "-c:a", "aac", "-b:a", str(BITS), "-f", "adts", "-flush_packets", "1", "pipe:1",
     ]
     # fmt: on
+
+
+def _listener(place: str, source: str) -> list[str]:
+    return [sys.executable, "-P", "-m", "pipeline.sources.pulse", place, SOURCES.get(source, source)]
 
 
 def frames(pending: bytearray) -> Iterator[bytes]:
@@ -211,7 +214,7 @@ async def listen(
 ) -> None:
     """Sends what a source hears until `stop`; `place` is the sound server's socket, `since` the session's opening.
 
-    `count` is how many frames a fragment has.
+    `source` is the device that `check` returned, or a key of SOURCES. `count` is how many frames a fragment has.
 
     A server that ends, stalls or is not there yet leaves a gap, and is tried again until `stop`.
     """
@@ -227,8 +230,8 @@ async def listen(
     await out.close()
 
 
-async def check(place: str, source: str) -> None:
-    """Listen for a moment; raises NoSound with FFmpeg's reason."""
+async def check(place: str, source: str) -> str:
+    """Resolve a source to the name of its device, and listen to it for a moment. Raises NoSound."""
     send, receive = trio.open_memory_channel[Piece](1)
     stop, reason = trio.Event(), ""
 
@@ -237,14 +240,17 @@ async def check(place: str, source: str) -> None:
         stop.set()
 
     with trio.move_on_after(START_S):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(hear)
-            reason = await _run(
-                command(place, source), _Sounding(send, lambda: Millis(0), Millis(0), FRAMES_LIVE), stop
-            )
-            nursery.cancel_scope.cancel()
+        found = await trio.run_process(_listener(place, source), capture_stdout=True, capture_stderr=True, check=False)
+        device, reason = found.stdout.decode(), found.stderr.decode(errors="replace").strip()
+        if device:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(hear)
+                out = _Sounding(send, lambda: Millis(0), Millis(0), FRAMES_LIVE)
+                reason = await _run(command(place, device), out, stop)
+                nursery.cancel_scope.cancel()
     if not stop.is_set():
         raise NoSound(f"the sound server gives no sound ({reason or 'it does not answer'}): see `pactl info`")
+    return device
 
 
 async def _run(program: Sequence[str], out: _Sounding, stop: trio.Event) -> str:

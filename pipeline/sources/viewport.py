@@ -10,16 +10,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from Xlib import X, Xatom, error
+from Xlib import X, error
 from Xlib.ext import damage, randr
 
 from pipeline.sources.display import NoDisplay, open_display
 from pipeline.sources.monitors import chosen, monitors
+from pipeline.sources.selection import find_window, has_identity, identify, window_id
 
 SIDE_MIN: Final = 16
 DEPTHS: Final = (16, 24, 32)
 
-_LISTED: Final = 20
 X_SESSION: Final = (
     "log out and choose an X session at the login screen (GNOME: the gear, “GNOME on Xorg” or “Ubuntu on Xorg”; "
     "KDE: “Plasma (X11)”; Raspberry Pi OS: `sudo raspi-config`, Advanced Options, Wayland, X11)"
@@ -36,6 +36,8 @@ class Portion:
 
     monitor: str = ""
     window: str = ""
+    identity: str = ""
+    """What that name was resolved to, if it has been. Nothing else is then recorded, whatever the name matches later."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,7 @@ class Viewport:
 
     def __init__(self, display: str, part: Portion) -> None:
         self.name, self._part = display, part
+        self._identity = part.identity
         self._damaged = True
         self._damage: int | None = None
         self._area: Area | None = None
@@ -70,6 +73,7 @@ class Viewport:
             self._drawn = self._root if self._window is None else self._window
             self._listen()
         except error.XError as problem:
+            self.close()
             raise NoDisplay(f"what {display} shows cannot be looked at: {problem}") from problem
         except BaseException:
             self.close()
@@ -80,8 +84,16 @@ class Viewport:
         with suppress(error.ConnectionClosedError, OSError):
             self._connection.close()
 
+    def identity(self) -> str:
+        """Return what identifies the window or monitor for a later Portion; empty for the whole screen."""
+        self.area()
+        return self._identity
+
     def area(self) -> Area:
         """Where the part is at this moment."""
+        if self._part.window or self._part.monitor:
+            with self._explaining():
+                self._connection.sync()  # a picture that was just grabbed may already show what took its place
         self._hear()
         if self._area is None:
             with self._explaining():
@@ -112,8 +124,8 @@ class Viewport:
         self._hear()
         return None if self._damaged else int(self._connection.fileno())
 
-    def _explaining(self) -> "_Explaining":
-        return _Explaining(self.name)
+    def _explaining(self) -> "Explaining":
+        return Explaining(self.name)
 
     def belongs_to_wayland(self) -> bool:
         """Whether its server is there for old programs in a Wayland session."""
@@ -140,12 +152,6 @@ class Viewport:
         """Asks to be told of new sizes, monitors and pixels."""
         connection = self._connection
         self._root.change_attributes(event_mask=X.StructureNotifyMask)
-        if self._window is not None:
-            self._window.change_attributes(event_mask=X.StructureNotifyMask)
-            if connection.query_extension("Composite"):
-                # Its pixels are then kept apart from whatever is in front of it.
-                connection.composite_query_version()
-                self._window.composite_redirect_window(0)
         if connection.query_extension("RANDR"):
             self._root.xrandr_select_input(randr.RRScreenChangeNotifyMask | randr.RRCrtcChangeNotifyMask)
         if connection.query_extension("DAMAGE"):
@@ -161,7 +167,7 @@ class Viewport:
                 if self._damage is not None and event.type == connection.extension_event.DamageNotify:
                     self._damaged = True
                 elif event.type == X.DestroyNotify and self._window is not None:
-                    raise NoDisplay(f"the window “{self._part.window}” was closed")
+                    raise self._closed()
                 else:
                     self._area = None
 
@@ -183,62 +189,32 @@ class Viewport:
         return area
 
     def _monitor(self) -> Area:
-        one = chosen(monitors(self._connection), self._part.monitor, self.name)
-        return self._sized(Area(one.x, one.y, one.width, one.height))
+        known = monitors(self._connection)
+        self._identity = self._identity or chosen(known, self._part.monitor, self.name).name
+        for one in known:
+            if one.name == self._identity:
+                return self._sized(Area(one.x, one.y, one.width, one.height))
+        raise NoDisplay(f"the monitor {self._identity} is disconnected or switched off")
 
     def _chosen_window(self) -> Any:
-        """The window that is named by its id, by its title, or by a part of title or class that only one has."""
-        wanted = self._part.window
-        if not wanted:
+        if not self._part.window:
             return None
-        known = {int(window.id): (window, *self._titles(window)) for window in self._windows()}
-        with suppress(ValueError):
-            number = int(wanted, 0)
-            if number in known:
-                return known[number][0]
-            if wanted.startswith("0x"):
-                window = self._connection.create_resource_object("window", number)
-                with suppress(error.XError):
-                    window.get_geometry()
-                    return window
-        exact = [window for window, title, _ in known.values() if title == wanted]
-        found = exact or [
-            window
-            for window, title, kind in known.values()
-            if wanted.lower() in title.lower() or wanted.lower() == kind.lower()
-        ]
-        if len(found) == 1:
-            return found[0]
-        shown = [f"{number:#x} “{title or kind}”" for number, (_, title, kind) in known.items() if title or kind]
-        there = ", ".join(shown[:_LISTED]) or "none"
-        what = f"{len(found)} windows are called" if found else "no window is called"
-        raise NoDisplay(f"{what} “{wanted}” on {self.name}; there is {there}")
+        connection = self._connection
+        if not self._identity:
+            self._identity = identify(connection, find_window(connection, self._part.window, self.name))
+        window = connection.create_resource_object("window", window_id(self._identity))
+        # Subscribe first, so that the window cannot be replaced unnoticed after the check.
+        window.change_attributes(event_mask=X.StructureNotifyMask)
+        if not has_identity(connection, window, self._identity):
+            raise self._closed()
+        return window
 
-    def _windows(self) -> list[Any]:
-        """Those that a window manager lists, or else all that are on the screen."""
-        listed = self._root.get_full_property(self._connection.get_atom("_NET_CLIENT_LIST"), Xatom.WINDOW)
-        if listed is not None:
-            return [self._connection.create_resource_object("window", number) for number in listed.value]
-        return list(self._root.query_tree().children)
-
-    def _titles(self, window: Any) -> tuple[str, str]:
-        """Title and class."""
-        title = kind = ""
-        with suppress(error.XError):
-            for atom in (self._connection.get_atom("_NET_WM_NAME"), Xatom.WM_NAME):
-                found = window.get_full_property(atom, X.AnyPropertyType)
-                if found is not None and found.value and not title:
-                    text = found.value if isinstance(found.value, bytes) else str(found.value).encode()
-                    try:
-                        title = text.decode()
-                    except UnicodeDecodeError:
-                        title = text.decode("latin-1")
-            kind = (window.get_wm_class() or ("", ""))[1]
-        return title, kind
+    def _closed(self) -> NoDisplay:
+        return NoDisplay(f"the window “{self._part.window}” was closed")
 
 
 @dataclass(frozen=True, slots=True)
-class _Explaining:
+class Explaining:
     """Says in a sentence what became of a display whose connection breaks."""
 
     display: str

@@ -93,6 +93,10 @@ class WaylandSession:
         """Leaves the session."""
         self._socket.close()
 
+    def identity(self) -> str:
+        """Return the monitor's name, which identifies it for a later Portion."""
+        return self._outputs[self._output][0]
+
     def fileno(self) -> int:
         """What becomes readable when the compositor tells something."""
         return self._socket.fileno()
@@ -114,6 +118,10 @@ class WaylandSession:
             raise NoDisplay("a Wayland session does not show single windows: record a monitor")
         outputs = {name or str(number): new for number, (new, (name, _)) in enumerate(self._outputs.items(), 1)}
         wanted = portion.monitor
+        if portion.identity:
+            if portion.identity not in outputs:
+                raise NoDisplay(f"the monitor {portion.identity} is disconnected or switched off")
+            return outputs[portion.identity]
         if wanted.isdigit() and 1 <= int(wanted) <= len(outputs):
             return list(outputs.values())[int(wanted) - 1]
         if wanted in outputs or (len(outputs) == 1 and wanted in {"", "primary"}):

@@ -4,7 +4,9 @@ import random
 from collections.abc import Iterable
 from itertools import product
 
-from pipeline.sources.shield import Hidden, Rect, Stack, _Window
+from pipeline.sources.ownership import Hidden
+from pipeline.sources.rectangles import Rect
+from pipeline.sources.stacking import Stack, _Window
 
 SIDE = 12
 

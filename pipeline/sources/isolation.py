@@ -1,0 +1,102 @@
+"""Keep other windows out of the pictures of one window.
+
+Composite gives the window a buffer of its own, so that windows in front of it are not in its pictures. But the X server
+fills each new buffer with what the screen shows at that place, other windows included, and allocates one whenever the
+window appears or changes its size. The program is then asked to repaint, and what it has not yet painted is covered.
+"""
+
+import select
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from Xlib import X, error
+from Xlib.ext import damage
+
+from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.rectangles import SCREEN, Rect, paint
+from pipeline.sources.viewport import Explaining
+
+REPAINT_S: Final = 0.3
+"""How long a picture waits for a program to repaint its window."""
+
+
+class IsolatedWindow:
+    """A window in a buffer of its own, with a connection of its own. All methods may raise NoDisplay."""
+
+    def __init__(self, display: str, window: int) -> None:
+        self._name, connection = display, open_display(display)
+        if missing := [name for name in ("Composite", "DAMAGE") if not connection.has_extension(name)]:
+            connection.close()
+            raise NoDisplay(
+                f"without the {missing[0]} extension, {display} cannot show a window apart from those in front of it: "
+                "enable the extension, or record a monitor"
+            )
+        self._connection, self._window = connection, connection.create_resource_object("window", window)
+        self._size, self._unpainted = (0, 0), list[Rect]()
+        self._damage: int | None = None
+        self._is_new = True
+        """Whether the server has allocated a buffer since the last request to repaint."""
+        with Explaining(display):
+            connection.composite_query_version()
+            connection.damage_query_version()
+            self._window.change_attributes(event_mask=X.StructureNotifyMask | X.VisibilityChangeMask)
+            self._window.composite_redirect_window(0)
+            connection.sync()
+
+    def close(self) -> None:
+        """End the connection, which returns the window to the screen's own buffer."""
+        with suppress(error.ConnectionClosedError, OSError):
+            self._connection.close()
+
+    def cover(self, grab: Callable[[], Any]) -> Any:
+        """Grab a picture of the window, and cover what its program has not painted."""
+        with Explaining(self._name):
+            self._listen()
+            if self._is_new:
+                self._repaint()
+        unpainted = self._unpainted
+        picture = grab()
+        with Explaining(self._name):
+            self._listen()
+        paint(picture, [SCREEN] if self._is_new else unpainted)
+        return picture
+
+    def _repaint(self) -> None:
+        if self._damage is None:
+            self._damage = self._window.damage_create(damage.DamageReportRawRectangles)
+        self._unpainted = []
+        self._listen(keep_damage=True)  # a new damage object reports the whole window, though nothing was painted
+        shape = self._window.get_geometry()
+        self._size, self._is_new = (shape.width, shape.height), False
+        self._unpainted = [Rect(0, 0, *self._size)]
+        self._expose(self._window)
+        deadline = time.monotonic() + REPAINT_S
+        self._listen()
+        while self._unpainted and (left := deadline - time.monotonic()) > 0:
+            select.select([self._connection], [], [], left)
+            self._listen()
+
+    def _expose(self, window: Any) -> None:
+        window.clear_area(exposures=True)
+        with suppress(error.XError):  # a child that has just closed
+            for child in window.query_tree().children:
+                self._expose(child)
+
+    def _listen(self, *, keep_damage: bool = False) -> None:
+        connection = self._connection
+        connection.sync()
+        while connection.pending_events():
+            event = connection.next_event()
+            if event.type == connection.extension_event.DamageNotify:
+                area = event.area
+                painted = Rect(area.x, area.y, area.x + area.width, area.y + area.height)
+                self._unpainted = [rest for part in self._unpainted for rest in part.without(painted)]
+            elif event.type == X.ConfigureNotify:
+                self._is_new |= (event.width, event.height) != self._size
+            elif event.type in {X.MapNotify, X.VisibilityNotify}:
+                self._is_new = True
+        if self._damage is not None and not (self._unpainted or keep_damage):
+            connection.damage_destroy(self._damage)
+            self._damage = None

@@ -1,0 +1,133 @@
+"""Decide which windows are covered: those that a policy names, and everything that belongs to them.
+
+Menus, lists, tooltips, dialogs and drag images are windows of their own, with another title and often another class or none.
+Such a secondary window is covered if the owner that it names is covered. If it names no reliable owner, it is covered while
+its program has any covered window. A pop-up of a program without windows, such as an input method, belongs to the window
+that had the keyboard focus when it opened.
+"""
+
+import json
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from enum import Enum, auto
+from fnmatch import fnmatchcase
+
+
+@dataclass(frozen=True, slots=True)
+class Hidden:
+    """What nobody sees."""
+
+    windows: tuple[str, ...] = ()
+    """By class or title, with * and ?."""
+    applications: tuple[str, ...] = ()
+    """The only ones that are seen, by class; without any all are."""
+    zones: tuple[tuple[int, int, int, int], ...] = ()
+    """x, y, width, height."""
+
+    def text(self) -> str:
+        """For the process that sees the screen; empty where all is seen."""
+        return json.dumps(asdict(self)) if self != Hidden() else ""
+
+    @classmethod
+    def read(cls, text: str) -> "Hidden":
+        """The same there."""
+        told = json.loads(text) if text else {"windows": (), "applications": (), "zones": ()}
+        return cls(tuple(told["windows"]), tuple(told["applications"]), tuple(map(tuple, told["zones"])))
+
+    def names(self, names: Iterable[str]) -> bool:
+        """Check whether one of these classes or titles is listed as covered."""
+        return any(_fits(name, self.windows) for name in names)
+
+    def hides(self, kinds: Iterable[str], titles: Iterable[str]) -> bool:
+        """Whether a window of these classes and titles is one that nobody sees."""
+        named = [*kinds]
+        if self.names((*named, *titles)):
+            return True
+        return bool(self.applications) and not any(_fits(name, self.applications) for name in named)
+
+
+def _fits(name: str, patterns: Sequence[str]) -> bool:
+    return any(fnmatchcase(name.casefold(), pattern.casefold()) for pattern in patterns)
+
+
+class Role(Enum):
+    """What a window is for."""
+
+    MAIN = auto()
+    DIALOG = auto()
+    """Any other window that a window manager handles."""
+    MENU = auto()
+    """A pop-up that is opened for one owner."""
+    FLOATING = auto()
+    """A tooltip or a drag image. Toolkits move these from window to window without updating the owner that they name."""
+
+
+@dataclass(frozen=True, slots=True)
+class WindowFacts:
+    """What a top-level window states about itself."""
+
+    role: Role = Role.MAIN
+    classes: frozenset[str] = frozenset()
+    titles: tuple[str, ...] = ()
+    program: frozenset[tuple[str, int]] = frozenset()
+    """Its X connection, process and window group. Windows that share one of these belong to one program."""
+    owner: int | None = None
+    """The top-level window that it names as its owner."""
+    opened_over: int | None = None
+    """The top-level window that had the keyboard focus when this one appeared."""
+    in_use: bool = False
+    """Whether it is on the screen, minimised or on another workspace. Programs also have windows that they never show."""
+
+    @property
+    def is_popup(self) -> bool:
+        """Whether it is a menu, a tooltip or the like."""
+        return self.role in {Role.MENU, Role.FLOATING}
+
+
+def is_named(hidden: Hidden, window: WindowFacts) -> bool:
+    """Check whether a policy covers a window by its own class or title."""
+    if window.classes and window.in_use:
+        return hidden.hides(window.classes, window.titles)
+    return hidden.names((*window.classes, *window.titles))
+
+
+def covered_windows(hidden: Hidden, windows: Mapping[int, WindowFacts], already: Collection[int] = ()) -> set[int]:
+    """Find the covered ones among all top-level windows; `already` are known to be covered."""
+    covered = {*already, *(number for number, window in windows.items() if is_named(hidden, window))}
+    secondary = [number for number, window in windows.items() if window.in_use and window.role is not Role.MAIN]
+    while more := {n for n in secondary if n not in covered and _inherits(hidden, n, windows, covered)}:
+        covered |= more
+    return covered
+
+
+def _inherits(hidden: Hidden, number: int, windows: Mapping[int, WindowFacts], covered: set[int]) -> bool:
+    """Check whether a secondary window belongs, or may belong, to a covered one."""
+    window = windows[number]
+    if window.owner in covered:
+        return True
+    siblings = {
+        other: facts
+        for other, facts in windows.items()
+        if other != number and not facts.is_popup and facts.program & window.program
+    }
+    has_program = any(facts.in_use and facts.classes for facts in siblings.values())
+    if hidden.applications and not window.classes and not has_program:
+        return True
+    if window.role is not Role.FLOATING and _has_main_owner(window, windows):
+        return False
+    if covered & siblings.keys():
+        return True
+    return window.is_popup and not has_program and window.opened_over in covered
+
+
+def _has_main_owner(window: WindowFacts, windows: Mapping[int, WindowFacts]) -> bool:
+    """Check whether the chain of owners leads to a main window that is in use."""
+    seen = set[int]()
+    while window.owner is not None and window.owner in windows and window.owner not in seen:
+        seen.add(window.owner)
+        window = windows[window.owner]
+        if not window.in_use:
+            return False
+        if window.role is Role.MAIN:
+            return True
+    return False

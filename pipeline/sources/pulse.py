@@ -1,0 +1,142 @@
+"""Record one device of a PulseAudio or PipeWire server, and never another.
+
+    python -P -m pipeline.sources.pulse SOCKET DEVICE               print the name that DEVICE, such as @DEFAULT_SOURCE@, stands for
+    python -P -m pipeline.sources.pulse SOCKET DEVICE COMMAND…      pipe its sound to a command, as 16-bit stereo
+
+A sound server moves a stream to another device when its own is unplugged or the default changes, even from a loudspeaker's
+monitor to a microphone. A client can forbid that, but neither FFmpeg nor parec has an option for it, so this calls libpulse.
+Source: pulse/stream.h, pulse/context.h, pulse/def.h.
+"""
+
+import ctypes
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint8, c_uint32, c_void_p
+from typing import Any, Final
+
+RATE: Final = 48_000
+_FRAGMENT_BYTES: Final = RATE // 50 * 4
+"""20 ms. Without a size the server delivers sound when two seconds are full."""
+_S16LE, _NO_AUTOSPAWN, _DONT_MOVE, _ADJUST_LATENCY = 3, 1, 0x200, 0x2000
+_CONTEXT_READY, _STREAM_READY = 4, 2  # lower states are on the way there, higher ones are failures
+_DEFAULT: Final = 0xFFFFFFFF
+_SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {
+    "pa_mainloop_new": (c_void_p,),
+    "pa_mainloop_get_api": (c_void_p, c_void_p),
+    "pa_mainloop_iterate": (c_int, c_void_p, c_int, c_void_p),
+    "pa_context_new": (c_void_p, c_void_p, c_char_p),
+    "pa_context_connect": (c_int, c_void_p, c_char_p, c_int, c_void_p),
+    "pa_context_get_state": (c_int, c_void_p),
+    "pa_context_errno": (c_int, c_void_p),
+    "pa_strerror": (c_char_p, c_int),
+    "pa_stream_new": (c_void_p, c_void_p, c_char_p, c_void_p, c_void_p),
+    "pa_stream_connect_record": (c_int, c_void_p, c_char_p, c_void_p, c_int),
+    "pa_stream_get_state": (c_int, c_void_p),
+    "pa_stream_get_device_name": (c_char_p, c_void_p),
+    "pa_stream_peek": (c_int, c_void_p, POINTER(c_void_p), POINTER(c_size_t)),
+    "pa_stream_drop": (c_int, c_void_p),
+}
+
+
+class PulseError(Exception):
+    """The device cannot be recorded; the message says why."""
+
+
+class _SampleSpec(ctypes.Structure):
+    _fields_ = (("format", c_int), ("rate", c_uint32), ("channels", c_uint8))
+
+
+class _RecordStream:
+    """A connection to one device. All methods raise PulseError."""
+
+    def __init__(self, socket: str, device: str) -> None:
+        self._pulse = pulse = _load()
+        self._loop = pulse.pa_mainloop_new()
+        self._context = pulse.pa_context_new(pulse.pa_mainloop_get_api(self._loop), b"lucid-node")
+        self._failure = "the sound server cannot be reached"
+        self._check(pulse.pa_context_connect(self._context, f"unix:{socket}".encode(), _NO_AUTOSPAWN, None) == 0)
+        self._wait(lambda: pulse.pa_context_get_state(self._context), _CONTEXT_READY)
+        self._failure = f"the sound device {device} is not available"
+        self._stream = pulse.pa_stream_new(self._context, b"recording", byref(_SampleSpec(_S16LE, RATE, 2)), None)
+        self._check(bool(self._stream))
+        buffer = (c_uint32 * 5)(*[_DEFAULT] * 4, _FRAGMENT_BYTES)
+        self._check(
+            pulse.pa_stream_connect_record(self._stream, device.encode(), buffer, _DONT_MOVE | _ADJUST_LATENCY) == 0
+        )
+        self._wait(lambda: pulse.pa_stream_get_state(self._stream), _STREAM_READY)
+        self.device = self._current_device() if device.startswith("@") else device
+
+    def sound(self) -> Iterator[bytes]:
+        """Yield sound as it arrives."""
+        data, size = c_void_p(), c_size_t()
+        while True:
+            self._check(self._pulse.pa_stream_peek(self._stream, byref(data), byref(size)) == 0)
+            if self._current_device() != self.device:  # a server that substitutes a device despite the flag
+                raise PulseError(self._failure)
+            if size.value:
+                yield ctypes.string_at(data, size.value) if data else bytes(size.value)
+                self._pulse.pa_stream_drop(self._stream)
+            else:
+                self._iterate()
+                self._check(self._pulse.pa_stream_get_state(self._stream) == _STREAM_READY)
+
+    def _current_device(self) -> str:
+        name: bytes | None = self._pulse.pa_stream_get_device_name(self._stream)
+        if not name:
+            raise PulseError(self._failure)
+        return name.decode()
+
+    def _wait(self, state: Callable[[], int], ready: int) -> None:
+        while state() < ready:
+            self._iterate()
+        self._check(state() == ready)
+
+    def _iterate(self) -> None:
+        self._check(self._pulse.pa_mainloop_iterate(self._loop, 1, None) >= 0)
+
+    def _check(self, succeeded: bool) -> None:
+        if not succeeded:
+            reason = self._pulse.pa_strerror(self._pulse.pa_context_errno(self._context)).decode()
+            raise PulseError(f"{self._failure}: {reason}")
+
+
+def _load() -> Any:
+    try:
+        library = ctypes.CDLL("libpulse.so.0")
+    except OSError as error:
+        raise PulseError("libpulse is not installed: apt-get install libpulse0") from error
+    for name, (result, *arguments) in _SIGNATURES.items():
+        function = getattr(library, name)
+        function.restype, function.argtypes = result, arguments
+    return library
+
+
+def _pipe(stream: _RecordStream, command: list[str]) -> None:
+    """Feed a command until either side ends. The command ends with its input, also when this process is killed."""
+    try:
+        encoder = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0)
+    except FileNotFoundError as error:
+        raise PulseError(f"{command[0]} is not installed: apt-get install {command[0]}") from error
+    with encoder, suppress(BrokenPipeError):
+        assert encoder.stdin is not None
+        for data in stream.sound():
+            encoder.stdin.write(data)
+
+
+def main() -> None:
+    """Run the command shown in the module's docstring."""
+    socket, device, *command = sys.argv[1:]
+    try:
+        stream = _RecordStream(socket, device)
+        if command:
+            _pipe(stream, command)
+        else:
+            sys.stdout.write(stream.device)
+    except PulseError as problem:
+        sys.exit(str(problem))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,273 @@
+"""Follow the top-level windows of an X screen through its events: their order, their places, and which are covered.
+
+A window that cannot be queried counts as covered.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from enum import IntFlag
+from typing import Any, Final
+
+from Xlib import X, Xatom, error
+
+from pipeline.sources.ownership import Hidden, Role, WindowFacts, covered_windows, is_named
+from pipeline.sources.properties import DESCRIBING, describe, is_client, top_level
+from pipeline.sources.rectangles import Rect
+
+DEPTH_MAX: Final = 3
+"""So deep in a window manager's frames lie the windows of programs."""
+_OPAQUE: Final = 0xFFFFFFFF
+_WITH_ALPHA: Final = 32
+"""Bits of a pixel."""
+_SHAPING: Final = ("_NET_WM_WINDOW_OPACITY", "_NET_WM_OPAQUE_REGION")
+
+
+class _Doubt(IntFlag):
+    """What may have changed of a window since it was looked at."""
+
+    PARTS = 1
+    NAMES = 2
+    SHAPE = 4
+    ALL = 7
+
+
+@dataclass(slots=True)
+class _Window:
+    """One right below the root: a program's own, or a window manager's frame around it."""
+
+    place: Rect
+    is_shown: bool = False
+    is_hidden: bool = True
+    solid: list[Rect] = field(default_factory=list)
+    """What of it nothing shines through, from its own corner."""
+    programs: list[Any] = field(default_factory=list)
+    """The windows in it, or itself, that say whose they are."""
+    doubt: _Doubt = _Doubt.ALL
+    facts: WindowFacts = field(default_factory=WindowFacts)
+    owner: int = 0
+    """The window that it names as its owner, which may be inside a frame."""
+    focus: int = 0
+    """The top-level window that had the keyboard focus when this one appeared."""
+    inherited: bool = False
+    """Whether it was shown for a covered window. Its content stays the same if that window closes or changes its title."""
+
+
+class Stack:
+    """The windows of a screen from the lowest to the highest, and what of it has to be covered."""
+
+    def __init__(self, *, alone: bool) -> None:
+        """`alone`: what is no window is covered as well."""
+        self.windows: dict[int, _Window] = {}
+        self._alone = alone
+
+    def put(self, window: int, above: int | None) -> None:
+        """Have a window lie right above another one, at the bottom for 0, on top for None."""
+        one = self.windows.pop(window)
+        order = [*self.windows.items()]
+        at = (
+            len(order)
+            if above is None
+            else [0, *self.windows].index(above)
+            if above in {0, *self.windows}
+            else len(order)
+        )
+        self.windows = dict([*order[:at], (window, one), *order[at:]])
+
+    def covers(self, screen: Rect) -> Iterator[Rect]:
+        """Where hidden windows can be seen."""
+        rest, shown = [screen], [one for one in self.windows.values() if one.is_shown]
+        while shown and (self._alone or any(one.is_hidden for one in shown)):
+            one = shown.pop()
+            if one.is_hidden:
+                yield from (cut for part in rest if not (cut := part.within(one.place)).is_empty)
+            for solid in [one.place] if one.is_hidden else one.solid:
+                over = solid if one.is_hidden else solid.moved(one.place.left, one.place.top)
+                rest = [left for part in rest for left in part.without(over)]
+        if self._alone:
+            yield from rest
+
+
+class WindowTracker:
+    """The stack of a screen, kept current by the events of a connection that the caller reads."""
+
+    def __init__(self, connection: Any, hidden: Hidden, root_events: int = 0) -> None:
+        """`root_events` is the mask of the root window's events that the caller needs besides."""
+        self._connection, self._hidden = connection, hidden
+        self._root = connection.screen().root
+        self.stack = Stack(alone=bool(hidden.applications))
+        self._within = dict[int, int]()
+        """Of a window inside another one, the one right below the root."""
+        self._telling = {connection.get_atom(name): _Doubt.SHAPE for name in _SHAPING}
+        self._telling |= {connection.get_atom(name): _Doubt.NAMES for name in DESCRIBING}
+        self._telling |= {connection.get_atom(name): _Doubt.ALL for name in ("WM_CLASS", "WM_STATE")}
+        self._has_shapes = connection.query_extension("SHAPE") is not None
+        self._root.change_attributes(event_mask=X.SubstructureNotifyMask | root_events)
+        for window in self._root.query_tree().children:
+            self._add(window, Rect(0, 0, 0, 0))
+        self._examine()
+        self._decide()
+
+    def update(self, event: Any) -> bool:
+        """Process an event, and return whether the stack may have changed."""
+        self._hear(event)
+        if self._examine() or event.type in {X.DestroyNotify, X.ReparentNotify}:
+            self._decide()
+            return True
+        return bool(getattr(event, "event", None) == self._root)
+
+    def visible_title(self, window: int) -> str | None:
+        """Read the current title of a window; None if it has none, is covered or is unknown."""
+        self._doubt(window, _Doubt.ALL)
+        self._examine()
+        self._decide()
+        one = self.stack.windows.get(self._within.get(window, window))
+        if one is None or one.is_hidden or not one.facts.in_use or [part.id for part in one.programs] != [window]:
+            return None
+        return one.facts.titles[0] if one.facts.titles else None
+
+    # ------------------------------------------------------------------ what the server tells
+
+    def _hear(self, event: Any) -> None:
+        windows, here = self.stack.windows, getattr(event, "event", None) == self._root
+        number = int(getattr(getattr(event, "window", None), "id", 0))
+        if event.type == X.DestroyNotify:
+            self._within.pop(number, None)
+        if event.type == X.CreateNotify and event.parent == self._root:
+            self._add(event.window, _outer(event))
+        elif event.type == X.ReparentNotify and here and event.parent == self._root:
+            self._add(event.window, Rect(0, 0, 0, 0))
+        elif event.type in {X.DestroyNotify, X.ReparentNotify} and here:
+            windows.pop(number, None)
+            if event.type == X.ReparentNotify:
+                self._doubt(int(event.parent.id), _Doubt.ALL)
+        elif event.type == X.ConfigureNotify and here and number in windows:
+            former, place = windows[number].place, _outer(event)
+            windows[number].place = place
+            if former.size != place.size:
+                windows[number].doubt |= _Doubt.SHAPE
+            self.stack.put(number, int(getattr(event.above_sibling, "id", event.above_sibling)))
+        elif event.type == X.CirculateNotify and here and number in windows:
+            self.stack.put(number, None if event.place == X.PlaceOnTop else 0)
+        elif event.type in {X.MapNotify, X.UnmapNotify} and here and number in windows:
+            self._show(windows[number], shown=event.type == X.MapNotify)
+        elif event.type == X.PropertyNotify:
+            self._doubt(number, self._telling.get(event.atom, _Doubt(0)))
+        elif event.type in {X.CreateNotify, X.DestroyNotify, X.ReparentNotify} and not here:
+            self._doubt(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Doubt.ALL)
+        elif (shaped := getattr(event, "affected_window", None)) is not None:
+            self._doubt(int(shaped.id), _Doubt.SHAPE)
+
+    def _show(self, one: _Window, *, shown: bool) -> None:
+        one.is_shown = shown
+        one.doubt |= _Doubt.ALL if shown else _Doubt.NAMES
+        if shown and one.facts.is_popup:  # programs reuse these for other owners
+            one.inherited, one.focus = False, 0
+
+    def _doubt(self, window: int, what: _Doubt) -> None:
+        """Have a window looked at again, or the one that it is in."""
+        if (one := self.stack.windows.get(self._within.get(window, window))) is not None:
+            one.doubt |= what
+
+    def _add(self, window: Any, place: Rect) -> None:
+        number, one = int(window.id), _Window(place)
+        if number & ~self._connection.display.info.resource_id_mask == 0:
+            return  # the server's own, on which a compositor paints what the others show
+        self.stack.windows.pop(number, None)
+        self.stack.windows[number] = one
+        with suppress(error.XError):  # it is gone again; what is still to be heard of it tells whether it was shown
+            self._watch(window, number)
+            one.place, attributes = _outer(window.get_geometry()), window.get_attributes()
+            one.is_shown = attributes.map_state != X.IsUnmapped
+            if attributes.win_class != X.InputOutput:
+                del self.stack.windows[number]
+
+    def _watch(self, window: Any, top: int) -> None:
+        window.change_attributes(event_mask=X.SubstructureNotifyMask | X.PropertyChangeMask)
+        self._within[int(window.id)] = top
+        if self._has_shapes:
+            window.shape_select_input(1)
+
+    # ------------------------------------------------------------------ what a window is
+
+    def _examine(self) -> bool:
+        """Query the windows that may have changed, and return whether there were any.
+
+        Windows that are not shown are included: a minimised window can still open a pop-up.
+        """
+        doubtful = [(number, one) for number, one in self.stack.windows.items() if one.doubt]
+        for number, one in doubtful:
+            window = self._connection.create_resource_object("window", number)
+            with suppress(error.XError):  # it has just been closed, or a part of it; the doubt remains
+                if one.doubt & _Doubt.PARTS:
+                    one.programs = self._programs(window)
+                if one.doubt & (_Doubt.PARTS | _Doubt.NAMES):
+                    one.facts, one.owner = describe(self._connection, one.programs or [window], shown=one.is_shown)
+                if one.is_shown and one.facts.is_popup and not one.focus:
+                    one.focus = self._focus()
+                one.solid = self._solid(window, one) if one.is_shown else []
+                one.doubt = _Doubt(0)
+        return bool(doubtful)
+
+    def _decide(self) -> None:
+        windows = self.stack.windows
+        facts = {
+            number: replace(one.facts, owner=self._within.get(one.owner), opened_over=one.focus)
+            for number, one in windows.items()
+        }
+        for one in windows.values():
+            one.inherited &= one.facts.role is not Role.MAIN and one.facts.in_use
+        covered = covered_windows(self._hidden, facts, [number for number, one in windows.items() if one.inherited])
+        for number, one in windows.items():
+            one.is_hidden = number in covered or bool(one.doubt)
+            one.inherited |= number in covered and one.is_shown and not is_named(self._hidden, one.facts)
+
+    def _focus(self) -> int:
+        """Find the top-level window that gets the keys."""
+        window = self._connection.get_input_focus().focus
+        if isinstance(window, int) or window == self._root:  # the focus follows the pointer
+            return int(getattr(self._root.query_pointer().child, "id", 0))
+        return top_level(window)
+
+    def _programs(self, window: Any) -> list[Any]:
+        """The windows of programs in a frame, which lie at one depth; or the window itself."""
+        level, top = [window], int(window.id)
+        for _ in range(DEPTH_MAX):
+            for one in level:
+                self._watch(one, top)
+            if named := [one for one in level if is_client(self._connection, one)]:
+                return named
+            level = [child for one in level for child in one.query_tree().children]
+        return []
+
+    def _solid(self, window: Any, one: _Window) -> list[Rect]:
+        """Where nothing shines through a window; nobody knows it of one without a name."""
+        whole, border = [Rect(0, 0, *one.place.size)], int(window.get_geometry().border_width)
+        if self._has_shapes:
+            shapes = window.shape_get_rectangles(0).rectangles
+            whole = [Rect(at.x, at.y, at.x + at.width, at.y + at.height).moved(border, border) for at in shapes]
+        if self._connection.get_selection_owner(self._connection.get_atom("_NET_WM_CM_S0")) != X.NONE:
+            for program in one.programs:
+                if (opaque := self._opaque(window, program, border)) is not None:
+                    whole = [part.within(other) for part in whole for other in opaque]
+        return whole if one.facts.classes else []
+
+    def _opaque(self, window: Any, program: Any, border: int) -> list[Rect] | None:
+        """The same where a compositor mixes windows, as programs tell; None where it is everywhere."""
+        for told in (window, program):
+            opacity = told.get_full_property(self._connection.get_atom("_NET_WM_WINDOW_OPACITY"), Xatom.CARDINAL)
+            if opacity is not None and int(opacity.value[0]) < _OPAQUE:
+                return []
+        if program.get_geometry().depth != _WITH_ALPHA:
+            return None
+        found = program.get_full_property(self._connection.get_atom("_NET_WM_OPAQUE_REGION"), Xatom.CARDINAL)
+        four = [] if found is None else [found.value[at : at + 4] for at in range(0, len(found.value) - 3, 4)]
+        at = window.translate_coords(program, 0, 0)
+        corner = int(at.x) + border, int(at.y) + border
+        return [Rect(x, y, x + width, y + height).moved(*corner) for x, y, width, height in four]
+
+
+def _outer(shape: Any) -> Rect:
+    """A window with its border."""
+    across, down = shape.width + 2 * shape.border_width, shape.height + 2 * shape.border_width
+    return Rect(shape.x, shape.y, shape.x + across, shape.y + down)

@@ -1,0 +1,203 @@
+"""Pop-ups that a real mouse opens in a covered window of a real program are covered in every picture."""
+
+import json
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager, closing
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+from Xlib import X, error
+
+from pipeline.child import child
+from pipeline.clock import SessionClock
+from pipeline.sources.audit import audit
+from pipeline.sources.desktop import virtual_display
+from pipeline.sources.display import open_display
+from pipeline.sources.screen import Grabber
+from pipeline.sources.shield import Hidden, Shield
+from pipeline.sources.viewport import Area
+from pipeline.stream import Fragment, Piece
+from tests.system import popups
+from tests.system.waiting import within
+from tests.system.windows import window_manager
+from tests.windowed import BROWSERS, windowed, xdotool
+
+pytestmark = pytest.mark.system
+
+BY_TITLE = Hidden(windows=("*my bank*",))
+STRIPES_AND_BLACK = b"\x58\x70\x00"
+PAGE = """<title>My Bank</title><style>body > * { display: block; margin: 20px; width: 300px; height: 40px }</style>
+<select><option>account 1<option>account 2</select>
+<p title="account 3">balance</p>
+<input list="accounts"><datalist id="accounts"><option>account 4<option>account 5</datalist>
+<div draggable="true" ondragstart="event.dataTransfer.setData('text/x-account', '6')">account 6</div>"""
+
+
+class Watch:
+    """Pictures of a screen under several policies."""
+
+    def __init__(self, display: str, policies: list[Hidden], stack: ExitStack) -> None:
+        self.display, self._connection = display, stack.enter_context(closing(open_display(display)))
+        screen = self._connection.screen()
+        screen.root.change_attributes(background_pixel=0)
+        screen.root.clear_area()
+        self._connection.sync()
+        area = Area(0, 0, screen.width_in_pixels, screen.height_in_pixels)
+        self._grabbers = dict[Hidden, Grabber]()
+        for policy in policies:
+            cover = partial(stack.enter_context(closing(Shield(display, policy))).cover, x=0, y=0)
+            self._grabbers[policy] = stack.enter_context(closing(Grabber(display, area, cover, pointer=False)))
+
+    def windows(self) -> set[int]:
+        """List the top-level windows that are on the screen."""
+        found = set[int]()
+        for window in self._connection.screen().root.query_tree().children:
+            try:
+                state, shape = window.get_attributes(), window.get_geometry()
+            except error.XError:
+                continue
+            if state.map_state == X.IsViewable and state.win_class == X.InputOutput and shape.width > 15:
+                found.add(window.id)
+        return found
+
+    def visible(self) -> dict[Hidden, int]:
+        """Count, for each policy, the bytes of a picture that are neither stripes nor background."""
+        pictures = {policy: bytearray(grabber.grab().planes[0]) for policy, grabber in self._grabbers.items()}
+        for picture in pictures.values():
+            del picture[3::4]
+        return {policy: len(picture.translate(None, STRIPES_AND_BLACK)) for policy, picture in pictures.items()}
+
+    async def until(self, what: str, done: Callable[[], object], *, covered: bool = True) -> None:
+        with within(lambda: f"never happened: {what}", 60):
+            while not done():
+                assert not covered or not any(self.visible().values()), what
+                await trio.sleep(0.02)
+
+    async def opens(self, what: str, *actions: object, then: tuple[object, ...] = ("key", "Escape")) -> None:
+        """Open a pop-up and close it again. No picture in between may show anything."""
+        before, pictures = self.windows(), iter(range(8, -1, -1))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(xdotool, self.display, *actions)
+            await self.until(f"{what} opens", lambda: self.windows() - before)
+            await self.until(f"{what} is open", lambda: not next(pictures))
+        await xdotool(self.display, *then)
+        await self.until(f"{what} closes", lambda: not self.windows() - before)
+
+    async def opens_all(self, choice: list[int], text: list[int], drag: list[int]) -> None:
+        away = ("mousemove", 990, 690)
+        await self.opens("a list", *_move(choice), "click", 1)
+        await self.opens("a tooltip", *_move(text), then=away)
+        await self.opens("a menu", *_move(text), "click", 3, then=("key", "Escape", *away))
+        pull = ["mousemove_relative", 15, 5, "sleep", 0.1] * 4
+        await self.opens("a drag image", *_move(drag), "mousedown", 1, *pull, then=("key", "Escape", "mouseup", 1))
+
+
+def _move(place: list[int]) -> tuple[object, ...]:
+    return "mousemove", *place, "sleep", 0.1, "mousemove_relative", 2, 1, "sleep", 0.1
+
+
+@pytest.fixture(autouse=True)
+def _no_lingering(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the stripes of the window behind a pop-up would hide it for its first second."""
+    monkeypatch.setattr("pipeline.sources.shield.LINGER_MS", 0)
+
+
+@asynccontextmanager
+async def program(toolkit: str) -> AsyncIterator[str]:
+    async with virtual_display(1000, 700) as display, window_manager(display):
+        settings = [
+            f"DISPLAY={display}",
+            "NO_AT_BRIDGE=1",
+            "GSETTINGS_BACKEND=memory",
+            "DBUS_SESSION_BUS_ADDRESS=disabled:",
+        ]
+        async with child(["env", *settings, "/usr/bin/python3", "-I", popups.__file__, toolkit]):
+            with within(lambda: "no window: apt-get install python3-gi gir1.2-gtk-3.0 python3-pyqt5", 60):
+                for title in popups.WINDOWS:
+                    await xdotool(display, "search", "--sync", "--onlyvisible", "--name", title)
+            yield display
+
+
+def row(title: str, number: int) -> list[int]:
+    return [popups.WINDOWS[title] + popups.WIDTH // 2, popups.TOP + popups.HEIGHT * (2 * number + 1) // 8 + 10]
+
+
+async def act_on(display: str, title: str, action: str) -> None:
+    await xdotool(display, "search", "--name", f"^{title}$", action, "--sync")
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp_path: Path) -> None:
+    (tmp_path / "bank.html").write_text(PAGE)
+    async with windowed(kind) as window:
+        await window.page.show(tmp_path / "bank.html")
+        await window.xdotool("search", "--sync", "--onlyvisible", "--name", "My Bank")
+        choice, text, field, drag = [await window.place(name) for name in ("select", "p", "input", "div")]
+        by_class = Hidden(windows=("firefox-esr", "chromium"))
+        with ExitStack() as stack:
+            watch = Watch(window.display, [BY_TITLE, by_class, Hidden(applications=("xterm",))], stack)
+            await watch.opens_all(choice, text, drag)
+            await watch.opens("a list of suggestions", *_move(field), "click", 1, "sleep", 0.3, "key", "a")
+
+
+@pytest.mark.parametrize("toolkit", ["gtk", "qt"])
+async def test_the_popups_and_dialogs_of_a_covered_window_are_covered(toolkit: str) -> None:
+    async with program(toolkit) as display:
+        await act_on(display, "News", "windowminimize")
+        await act_on(display, "My Bank", "windowactivate")
+        choice, text, ask, drag = (row("My Bank", number) for number in range(4))
+        with ExitStack() as stack:
+            watch = Watch(display, [BY_TITLE, Hidden(windows=("popups*",)), Hidden(applications=("xterm",))], stack)
+            await watch.opens("a dialog", *_move(ask), "click", 1)
+            await watch.opens_all(choice, text, drag)
+
+
+@pytest.mark.parametrize("toolkit", ["gtk", "qt"])
+async def test_the_menu_of_another_window_of_the_same_program_stays_visible(toolkit: str) -> None:
+    async with program(toolkit) as display:
+        await act_on(display, "News", "windowactivate")
+        with ExitStack() as stack:
+            watch = Watch(display, [BY_TITLE], stack)
+            whole_window = 3 * (popups.WIDTH + 2) * (popups.HEIGHT + 30)
+            await xdotool(display, *_move([popups.WINDOWS["News"] + popups.WIDTH - 20, row("News", 1)[1]]), "click", 3)
+            await watch.until("the menu shows", lambda: watch.visible()[BY_TITLE] > whole_window, covered=False)
+
+
+async def test_the_audit_trail_has_no_title_of_a_covered_window_or_of_its_dialog() -> None:
+    send, receive = trio.open_memory_channel[Piece](100)
+
+    async def next_title() -> object:
+        with within(lambda: "the focus did not change", 60):
+            while True:
+                piece = await receive.receive()
+                assert isinstance(piece, Fragment)
+                if found := [e for e in map(json.loads, piece.data.splitlines()) if e["k"] == "focus" and e["class"]]:
+                    return found[-1]["title"]
+
+    async with program("qt") as display, trio.open_nursery() as nursery:
+        await act_on(display, "News", "windowactivate")
+        stop, now = trio.Event(), SessionClock().now
+        await nursery.start(partial(audit, send, display=display, now=now, stop=stop, hidden=BY_TITLE.text()))
+        assert await next_title() == "News"
+        await act_on(display, "My Bank", "windowactivate")
+        assert await next_title() is None
+        await xdotool(display, *_move(row("My Bank", 2)), "click", 1)
+        assert await next_title() is None
+        stop.set()
+
+
+async def test_windows_without_a_class_and_popups_that_outlive_their_owner_stay_covered() -> None:
+    async with virtual_display(1000, 700) as display, window_manager(display):
+        with ExitStack() as stack:
+            watch = Watch(display, [Hidden(windows=("überweisung",))], stack)
+            screen = (connection := stack.enter_context(closing(open_display(display)))).screen()
+            create = partial(screen.root.create_window, border_width=0, depth=screen.root_depth, background_pixel=0xFF)
+            owner, menu = create(10, 10, 200, 200), create(500, 10, 200, 200, override_redirect=True)
+            owner.set_wm_name("Überweisung")  # in Latin-1
+            for count, step in ((1, owner.map), (2, menu.map), (1, owner.destroy)):
+                step()
+                connection.sync()
+                await watch.until(f"{count} windows", lambda count=count: len(watch.windows()) == count)  # type: ignore[misc]
+                assert not any(watch.visible().values())
