@@ -37,7 +37,7 @@ from pipeline.sealing.chunk import Bounds
 from pipeline.session import Places, Source, SourceLost, Terms, cause, record
 from pipeline.sources import sound
 from pipeline.sources.audit import audit, line
-from pipeline.sources.capture import CaptureLost, Steering, Viewing, capture, probe, screen_size
+from pipeline.sources.capture import CaptureLost, Steering, Viewing, capture, probe, resolve
 from pipeline.sources.display import NoDisplay
 from pipeline.sources.shield import Hidden
 from pipeline.stream import Fragment, Piece, Stream
@@ -111,6 +111,8 @@ class Recorder:
         self.seen = trio.Event()
         """Set with the first picture."""
         self.steering = Steering()
+        self.monitor = ""
+        """The name of the monitor that is recorded; empty unless one was chosen."""
         self.show: Callable[[Fragment], None] = lambda _frame: None
         """Hears of each frame that is recorded."""
         self.notice: Callable[[bytes], None] = lambda _trail: None
@@ -220,7 +222,8 @@ class Recorder:
     async def screen(self, display: str, options: DesktopOptions) -> Subject:
         """A desktop. Raises NoDisplay, NoEncoder, Unavailable."""
         view = Viewing(options.monitor, options.window, _hidden(options.policy), self._seen, self._missing)
-        await screen_size(display, view)
+        view = await resolve(display, view)
+        self.monitor = view.identity if view.monitor else ""
         encoder = await probe(None if options.encoder == "auto" else [options.encoder])
         codec = f"H.264 by {encoder.name} in fragmented MP4, {options.fps} fps"
 
@@ -239,7 +242,7 @@ class Recorder:
 
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._shown)}
         if options.audit:
-            sources[Stream.AUDIT] = partial(self._trail, display, options.titles)
+            sources[Stream.AUDIT] = partial(self._trail, display, options.titles, view)
         elif options.live:
             sources[Stream.AUDIT] = partial(self._guests_trail, display)
         if options.sound != "off":
@@ -250,14 +253,14 @@ class Recorder:
     async def _sound(self, wanted: str, *, live: bool) -> Source:
         try:
             place = sound.server(*sound_server())
-            await sound.check(place, wanted)
+            device = await sound.check(place, wanted)
         except sound.NoSound as error:
             raise Unavailable(str(error)) from error
 
         async def listening(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             since = self.figures.started
             count = sound.FRAMES_LIVE if live else sound.FRAMES
-            await sound.listen(send, place=place, source=wanted, now=self.now, since=since, stop=ending, count=count)
+            await sound.listen(send, place=place, source=device, now=self.now, since=since, stop=ending, count=count)
 
         def heard(fragment: Fragment) -> None:
             self._taken(fragment)
@@ -291,7 +294,7 @@ class Recorder:
     def _taken(self, fragment: Fragment) -> None:
         self.figures.taken += len(fragment.data)
 
-    async def _trail(self, display: str, titles: bool, send: trio.MemorySendChannel[Piece]) -> None:
+    async def _trail(self, display: str, titles: bool, view: Viewing, send: trio.MemorySendChannel[Piece]) -> None:
         lines, waiting = trio.open_memory_channel[bytes](float("inf"))
 
         async def tell(data: bytes) -> None:
@@ -312,7 +315,7 @@ class Recorder:
             nonlocal resumed
             watching = partial(audit, out, display=display, now=self.now, stop=ending, titles=titles, patient=resumed)
             async with trio.open_nursery() as nursery:
-                await nursery.start(watching)
+                await nursery.start(partial(watching, hidden=view.hidden, only=view.identity if view.window else ""))
                 if resumed:
                     await say("resume")
             if not self.stop.is_set():

@@ -1,0 +1,204 @@
+"""The window, monitor or sound device that was chosen is recorded for the whole session, and nothing takes its place."""
+
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from Xlib import X
+
+from node.sessions.recorder import DesktopOptions, Recorder
+from pipeline.sources.capture import Viewing, resolve
+from pipeline.sources.desktop import virtual_display
+from pipeline.sources.display import NoDisplay, open_display
+from pipeline.stream import Fragment, Gap, Piece, Stream
+from tests.pipeline.speaker import sound_server
+from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel, resizable, xrandr
+from tests.system.test_shield import OPEN, SECRET, a_window, secrets
+from tests.system.waiting import within
+from tests.system.windows import window_manager
+from tests.windowed import xdotool
+
+__all__ = ["_ready"]
+
+pytestmark = pytest.mark.system
+
+PLACE = (20, 20, 200, 160)
+CLOSED = "the window “report” was closed"
+
+
+@asynccontextmanager
+async def recording(display: str, options: DesktopOptions) -> AsyncIterator[tuple[Recorder, dict[Stream, Film]]]:
+    """Run the sources of a real recorder, and collect their streams."""
+    recorder = Recorder()
+    sources = (await recorder.screen(display, options)).sources
+    films = {stream: Film() for stream in sources}
+
+    async def run(source: Any, send: trio.MemorySendChannel[Piece]) -> None:
+        async with send:
+            await source(send)
+
+    async def collect(film: Film, receive: trio.MemoryReceiveChannel[Piece]) -> None:
+        async for piece in receive:
+            film.add(piece)
+
+    async with trio.open_nursery() as nursery:
+        for stream, source in sources.items():
+            send, receive = trio.open_memory_channel[Piece](0)
+            nursery.start_soon(run, source, send)
+            nursery.start_soon(collect, films[stream], receive)
+        await films[Stream.VIDEO].pictures(1)
+        yield recorder, films
+        recorder.stop.set()
+
+
+async def missing(recorder: Recorder, reason: str) -> None:
+    """Wait until the recorder reports a reason again."""
+    recorder.figures.missing = ""
+    with within(lambda: f"not “{reason}” but “{recorder.figures.missing}”"):
+        while reason not in recorder.figures.missing:
+            await trio.sleep(0.05)
+
+
+async def pause_and_resume(recorder: Recorder) -> None:
+    recorder.pause()
+    await recorder.settled()
+    recorder.resume()
+
+
+async def shown(display: str, window: Any) -> None:
+    with within(lambda: f"{window} is not on {display}"):
+        while window.get_attributes().map_state != X.IsViewable:
+            await trio.sleep(0.02)
+
+
+async def test_a_window_is_followed_through_a_new_title_minimising_and_a_pause() -> None:
+    async with virtual_display(*SCREEN) as display, window_manager(display):
+        with closing(open_display(display)) as connection:
+            chosen = a_window(connection, "report", OPEN, PLACE)
+            await shown(display, chosen)
+            async with recording(display, DesktopOptions(window="report", titles=True)) as (recorder, films):
+                video, trail = films[Stream.VIDEO], films[Stream.AUDIT]
+                chosen.set_wm_name("another tab")
+                chosen.set_wm_class("tab", "Tab")
+                other = a_window(connection, "report", SECRET, PLACE)
+                other.set_wm_name("report of salaries")
+                await shown(display, other)
+                await xdotool(display, "windowminimize", chosen.id)
+                await missing(recorder, "minimised")
+                await xdotool(display, "windowactivate", "--sync", chosen.id, "windowactivate", "--sync", other.id)
+                await video.pictures(2)
+                await pause_and_resume(recorder)
+                await video.pictures(2)
+    assert secrets(video) == 0
+    width, _, pictures = decoded(video.epochs()[-1])
+    assert near(pixel(pictures[-1], width, 100, 100), OPEN)
+    titles = b"".join(fragment.data for fragment in trail.fragments)
+    assert (b"report window" in titles, b"salaries" in titles) == (True, False)
+
+
+async def test_a_new_window_with_the_id_and_title_of_the_closed_one_is_not_recorded() -> None:
+    async def act(film: Film) -> None:
+        chosen.destroy()
+        connection.display.free_resource_id(chosen.id)
+        connection.display.last_resource_id = chosen.id & connection.display.info.resource_id_mask
+        assert a_window(connection, "report", SECRET, PLACE).id == chosen.id
+        await film.until(lambda: film.missing.count(CLOSED) > 1)
+        os.kill(film.pids[0], signal.SIGKILL)
+        await film.until(lambda: len(film.pids) > 1)
+        film.missing.clear()
+        await film.until(lambda: CLOSED in film.missing)
+
+    async with virtual_display(*SCREEN) as display:
+        with closing(open_display(display)) as connection:
+            chosen = a_window(connection, "report", OPEN, PLACE)
+            film = await filmed(display, act, window="report")
+    assert secrets(film) == 0
+    assert [gap.reason for gap in film.gaps] == [CLOSED]
+
+
+async def test_a_program_that_is_slow_to_paint_does_not_show_what_overlaps_its_window() -> None:
+    """Like those of GTK and Qt, the window has no background, so the server leaves in it what was on the screen."""
+
+    async def act(film: Film) -> None:
+        for change in (partial(chosen.configure, width=300), lambda: (chosen.unmap(), chosen.map())):
+            chosen.fill_rectangle(pen, 0, 0, 300, 160)
+            connection.sync()
+            await film.pictures(2)
+            change()
+            connection.sync()
+            await film.pictures(2)
+        chosen.fill_rectangle(pen, 0, 0, 300, 160)
+        connection.sync()
+        await film.pictures(3)
+
+    async with virtual_display(*SCREEN) as display:
+        with closing(open_display(display)) as connection:
+            chosen = a_window(connection, "report", OPEN, PLACE)
+            chosen.change_attributes(background_pixmap=X.NONE)
+            pen = chosen.create_gc(foreground=int.from_bytes(bytes(OPEN), "big"))
+            a_window(connection, "secret", SECRET, (100, 60, 300, 200))
+            film = await filmed(display, act, window="report")
+    assert secrets(film) == 0
+    width, _, pictures = decoded(film.epochs()[-1])
+    assert near(pixel(pictures[-1], width, 250, 100), OPEN)
+
+
+async def test_an_ambiguous_name_is_refused_with_its_candidates() -> None:
+    async with virtual_display(*SCREEN) as display:
+        with closing(open_display(display)) as connection:
+            first, _, second = (a_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report"))
+            with pytest.raises(NoDisplay) as refused:
+                await resolve(display, Viewing(window="port"))
+            assert f"{display}: {first.id:#x} “report window”, {second.id:#x} “old report window”;" in str(
+                refused.value
+            )
+            assert (await resolve(display, Viewing(window=hex(second.id)))).identity.startswith(f"{second.id}:")
+
+
+async def test_a_monitor_chosen_by_number_is_not_replaced_by_the_next_one() -> None:
+    async with resizable("640x360") as display:
+        left = partial(xrandr, display, "--setmonitor", "left", "200/100x360/100+0+0", "none")
+        await left()
+        await xrandr(display, "--setmonitor", "right", "440/100x360/100+200+0", "none")
+        async with recording(display, DesktopOptions(monitor="1", audit=False)) as (recorder, films):
+            await xrandr(display, "--delmonitor", "left")
+            await missing(recorder, "the monitor left is disconnected")
+            await pause_and_resume(recorder)
+            await missing(recorder, "the monitor left is disconnected")
+            await left()
+            await films[Stream.VIDEO].pictures(2)
+    assert {decoded(epoch)[:2] for epoch in films[Stream.VIDEO].epochs()} == {(200, 360)}
+
+
+async def test_a_sound_device_that_is_unplugged_leaves_a_gap_until_it_is_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def pactl(*words: str) -> str:
+        return (await trio.run_process(["pactl", *words], capture_stdout=True)).stdout.decode()
+
+    async with virtual_display(*SCREEN) as display, sound_server(tmp_path) as place:
+        monkeypatch.setenv("PULSE_SERVER", f"unix:{place}")
+        headset = await pactl("load-module", "module-null-sink", "sink_name=headset")
+        await pactl("load-module", "module-null-source", "source_name=microphone")
+        await pactl("set-default-sink", "headset")
+        async with recording(display, DesktopOptions(sound="desktop", live=True, audit=False)) as (recorder, films):
+            sound = films[Stream.SOUND]
+            await sound.pictures(2)
+            await pactl("unload-module", headset.strip())
+            assert await pactl("list", "short", "source-outputs") == ""
+            await films[Stream.VIDEO].pictures(3)
+            await pause_and_resume(recorder)
+            await films[Stream.VIDEO].pictures(3)
+            back, before = recorder.now(), len(sound.pieces)
+            await pactl("load-module", "module-null-sink", "sink_name=headset")
+            await sound.pictures(2)
+    kinds = [type(piece) for piece in sound.pieces]
+    assert "headset.monitor is not available" in sound.gaps[0].reason
+    assert Fragment not in kinds[kinds.index(Gap) : before]
+    assert sound.gaps[-1].last > back - 1_000
