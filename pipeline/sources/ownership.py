@@ -50,7 +50,7 @@ def _fits(name: str, patterns: Sequence[str]) -> bool:
     return any(fnmatchcase(name.casefold(), pattern.casefold()) for pattern in patterns)
 
 
-class Role(Enum):
+class WindowRole(Enum):
     """What a window is for."""
 
     MAIN = auto()
@@ -66,7 +66,7 @@ class Role(Enum):
 class WindowFacts:
     """What a top-level window states about itself."""
 
-    role: Role = Role.MAIN
+    role: WindowRole = WindowRole.MAIN
     classes: frozenset[str] = frozenset()
     titles: tuple[str, ...] = ()
     program: frozenset[tuple[str, int]] = frozenset()
@@ -81,7 +81,7 @@ class WindowFacts:
     @property
     def is_popup(self) -> bool:
         """Whether it is a menu, a tooltip or the like."""
-        return self.role in {Role.MENU, Role.FLOATING}
+        return self.role in {WindowRole.MENU, WindowRole.FLOATING}
 
 
 def is_named(hidden: Hidden, window: WindowFacts) -> bool:
@@ -94,7 +94,7 @@ def is_named(hidden: Hidden, window: WindowFacts) -> bool:
 def covered_windows(hidden: Hidden, windows: Mapping[int, WindowFacts], already: Collection[int] = ()) -> set[int]:
     """Find the covered ones among all top-level windows; `already` are known to be covered."""
     covered = {*already, *(number for number, window in windows.items() if is_named(hidden, window))}
-    secondary = [number for number, window in windows.items() if window.in_use and window.role is not Role.MAIN]
+    secondary = [number for number, window in windows.items() if window.in_use and window.role is not WindowRole.MAIN]
     while more := {n for n in secondary if n not in covered and _inherits(hidden, n, windows, covered)}:
         covered |= more
     return covered
@@ -113,7 +113,7 @@ def _inherits(hidden: Hidden, number: int, windows: Mapping[int, WindowFacts], c
     has_program = any(facts.in_use and facts.classes for facts in siblings.values())
     if hidden.applications and not window.classes and not has_program:
         return True
-    if window.role is not Role.FLOATING and _has_main_owner(window, windows):
+    if window.role is not WindowRole.FLOATING and _has_main_owner(window, windows):
         return False
     if covered & siblings.keys():
         return True
@@ -128,6 +128,6 @@ def _has_main_owner(window: WindowFacts, windows: Mapping[int, WindowFacts]) -> 
         window = windows[window.owner]
         if not window.in_use:
             return False
-        if window.role is Role.MAIN:
+        if window.role is WindowRole.MAIN:
             return True
     return False

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from Xlib import X
 
-from pipeline.sources.ownership import Role, WindowFacts
+from pipeline.sources.ownership import WindowFacts, WindowRole
 
 _TITLES: Final = ("_NET_WM_NAME", "WM_NAME")
 DESCRIBING: Final = (*_TITLES, "WM_TRANSIENT_FOR", "_NET_WM_WINDOW_TYPE", "_NET_WM_PID", "WM_CLIENT_LEADER")
@@ -72,18 +72,20 @@ def describe(connection: Any, clients: Sequence[Any], *, shown: bool) -> tuple[W
     return WindowFacts(role, classes, titles, frozenset(program), in_use=in_use), owners[0] if owners else 0
 
 
-def _role(connection: Any, window: Any, *, is_independent: bool) -> Role:
+def _role(connection: Any, window: Any, *, is_independent: bool) -> WindowRole:
     stated = numbers(connection, window, "_NET_WM_WINDOW_TYPE")
 
     def has_type(*names: str) -> bool:
         return any(connection.get_atom(_TYPE + name) in stated for name in names)
 
     if has_type("TOOLTIP", "DND", "NOTIFICATION"):
-        return Role.FLOATING
+        return WindowRole.FLOATING
     if has_type("DOCK", "DESKTOP") and is_independent:
-        return Role.MAIN
+        return WindowRole.MAIN
     if window.get_attributes().override_redirect or has_type("POPUP_MENU", "DROPDOWN_MENU", "COMBO"):
-        return Role.MENU
+        return WindowRole.MENU
     return (
-        Role.MAIN if is_independent and not has_type("DIALOG", "UTILITY", "TOOLBAR", "MENU", "SPLASH") else Role.DIALOG
+        WindowRole.MAIN
+        if is_independent and not has_type("DIALOG", "UTILITY", "TOOLBAR", "MENU", "SPLASH")
+        else WindowRole.DIALOG
     )

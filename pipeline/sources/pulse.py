@@ -9,11 +9,12 @@ Source: pulse/stream.h, pulse/context.h, pulse/def.h.
 """
 
 import ctypes
+import struct
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint8, c_uint32, c_void_p
+from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
 from typing import Any, Final
 
 RATE: Final = 48_000
@@ -21,6 +22,7 @@ _FRAGMENT_BYTES: Final = RATE // 50 * 4
 """20 ms. Without a size the server delivers sound when two seconds are full."""
 _S16LE, _NO_AUTOSPAWN, _DONT_MOVE, _ADJUST_LATENCY = 3, 1, 0x200, 0x2000
 _CONTEXT_READY, _STREAM_READY = 4, 2  # lower states are on the way there, higher ones are failures
+_SAMPLE_SPEC: Final = struct.pack("=iIB3x", _S16LE, RATE, 2)
 _DEFAULT: Final = 0xFFFFFFFF
 _SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {
     "pa_mainloop_new": (c_void_p,),
@@ -44,10 +46,6 @@ class PulseError(Exception):
     """The device cannot be recorded; the message says why."""
 
 
-class _SampleSpec(ctypes.Structure):
-    _fields_ = (("format", c_int), ("rate", c_uint32), ("channels", c_uint8))
-
-
 class _RecordStream:
     """A connection to one device. All methods raise PulseError."""
 
@@ -59,7 +57,7 @@ class _RecordStream:
         self._check(pulse.pa_context_connect(self._context, f"unix:{socket}".encode(), _NO_AUTOSPAWN, None) == 0)
         self._wait(lambda: pulse.pa_context_get_state(self._context), _CONTEXT_READY)
         self._failure = f"the sound device {device} is not available"
-        self._stream = pulse.pa_stream_new(self._context, b"recording", byref(_SampleSpec(_S16LE, RATE, 2)), None)
+        self._stream = pulse.pa_stream_new(self._context, b"recording", _SAMPLE_SPEC, None)
         self._check(bool(self._stream))
         buffer = (c_uint32 * 5)(*[_DEFAULT] * 4, _FRAGMENT_BYTES)
         self._check(
@@ -76,7 +74,7 @@ class _RecordStream:
             if self._current_device() != self.device:  # a server that substitutes a device despite the flag
                 raise PulseError(self._failure)
             if size.value:
-                yield ctypes.string_at(data, size.value) if data else bytes(size.value)
+                yield ctypes.string_at(data, size.value) if data.value else bytes(size.value)
                 self._pulse.pa_stream_drop(self._stream)
             else:
                 self._iterate()
@@ -114,11 +112,8 @@ def _load() -> Any:
 
 
 def _pipe(stream: _RecordStream, command: list[str]) -> None:
-    """Feed a command until either side ends. The command ends with its input, also when this process is killed."""
-    try:
-        encoder = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0)
-    except FileNotFoundError as error:
-        raise PulseError(f"{command[0]} is not installed: apt-get install {command[0]}") from error
+    """Feed a command until either side ends. The command dies with this process."""
+    encoder = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "--", *command], stdin=subprocess.PIPE, bufsize=0)
     with encoder, suppress(BrokenPipeError):
         assert encoder.stdin is not None
         for data in stream.sound():

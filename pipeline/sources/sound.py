@@ -9,6 +9,7 @@ every player that shows H.264 in MP4 plays it, which none can say of Opus.
 Source: ISO/IEC 14496-3 §1.A.2 (ADTS), 14496-12 §8, 14496-1 §7.2.6 (esds).
 """
 
+import math
 import os
 import struct
 import sys
@@ -232,7 +233,7 @@ async def listen(
 
 async def check(place: str, source: str) -> str:
     """Resolve a source to the name of its device, and listen to it for a moment. Raises NoSound."""
-    send, receive = trio.open_memory_channel[Piece](1)
+    send, receive = trio.open_memory_channel[Piece](math.inf)
     stop, reason = trio.Event(), ""
 
     async def hear() -> None:
@@ -270,32 +271,38 @@ async def _run(program: Sequence[str], out: _Sounding, stop: trio.Event) -> str:
 async def _hear(sound: trio.lowlevel.FdStream, out: _Sounding, stop: trio.Event) -> str:
     """Send what comes until nothing does; what is wrong, if it is not FFmpeg that knows."""
     timeline, pending, ready, number, reason = SoundClock(out.end, out.count), bytearray(), list[bytes](), 0, ""
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(_cancel_at, stop, nursery.cancel_scope)
-        while True:
-            data, before = None, trio.current_time()
-            with trio.move_on_after(SILENT_S):
-                data = await sound.receive_some(1 << 16)
-            if not data:
-                reason = f"the sound server delivered nothing for {SILENT_S:g} s" if data is None else ""
-                break
-            pending += data
-            try:
-                new = list(frames(pending))
-            except ValueError as error:
-                reason = str(error)
-                break
-            timeline.arrive(len(new), out.at(), at_once=trio.current_time() - before > WAITED_S and len(new) <= 2)
-            ready += new
-            while len(ready) >= out.count:
-                number += 1
-                with trio.CancelScope(shield=True):
-                    await out.take(timeline, number, ready[: out.count])
-                del ready[: out.count]
-        nursery.cancel_scope.cancel()
+    while True:
+        before = trio.current_time()
+        data = await _receive(sound, stop)
+        if not data:
+            reason = f"the sound server delivered nothing for {SILENT_S:g} s" if data is None else ""
+            break
+        pending += data
+        try:
+            new = list(frames(pending))
+        except ValueError as error:
+            reason = str(error)
+            break
+        timeline.arrive(len(new), out.at(), at_once=trio.current_time() - before > WAITED_S and len(new) <= 2)
+        ready += new
+        while len(ready) >= out.count:
+            number += 1
+            await out.take(timeline, number, ready[: out.count])
+            del ready[: out.count]
     if ready:
         await out.take(timeline, number + 1, ready)
     return reason
+
+
+async def _receive(sound: trio.lowlevel.FdStream, stop: trio.Event) -> bytes | None:
+    """Return the next bytes; empty at the end or after `stop`, None after SILENT_S without any."""
+    data = None
+    with trio.move_on_after(SILENT_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_cancel_at, stop, nursery.cancel_scope)
+            data = await sound.receive_some(1 << 16)
+            nursery.cancel_scope.cancel()
+    return b"" if stop.is_set() else data
 
 
 async def _cancel_at(event: trio.Event, scope: trio.CancelScope) -> None:

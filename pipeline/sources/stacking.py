@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from Xlib import X, Xatom, error
 
-from pipeline.sources.ownership import Hidden, Role, WindowFacts, covered_windows, is_named
+from pipeline.sources.ownership import Hidden, WindowFacts, WindowRole, covered_windows, is_named
 from pipeline.sources.properties import DESCRIBING, describe, is_client, top_level
 from pipeline.sources.rectangles import Rect
 
@@ -216,7 +216,7 @@ class WindowTracker:
             for number, one in windows.items()
         }
         for one in windows.values():
-            one.inherited &= one.facts.role is not Role.MAIN and one.facts.in_use
+            one.inherited &= one.facts.role is not WindowRole.MAIN and one.facts.in_use
         covered = covered_windows(self._hidden, facts, [number for number, one in windows.items() if one.inherited])
         for number, one in windows.items():
             one.is_hidden = number in covered or bool(one.doubt)

@@ -11,7 +11,7 @@ from PIL import Image, ImageChops, ImageStat
 from pipeline.sources.desktop import virtual_display
 from pipeline.video.playback import Take, movie
 from tests.pipeline.films import picture, since_opening
-from tests.players import watched
+from tests.players import BROWSERS, watched
 
 pytestmark = pytest.mark.system
 
@@ -58,3 +58,18 @@ async def test_a_browser_follows_a_screen_that_changed_its_size(tmp_path: Path) 
     assert [difference(image, frame(*of)) < 5 for image, of in zip(shown, expected, strict=True)] == [True] * 4
     assert difference(shown[1], frame(large, 0)) > 20, "another moment looks otherwise"
     assert 0 < told["played"]["moved_s"] <= told["played"]["passed_s"] + 0.2
+
+
+@pytest.mark.parametrize("browser", BROWSERS)
+async def test_a_browser_plays_the_reencoded_start_of_a_clip_and_the_copied_rest(browser: str, tmp_path: Path) -> None:
+    recording = picture("320x240", 10, 6)
+    file = tmp_path / "clip.mp4"
+    file.write_bytes(b"".join(movie([Take(lambda: [since_opening(recording, 500)])], (), (1500, 5000)).parts))
+    async with virtual_display(800, 600) as display:
+        told = await trio.to_thread.run_sync(lambda: watched(browser, file, [2.55, 0.75], display=display))
+    assert "error" not in told, told
+    assert told["duration"] == pytest.approx(3.5, abs=0.01)
+    shown = [Image.open(io.BytesIO(seen["picture"])) for seen in (told["first"], *told["seeks"])]
+    # Browsers assume different colour matrices for this untagged video, so look for the closest frame.
+    frames = {at: frame(recording, at) for at in (0, 1.5, 2.2, 3, 4)}
+    assert [min(frames, key=lambda at: difference(image, frames[at])) for image in shown] == [1.5, 4, 2.2]

@@ -28,10 +28,12 @@ pytestmark = pytest.mark.system
 
 BY_TITLE = Hidden(windows=("*my bank*",))
 STRIPES_AND_BLACK = b"\x58\x70\x00"
-PAGE = """<title>My Bank</title><style>body > * { display: block; margin: 20px; width: 300px; height: 40px }</style>
-<select><option>account 1<option>account 2</select>
-<p title="account 3">balance</p>
-<input list="accounts"><datalist id="accounts"><option>account 4<option>account 5</datalist>
+LONG = "0532 0130 00 " * 8
+"""Wide enough to reach beyond the window, whose own stripes may cover a pop-up inside it."""
+PAGE = f"""<title>My Bank</title><style>body > * {{ display: block; margin: 10px 0 0 auto; width: 300px; height: 40px }}</style>
+<select><option>account 1 {LONG}<option>account 2</select>
+<p title="account 3 {LONG}">balance</p>
+<input list="accounts"><datalist id="accounts" style="display: none"><option>account 4 {LONG}<option>account 5</datalist>
 <div draggable="true" ondragstart="event.dataTransfer.setData('text/x-account', '6')">account 6</div>"""
 
 
@@ -134,6 +136,8 @@ async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp
     async with windowed(kind) as window:
         await window.page.show(tmp_path / "bank.html")
         await window.xdotool("search", "--sync", "--onlyvisible", "--name", "My Bank")
+        await window.xdotool("search", "--name", "My Bank", "windowsize", 560, 500)
+        await window.until("innerWidth < 600 || !window.chrome")  # Firefox stays maximised
         choice, text, field, drag = [await window.place(name) for name in ("select", "p", "input", "div")]
         by_class = Hidden(windows=("firefox-esr", "chromium"))
         with ExitStack() as stack:
