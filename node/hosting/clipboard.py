@@ -25,6 +25,8 @@ TEXT, PICTURE, FILES = "UTF8_STRING", "image/png", "text/uri-list"
 _ALSO: Final = {TEXT: ("STRING", "text/plain;charset=utf-8", "text/plain")}
 """Other names of the same."""
 
+PASTE_WAIT_S: Final = 2.0
+"""How long later keys wait for a program to fetch what a guest has pasted."""
 LOOK_S: Final = 0.5
 SETTLE_S: Final = 0.05
 """Some programs say twice that they have something, and answer one question at a time."""
@@ -42,6 +44,8 @@ def forms(what: Mapping[str, bytes]) -> dict[str, bytes]:
 
 class Clipboard:
     """One display's clipboard."""
+
+    _is_unfetched = False
 
     def __init__(self, display: str) -> None:
         """Raises NoDisplay."""
@@ -73,6 +77,13 @@ class Clipboard:
     async def offer(self, what: Mapping[str, bytes]) -> None:
         """Have programs of this display paste this, each in the form that it likes."""
         await self._apart(lambda: self._own(what))
+
+    async def wait_until_pasted(self) -> None:
+        """Wait until a program has fetched the offer. GTK pastes asynchronously, so later keys would overtake the text."""
+        with trio.move_on_after(PASTE_WAIT_S):
+            while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it
+                await trio.sleep(0.01)
+        self._is_unfetched = False
 
     async def watch(
         self,
@@ -111,6 +122,7 @@ class Clipboard:
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._offered = {self._display.intern_atom(name): data for name, data in forms(what).items()}
+        self._is_unfetched = True
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
         self._display.sync()  # the key that pastes it comes over another connection, and must not overtake this
 
@@ -215,6 +227,9 @@ class Clipboard:
                 time=asked.time, requestor=to, selection=asked.selection, target=asked.target, property=place
             )
         )
+        if data is not None:
+            self._display.sync()  # the next key comes over another connection
+            self._is_unfetched = False
 
     def _give(self, where: tuple[int, int]) -> None:
         """The program has taken a piece: the next one, and an empty one at the end."""

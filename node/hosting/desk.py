@@ -12,12 +12,13 @@ import json
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, TypeVar
 
 import trio
 
 from consensus.ids import Millis, NodeId
 from node.hosting.admission import SECRET_BYTES, Invitations, ask_consent
+from node.hosting.broadcast import Broadcast, Pacing
 from node.hosting.clipboard import TEXT_BYTES_MAX, Clipboard
 from node.hosting.crossing import Line
 from node.hosting.grants import CONTROL, Grants
@@ -32,7 +33,6 @@ from pipeline.proofs.manifest import Opening, Participant, Role
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sources.monitors import Monitor
 from pipeline.stream import Fragment
-from pipeline.video.boxes import parts_of
 
 T = TypeVar("T")
 
@@ -46,19 +46,8 @@ LAST_WORD_S: Final = 2.0
 PACE_S: Final = 0.25
 LINE_S: Final = 5.0
 """How often each is told how slow his line is."""
-FPS_MIN: Final = 2
 GAP_PATIENCE_S: Final = 3.0
 """Input waits so long for the picture to return, so that a hiccup of the capture loses no key."""
-
-
-class Pacing(Protocol):
-    """What the desk asks of the capture."""
-
-    def keyframe(self) -> None:
-        """The next frame needs none before it, and comes at once."""
-
-    def pace(self, fps: int) -> None:
-        """So many a second at the most."""
 
 
 class SharedDesktop:
@@ -85,14 +74,12 @@ class SharedDesktop:
         self.opening, self.participants, self.policy = opening, participants, policy
         self.grants, self.guests = Grants(policy, told), list[Guest]()
         self.allowed = self.grants.allowed
-        self._owners = list[Guest]()
-        """Pages on which its owner looks on: nobody is told of them, and nobody signs."""
         self._signed, self._breach = signed, breach
         self._came, self._front = dict[NodeId, Millis](), ""
-        self._pacing, self._hands, self._clipboard = pacing, hands, clipboard
-        self._fps, self._now, self._told = fps, now, told
+        self._broadcast, self._hands, self._clipboard = Broadcast(self.guests, pacing, fps), hands, clipboard
+        self._now, self._told = now, told
         self.invitations = Invitations()
-        self._epoch, self._number, self._gap_patience = b"", 0, 0.0
+        self._gap_patience = 0.0
         self._monitors: list[Monitor] | None = None
         """None when they may be others than before."""
         self.changed = trio.Event()
@@ -214,28 +201,12 @@ class SharedDesktop:
 
     def show(self, fragment: Fragment) -> None:
         """A frame that is being recorded."""
-        epoch, frame, is_key = parts_of(fragment.data)
-        if epoch:
-            self._epoch, self._monitors = epoch, None
-        self._number += 1
-        for guest in (*self.guests, *self._owners):
-            if epoch:
-                guest.new_epoch()
-            guest.offer(self._epoch, self._number, frame, is_key=is_key)
+        if self._broadcast.show(fragment):
+            self._monitors = None
 
     async def look_on(self, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Show the desktop to its owner, who is elsewhere, until cancelled; `send` takes as long as his line does."""
-
-        async def shown(data: bytes) -> None:
-            await send(data)
-            page.shown(self._number)
-
-        page = Guest(self.opening.identity, self._now(), shown, watches=True)
-        self._owners.append(page)
-        try:
-            await page.serve()
-        finally:
-            self._owners.remove(page)
+        await self._broadcast.look_on(self.opening.identity, self._now(), send)
 
     def sound(self, fragment: Fragment) -> None:
         """A piece of sound that is being recorded."""
@@ -262,11 +233,12 @@ class SharedDesktop:
             keep(picture)
             tell({"size": len(picture)})
 
-        await self._clipboard.watch(partial(self.grants.may, COPY), copied, pictured, lambda most: tell({"most": most}))
+        may_leave = partial(self.grants.may, COPY)
+        await self._clipboard.watch(may_leave, copied, pictured, lambda most: tell({"most": most}), self._tell_all)
 
     async def steer(self) -> None:
-        """Record as many frames as the guests who work here can follow, until cancelled."""
-        fps, told, slowed = self._fps, trio.current_time(), 0.0
+        """Follow the guests' connections and keep them informed, until cancelled."""
+        told, input_state = trio.current_time(), self._input_state()
         silent, suspension = set[Guest](), ""
         while True:
             await trio.sleep(PACE_S)
@@ -278,21 +250,19 @@ class SharedDesktop:
                 self._monitors = await self._by_hand(self._hands.monitors)
                 for guest in self.guests:
                     self._tell_monitors(guest)
-            if trio.current_time() - told >= LINE_S:
-                told = trio.current_time()
+            if trio.current_time() - told >= LINE_S or self._input_state() != input_state:
+                told, input_state = trio.current_time(), self._input_state()
                 self._tell_all()
-            wanted = min(fps + 1, self._fps)
-            if slow := [guest.lag_ms / 1000 for guest in self.guests if guest.slows]:
-                wanted = fps
-                if trio.current_time() - slowed > max(slow):  # what was slowed last shows no sooner
-                    wanted, slowed = max(FPS_MIN, fps * 3 // 4), trio.current_time()
-            if wanted != fps:
-                self._pacing.pace(fps := wanted)
-            self._ask_for_keyframe([*self.guests, *self._owners])
+            self._broadcast.adapt()
 
-    def _ask_for_keyframe(self, guests: Sequence[Guest]) -> None:
-        if any(guest.wants_keyframe() for guest in guests):
-            self._pacing.keyframe()
+    def _input_state(self) -> dict[str, Any]:
+        """Return what a guest who types or points needs to know about the desktop."""
+        hands = self._hands
+        return {
+            "copies": self._clipboard.copies,
+            "owner_active": hands.owner_is_active,
+            "lost_keys": hands.lost_keys._asdict(),
+        }
 
     # ------------------------------------------------------------------ guests
 
@@ -353,8 +323,7 @@ class SharedDesktop:
         self._told("guest", node=node.hex(), watches=guest.watches)
         self._tell_all()
         self._tell_monitors(guest)
-        guest.expect(self._epoch)
-        self._pacing.keyframe()
+        self._broadcast.join(guest)
         return guest
 
     def _check_entry(self, secret: bytes, node: NodeId) -> None:
@@ -415,7 +384,7 @@ class SharedDesktop:
                 await guest.by_rdp(message.content)
             case Said.SHOWN:
                 guest.shown(int.from_bytes(message.content, "big"))
-                self._ask_for_keyframe([guest])
+                self._broadcast.ask_for_keyframe([guest])
             case Said.HELLO if (name := display_name(message.content.decode(errors="replace"))) != guest.name:
                 self._note(guest, "name", name=name)
                 guest.name = name
@@ -424,6 +393,8 @@ class SharedDesktop:
                 done = json.loads(message.content)
                 if isinstance(done, list):
                     await self._play(guest, done)
+                    if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
+                        await self._clipboard.wait_until_pasted()
             case Said.PASTE if PASTE not in self.allowed:
                 self._ask(guest, PASTE)
             case Said.PASTE if self.grants.may(PASTE) and not guest.watches and guest in self.guests:
@@ -491,6 +462,7 @@ class SharedDesktop:
             "ms": guest.lag_ms,
             "missing": grants.suspension if grants.is_paused else grants.missing,
             **({"suspended": grants.suspension, "paused": grants.is_paused} if grants.suspension else {}),
+            **({} if guest.watches or CONTROL.isdisjoint(grants.allowed) else self._input_state()),
         }
 
     def _tell_monitors(self, guest: Guest) -> None:

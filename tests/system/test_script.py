@@ -127,6 +127,7 @@ def test_help_names_every_command_and_an_unknown_one_is_refused(machine: Machine
         "fuzz",
         "crash",
         "desktop",
+        "workday",
         "netsim",
         "determinism",
         "audit",

@@ -141,8 +141,11 @@ async function takePicture(told) {
     .then(() => { baseline = null }))
 }
 
-function keep(write) { // a browser may want a click before it lets a page write to the clipboard
+async function keep(write) { // a browser may want a click before it lets a page write to the clipboard
   const done = () => { $("take").hidden = true }
   $("take").onclick = () => write().then(done)
-  write().then(done, () => { $("take").hidden = false })
+  // Without a recent key or click, Chromium opens a permission prompt that takes the keyboard.
+  const isGranted = () => navigator.permissions.query({name: "clipboard-read"}).then(({state}) => state === "granted", () => false)
+  if (navigator.userActivation?.isActive === false && !await isGranted()) $("take").hidden = false
+  else write().then(done, () => { $("take").hidden = false })
 }

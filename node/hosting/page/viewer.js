@@ -2,7 +2,7 @@
 "use strict"
 const ASKABLE = ["keyboard", "mouse"]
 const REPLACED = 4000 // the close code when another tab has taken over
-let socket, allowed = [], asked = [], possible = [], watches = false, tries = 0, over = false
+let socket, allowed = [], asked = [], possible = [], watches = false, isOwnerActive = false, lostKeys = null, tries = 0, over = false
 
 function send(kind, content) { if (!holdBack(kind, content)) transmit(kind, content) }
 
@@ -25,6 +25,7 @@ function notify(sentence) {
 function describeRights() {
   if (suspended) return suspended
   if (watches) return "you watch"
+  if (isOwnerActive) return "the owner is using the desktop: your keys wait, and your mouse is ignored"
   if (allowed.length) return `you may use: ${allowed.join(", ")}`
   return possible.length ? "you may look; ask for more" : "you may look"
 }
@@ -40,6 +41,13 @@ function tell(told) {
   socket.isNew = false
   ;[allowed, possible] = [told.allowed, told.possible ?? []]
   suspended = told.suspended ?? (told.missing ? `there is no picture: ${told.missing}` : "")
+  isOwnerActive = Boolean(told.owner_active)
+  noteCopies(told.copies)
+  if (told.lost_keys) {
+    const lost = told.lost_keys.total - (lostKeys ?? told.lost_keys.total)
+    if (lost) notify(`${lost} of the keys that guests typed did not arrive: ${told.lost_keys.reason}.`)
+    lostKeys = told.lost_keys.total
+  }
   isGap = Boolean(told.missing) && !told.paused
   if (isFirst || describeRights() !== before) say(describeRights())
   const waits = told.asked || [], refused = asked.filter(right => !waits.includes(right) && !allowed.includes(right))

@@ -16,6 +16,7 @@ from node.hosting.clipboard import Clipboard
 from node.hosting.desk import SharedDesktop
 from node.hosting.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
 from node.hosting.hands import Hands
+from node.hosting.input_queue import LostKeys
 from node.hosting.messages import GUESTS_MAX, DeskMessage, DeskMessages, Said
 from node.hosting.rights import RIGHTS
 from pipeline.proofs.manifest import Opening, Participant, Role, consent
@@ -61,6 +62,8 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 class Noted:
     """Hands that note what they are given, and a capture that notes what it is asked."""
 
+    copies, owner_is_active, lost_keys = 0, False, LostKeys()
+
     def __init__(self) -> None:
         self.done, self.released, self.keys, self.fps = list[Any](), 0, 0, list[int]()
 
@@ -75,6 +78,9 @@ class Noted:
 
     async def put(self, text: str) -> None:
         self.done.append(text)
+
+    async def wait_until_pasted(self) -> None:
+        self.done.append("waited")
 
     def keyframe(self) -> None:
         self.keys += 1

@@ -10,6 +10,7 @@ from node.exits import Refuted
 from node.hosting.confirmations import ANSWER_S
 from node.hosting.desk import GAP_PATIENCE_S
 from node.hosting.guests import display_name
+from node.hosting.input_queue import LostKeys
 from node.hosting.messages import Said
 from tests.node.hosting.test_desk import KEYS, a_desktop, at_once
 from tests.node.hosting.test_orders import Owner
@@ -124,3 +125,17 @@ async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in
         with pytest.raises(AssertionError, match="before WELCOME"):
             await guest.enters(stage.desk.invite(1_000)[0])
         assert stage.participants == []
+
+
+async def test_keys_after_a_paste_wait_for_it_and_guests_learn_of_the_owners_priority(autojump_clock):
+    async with a_desktop() as stage, trio.open_nursery() as nursery:
+        guest = await working_guest(stage)
+        nursery.start_soon(stage.desk.steer)
+        for event in (["k", "v", "c"], ["t", "a"]):
+            await guest.says(Said.INPUT, [event])
+        await wait_all_tasks_blocked()
+        assert stage.noted.done == [["k", "v", "c"], "waited", ["t", "a"]]
+        stage.noted.owner_is_active, stage.noted.lost_keys = True, LostKeys(3, "busy")
+        facts = json.loads(await guest.hears(Said.RIGHTS))
+        assert (facts["owner_active"], facts["lost_keys"]) == (True, {"total": 3, "reason": "busy"})
+        nursery.cancel_scope.cancel()
