@@ -38,7 +38,7 @@ class _Selection(WaylandSession):
         self._offers = dict[int, list[str]]()
         self._device = self._source = self._copied = 0
         self._offered = dict[str, bytes]()
-        self.copies = 0
+        self.copies = self.fetches = 0
         super().__init__(path, Portion("", ""))
 
     def _begin(self) -> None:
@@ -91,6 +91,7 @@ class _Selection(WaylandSession):
                     self._send(former, 1)
             case self._source, 0:
                 self._give(self._offered.get(text_in(body), b""), self._files.pop(0))
+                self.fetches += 1
             case _ if thing in self._offers:
                 self._offers[thing].append(text_in(body))
             case _:
@@ -117,10 +118,12 @@ class WaylandClipboard(Clipboard):
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._selection.own(what)
+        self._is_unfetched, self._selection.fetches = True, 0
 
     def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         news = self._selection.news(is_wanted=is_wanted)
         self.copies = self._selection.copies
+        self._is_unfetched &= not self._selection.fetches
         return news
 
 
