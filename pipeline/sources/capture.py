@@ -145,8 +145,8 @@ async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
         raise NoDisplay(str(error)) from error
     if status:
         raise (NoDisplay if status == NO_SERVER else NoPicture)(said)
-    width, height, identity = json.loads(told)
-    return width, height, identity
+    width, height, *identity = json.loads(told)
+    return width, height, identity[0] if identity else ""
 
 
 def _command(*words: str) -> list[str]:

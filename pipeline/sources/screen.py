@@ -476,8 +476,8 @@ def _look(display: str, part: Portion, hidden: Hidden) -> None:
     """Grabs one picture; its size and the identity of what it shows go to stdout."""
     with closing(opened(display, part, hidden)) as screen:
         frame = screen.grabber(screen.area()).grab()
-        identity = screen.identity() if part.monitor or part.window else ""
-    json.dump([frame.width, frame.height, identity], sys.stdout)
+        identity = [screen.identity()] if part.monitor or part.window else []
+    json.dump([frame.width, frame.height, *identity], sys.stdout)
 
 
 def _try(chosen: Encoder) -> None:
