@@ -147,7 +147,7 @@ async def _host(
     rdp: RdpServer | None = None,
 ) -> None:
     """Everything about guests, until cancelled."""
-    hands = await trio.to_thread.run_sync(hands_of, args.display, args.monitor or "")
+    hands = await trio.to_thread.run_sync(hands_of, args.display, recorder.monitor)
     clipboard = await trio.to_thread.run_sync(clipboard_of, args.display)
     told = partial(_told, recorder, console)
     desk, files = _shared(args, args.fps, recorder, opening, hands, clipboard, told)
