@@ -93,7 +93,8 @@ class Hands(InputQueue):
                     xtest.fake_input(self._display, kind, number)
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
-        with self._keyboard.holding(modifiers):
+        # Pressing the keys again for the release would be a double tap of Shift or Ctrl, which programs act on.
+        with self._keyboard.holding(modifiers, with_keys=down):
             xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)
 
     def _stroke(self, keysym: int, modifiers: str) -> bool:

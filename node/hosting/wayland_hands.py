@@ -88,6 +88,8 @@ xkb_types { include "complete" type "SPARE" {
 xkb_compat { include "complete" };
 xkb_symbols { include "pc+us+inet(evdev)" %s };
 };"""
+BATCH_BYTES: Final = 2048
+"""Half of what libwayland buffers for a program."""
 STEP: Final = 15 << 8
 """Of a wheel, in 256th pixels."""
 
@@ -99,6 +101,8 @@ class _Input(WaylandSession):
 
     def __init__(self, path: str, monitor: str) -> None:
         self._sizes = dict[int, tuple[int, int]]()
+        self._strokes = bytearray()
+        """Not sent yet. A compositor disconnects a busy program after some hundred writes, however small they are."""
         super().__init__(path, Portion(monitor, ""))
 
     @property
@@ -131,11 +135,18 @@ class _Input(WaylandSession):
         os.close(fd)
 
     def key(self, code: int, modifiers: int) -> None:
-        """A stroke."""
-        self.held(modifiers)
-        for down in (1, 0):
-            self._send(self._keyboard, 1, struct.pack("=III", _now(), code, down))
-        self.held(0)
+        """Add a stroke to those that are sent together, at the latest with the next other request."""
+        stroke = b"".join(struct.pack("=5I", self._keyboard, 20 << 16 | 1, _now(), code, down) for down in (1, 0))
+        press, release = (struct.pack("=6I", self._keyboard, 24 << 16 | 2, bits, 0, 0, 0) for bits in (modifiers, 0))
+        self._strokes += press + stroke + release
+        if len(self._strokes) >= BATCH_BYTES:
+            self.sync()
+
+    def _send(self, thing: int, opcode: int, body: bytes = b"", *fds: int) -> None:
+        if self._strokes:
+            self._socket.sendall(self._strokes)
+            self._strokes.clear()
+        super()._send(thing, opcode, body, *fds)
 
     def held(self, modifiers: int) -> None:
         """These modifiers are pressed, and no others."""
@@ -238,7 +249,6 @@ class WaylandHands(Hands):
             self._input.key(slot.code, _bits(modifiers) | LEVELS[slot.level])
         else:
             return False
-        self._input.sync()  # a compositor disconnects programs that fall too far behind a burst
         return True
 
     def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:

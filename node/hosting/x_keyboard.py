@@ -29,7 +29,7 @@ _MODIFIERS: Final = (
 """In the order in which they are pressed."""
 
 
-class _Place(NamedTuple):
+class _KeyPlace(NamedTuple):
     code: int
     group: int
     modifiers: int
@@ -66,10 +66,12 @@ class XKeyboard:
         return True
 
     @contextmanager
-    def holding(self, modifiers: str) -> Iterator[None]:
-        """Hold these modifiers, and no others, for the pointer events of the block."""
+    def holding(self, modifiers: str, *, with_keys: bool = True) -> Iterator[None]:
+        """Apply these modifiers, and no others, to the pointer events of the block; by pressing their keys or by locking them."""
         keymap, state, held = self._read()
-        with self._only(_bits(keymap, modifiers), keymap, state, state._replace(latched=0), held):
+        bits = _bits(keymap, modifiers)
+        pressed, locked = (bits, 0) if with_keys else (0, bits)
+        with self._only(pressed, keymap, state, LockState(state.locked | locked, state.group), held):
             yield
 
     def close(self) -> None:
@@ -177,7 +179,7 @@ def _bits(keymap: Keymap, modifiers: str) -> int:
     return sum({bits[letter] for letter in modifiers if letter in bits})
 
 
-def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _Place | None:
+def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _KeyPlace | None:
     """Find the key, group and modifiers that produce a keysym, preferring the active group."""
     wanted, num_lock = _bits(keymap, modifiers), state.locked & keymap.bit(XK.XK_Num_Lock)
     shift, others = wanted & X.ShiftMask, wanted & ~X.ShiftMask
@@ -195,5 +197,5 @@ def _find(keymap: Keymap, state: LockState, keysym: int, modifiers: str) -> _Pla
         for code in keymap.codes(keysym):
             for selecting, held in choices:
                 if keymap.keysym(code, group, selecting | num_lock) == keysym:
-                    return _Place(code, group, held)
+                    return _KeyPlace(code, group, held)
     return None

@@ -153,9 +153,10 @@ async def test_letters_arrive_after_every_control_and_the_wheel_keeps_its_modifi
         assert await guest.types("hello") == "hello"
         await window.xdotool("mousemove", *await window.place("canvas"))
         guest.keyboard.send(X.KeyPress, CTRL)
-        await window.xdotool("click", "--repeat", 3, 4)
-        assert names_of(await guest.owner.program.take("ctrl+4")) in ([], ["Control_L"])
+        await window.xdotool("click", 4)
+        await awaited("step of the wheel", lambda: ["b", 4, False, "c"] in guest.line.actions)
         guest.keyboard.send(X.KeyRelease, CTRL)
+        assert set(names_of(await guest.received())) == {"ctrl+4"}
 
 
 async def visits_another_window(window: Window, selection: str) -> None:
