@@ -24,7 +24,7 @@ Architecture: {architecture}
 Maintainer: The publishers of this release <root@localhost>
 Installed-Size: {size}
 Depends: python{python}, tor, util-linux, ca-certificates
-Recommends: ffmpeg, libpangocairo-1.0-0, libpulse0, nftables, xvfb
+Recommends: ffmpeg, libpangocairo-1.0-0, libpulse0, libxkbcommon0, nftables, xvfb
 Section: net
 Priority: optional
 Description: records remote-desktop sessions into sealed chunks

@@ -67,6 +67,7 @@ source.onclick = () => {
 }
 
 function askToPaste() {
+  if (!possible.includes("paste")) return say("your clipboard was not sent: the policy of this session never allows pasting")
   send("A", "paste")
   say("your clipboard was not sent: the owner has to allow pasting first")
 }
