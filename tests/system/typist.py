@@ -99,13 +99,21 @@ class Typist:
     async def _scroll(self) -> None:
         """Turn the wheel until the owner's editor has scrolled: the viewer drops it while the picture is stale."""
         for button in (4, 5):
-            before = self._text_area()
+            before = await self._settled_text_area()
             with within(lambda: "the owner's editor does not scroll"):
                 while self._text_area() == before:
                     await self._window.xdotool("mousemove", *await self._window.place("canvas"))
                     await self._window.xdotool("click", "--repeat", 3, "--delay", 100, button)
                     await trio.sleep(1.5)
             self.counts["scrolls"] += 1
+
+    async def _settled_text_area(self) -> bytes:
+        """Wait for the editor to finish scrolling, which it animates; that must not pass for the wheel's effect."""
+        before = b""
+        with within(lambda: "the owner's editor keeps scrolling"):
+            while before != (before := self._text_area()):
+                await trio.sleep(1)
+        return before
 
     def _difference(self) -> str:
         saved = self._document.read_text()
