@@ -173,6 +173,7 @@ async def _host(
     desk.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
     door.reserve = desk.invitations.reserve
     orders = DeskOrders(desk, door, files, recorder, invite, console.say)
+    desk.used_up = lambda right: console.say(f"`{right}` was allowed once, and has ended.")
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(_listen, desk.serve, folder / GUESTS)
@@ -199,7 +200,9 @@ async def _host(
                 console.say(f"Your node's page does the same: {page}remote")
             nursery.start_soon(orders.confirmations.expire, console.say)
             status = partial(line_of, recorder, has_pictures=True)
-            nursery.start_soon(OwnerTerminal(orders, console, status, recorder.now).run)
+            terminal = OwnerTerminal(orders, console, status, recorder.now)
+            nursery.start_soon(terminal.run)
+            nursery.start_soon(terminal.report_pauses)
     finally:
         recorder.show = recorder.hear = lambda _piece: None
         (folder / "display").unlink(missing_ok=True)

@@ -80,6 +80,8 @@ class SharedDesktop:
         self._now, self._told = now, told
         self.invitations = Invitations()
         self._gap_patience = 0.0
+        self._received = dict[NodeId, dict[str, int]]()
+        """Each node's last connection that delivered input, and how many messages: its viewer sends the rest again."""
         self._monitors: list[Monitor] | None = None
         """None when they may be others than before."""
         self.changed = trio.Event()
@@ -89,6 +91,8 @@ class SharedDesktop:
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.by_rdp: Callable[..., Guest] | None = None
         """Makes one of who comes with an RDP client; raises NotLetIn."""
+        self.used_up: Callable[[str], None] = lambda _right: None
+        """Called when a right that was allowed once has ended."""
         self.refused_guest: Callable[[], None] = lambda: None
         """Hears of each who was not let in."""
         self.keep_participants: Callable[[Sequence[Participant]], None] | None = None
@@ -157,6 +161,7 @@ class SharedDesktop:
         """A guest did something: what was allowed for one time is over."""
         if right in self.grants.once:
             self.allow(right, yes=False)
+            self.used_up(right)
 
     def notice(self, trail: bytes) -> None:
         """Hear what the audit trail tells: an application that comes to the front may end the session."""
@@ -316,7 +321,11 @@ class SharedDesktop:
             )  # or his line broke, and he never hears it
             self._leave(former)
         of = self.opening
-        guest.say(Said.WELCOME, {"watches": guest.watches, "network": of.network.hex(), "began": of.started})
+        received = self._received.get(node, {"since": 0, "count": 0})
+        guest.say(
+            Said.WELCOME,
+            {"watches": guest.watches, "network": of.network.hex(), "began": of.started, "received": received},
+        )
         self._came.setdefault(node, guest.since)
         self.guests.append(guest)
         self._judge_front()
@@ -379,6 +388,9 @@ class SharedDesktop:
             with trio.move_on_at(self._gap_patience):
                 while self.grants.missing:
                     await self.changed.wait()
+        if message.kind in {Said.INPUT, Said.PASTE} and guest in self.guests:
+            guest.inputs += 1
+            self._received[guest.node] = {"since": guest.since, "count": guest.inputs}
         match message.kind:
             case Said.RDP if guest in self.guests:
                 await guest.by_rdp(message.content)

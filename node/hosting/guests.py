@@ -48,6 +48,8 @@ class Guest:
         self._notes, self._noted = float(NOTES_BURST), self._heard
         self.needs_key = True
         """False for a guest whose picture comes from another encoder."""
+        self.inputs = 0
+        """The input messages that this connection has delivered."""
         self.signed = 0
         """Frames that he signed for, since he came."""
 

@@ -120,7 +120,8 @@ class DeskOrders:
     def _question(self, order: DeskOrder) -> str:
         """Put a grant into words. Raises Refuted, Usage for one that could not be carried out."""
         if order.do == "invite":
-            return f"Invite another {'observer' if order.watch else 'guest'}?"
+            seen = " Everyone who is connected can read and use it if it appears on the shared screen."
+            return f"Create an invitation for {'an observer' if order.watch else 'a guest'}?{seen * bool(self.desk.guests)}"
         if order.do == "again":
             return f"Let {self._returning(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (KEYBOARD, MOUSE)

@@ -40,12 +40,15 @@ class OwnerView:
     def view(self) -> DesktopView:
         """Describe the session as it is now."""
         grants = self._desk.grants
-        rights = tuple(sorted(grants.allowed))
+        rights = tuple(f"{right} (once)" if right in grants.once else right for right in sorted(grants.allowed))
         guests = tuple(
             GuestView(one.name, one.node.hex()[:12], () if one.watches else rights, one.watches)
             for one in self._desk.guests
         )
-        return DesktopView(guests, self._question()[0], grants.suspension and f"Input is blocked: {grants.suspension}")
+        note = (
+            "paused" if grants.is_paused else "no picture" if grants.missing else "input blocked" * grants.is_confirming
+        )
+        return DesktopView(guests, self._question()[0], note)
 
     def _question(self) -> tuple[Question | None, str]:
         """Return the open confirmation, or else the oldest request and the right that it is for."""

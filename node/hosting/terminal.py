@@ -41,6 +41,15 @@ class OwnerTerminal:
             except Ended as error:
                 self._console.say(f"No: {error}.")
 
+    async def report_pauses(self) -> None:
+        """Say when the recording is paused or resumed from elsewhere, until cancelled."""
+        desk, was_paused = self._orders.desk, False
+        while True:
+            if desk.grants.is_paused != was_paused:
+                was_paused = desk.grants.is_paused
+                self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
+            await desk.changed.wait()
+
     async def _obey(self, line: str, *, is_interactive: bool) -> None:
         orders, question = self._orders, self._orders.confirmations.pending
         if line == "who":
@@ -52,7 +61,7 @@ class OwnerTerminal:
             code = question.code if line in {"y", "yes"} and question.number == self._accepts_yes else line
             await orders.obey(DeskOrder("cancel") if line in {"", "n", "no"} else DeskOrder("confirm", code=code))
         elif line:
-            self._console.say(HELP)
+            self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is none of these commands.")
 
     def _ask(self) -> None:
         question = self._orders.confirmations.pending

@@ -42,7 +42,9 @@ TRY_AGAIN: Final = 1013
 REASON_BYTES_MAX: Final = 123
 """Of a WebSocket's last words."""
 FROM_PAGE: Final = frozenset({Said.RDP, Said.INPUT, Said.PASTE, Said.ASK})
-DECLINED: Final = "you did not agree to the policy of this desktop, so nothing was signed"
+DECLINED: Final = (
+    "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
+)
 REPLACED: Final = 4000
 """The WebSocket close code for a page whose visit has moved to another tab."""
 NOTICE: Final = "The session is recorded. When you open it, your node signs that it was told so."

@@ -67,6 +67,16 @@ async def survives_a_stall(window, daemon, received):
     await awaited("the keys that were held back", lambda: received.read_text() == "before held ")
 
 
+async def survives_a_broken_connection(window, received):
+    """The page believes that it has sent keys which never reach the desktop, and then its connection breaks."""
+    await window.page.run("socket.send = () => { window.swallowed = (window.swallowed ?? 0) + 1 }")
+    await window.xdotool("type", "lost ")
+    await window.until("window.swallowed > 4")
+    await window.page.run("socket.close()")
+    await awaited("the keys that were sent again", lambda: received.read_text() == "before held lost ")
+    await window.until(LIVE)
+
+
 async def is_blocked_in_a_pause(window, owner, received):
     await typed(owner, "pause")
     await window.until("$('banner').textContent.includes('paused') && $('recorded').textContent === 'not recorded'")
@@ -75,7 +85,7 @@ async def is_blocked_in_a_pause(window, owner, received):
     await window.until(f"{LIVE} && $('banner').hidden")
     await window.xdotool("type", "after")
     await awaited("the keys after the pause", lambda: received.read_text().endswith("after"))
-    assert received.read_text() == "before held after"
+    assert received.read_text() == "before held lost after"
 
 
 async def signs_nothing_while_minimised(window):
@@ -132,6 +142,7 @@ async def test_a_guest_signs_only_what_they_agreed_to_and_saw_and_works_only_on_
             await window.xdotool("type", "before ")
             await awaited("the first keys", lambda: received.read_text() == "before ")
             await survives_a_stall(window, daemon, received)
+            await survives_a_broken_connection(window, received)
             await is_blocked_in_a_pause(window, owner, received)
             await signs_nothing_while_minimised(window)
             await moves_to_a_second_tab_and_back(window, visit.url)

@@ -14,6 +14,7 @@ let isDesktopNewer = sessionStorage.getItem(location.pathname) === "desktop"
 let suspectedAt = null // when the guest last did something that may have copied on the desktop
 let copies = null // the desktop's count of copies; null if it does not report them
 let baseline = null // the guest's clipboard as first seen after the desktop's copy, to notice a newer copy here
+let lastSeen = null // the guest's clipboard at the last paste
 let hasLeft = false // whether the guest has been in another window since the desktop's copy
 let pasteKeys = null // the modifiers of a paste shortcut whose `paste` event is still to come
 let middleClickAt = -Infinity
@@ -66,10 +67,10 @@ source.onclick = () => {
   say(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
 }
 
-function askToPaste() {
-  if (!possible.includes("paste")) return say("your clipboard was not sent: the policy of this session never allows pasting")
+function askToPaste(outcome = "your clipboard was not sent") {
+  if (!possible.includes("paste")) return say(`${outcome}: the policy of this session never allows pasting`)
   send("A", "paste")
-  say("your clipboard was not sent: the owner has to allow pasting first")
+  say(`${outcome}: the owner has to allow pasting first`)
 }
 
 // ---------------------------------------------------------------- to the desktop
@@ -92,6 +93,8 @@ text.onpaste = event => {
   if (!held && performance.now() - middleClickAt < MIDDLE_CLICK_MS) return // on Linux that pastes the guest's selection
   const written = event.clipboardData.getData("text/plain"), files = [...event.clipboardData.files ?? []]
   const content = fingerprint(written, files)
+  const isNewCopy = (lastSeen ?? content) !== content
+  lastSeen = content
   if (!written && !files.length) return strike()
   if (held && pastesDesktop() && (baseline ?? content) === content) {
     if (baseline === null && hasLeft && allowed.includes("paste"))
@@ -100,8 +103,9 @@ text.onpaste = event => {
     return strike()
   }
   if (!allowed.includes("paste")) {
-    askToPaste()
-    return held && strike()
+    const pastesAnyway = held && !isNewCopy // a guest who has just copied here does not mean the desktop's clipboard
+    askToPaste(pastesAnyway ? "pasted the remote desktop's clipboard, not yours" : "your clipboard was not sent")
+    return pastesAnyway && strike()
   }
   preferDesktop(false)
   if (written) pasteText(written, strike)

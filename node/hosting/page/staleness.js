@@ -7,6 +7,7 @@ const DRIFT = 0.1 // how fast a delay that has become permanent is accepted as n
 let quickest = Infinity // the least difference between our clock and a frame's time
 let newest = null // the time of the frame on the canvas; -Infinity while one is awaited
 let suspended = "", isGap = false, heldInput = [], staleSince = 0, isDiscarding = false, wasDiscarded = false
+let sent = {since: 0, forgotten: 0, messages: []} // the recent input on the connection that was admitted at `since`
 
 function awaitPicture() { [quickest, newest] = [Infinity, -Infinity] }
 
@@ -28,7 +29,7 @@ function checkPicture() {
   }
   if (!stale) {
     for (const [kind, content] of heldInput.splice(0)) transmit(kind, content)
-    if (wasDiscarded) notify("What you clicked and typed while the picture was stale was not sent.")
+    if (wasDiscarded) notify("Some of what you clicked or typed while the picture was stale was not sent. Check the result.")
     isDiscarding = wasDiscarded = false
   }
   const input = isDiscarding ? "Your input is not sent." : "Keys wait until it is live again; clicks are not sent."
@@ -45,14 +46,40 @@ function holdBack(kind, content) {
   checkPicture()
   if (isBlocked()) return true
   if (!isStale()) return false
+  holdInput(kind, content)
+  return true
+}
+
+function holdInput(kind, content) {
   const events = kind === "I" ? JSON.parse(content) : []
   const urgent = events.filter(([type, , isDown]) => (type === "b" && !isDown) || (type === "m" && isGap)) // a movement wakes a blanked screen
   const keys = events.filter(([type]) => !["m", "b", "w"].includes(type))
   if (urgent.length) transmit("I", JSON.stringify(urgent))
   // Keys that follow a dropped click would go to the wrong place.
   if (events.some(([type, , isDown]) => type === "b" && isDown)) isDiscarding = wasDiscarded = true
-  if (isDiscarding) return true
+  if (isDiscarding) return
   if (kind === "P") heldInput.push([kind, content])
   else if (keys.length) heldInput.push([kind, JSON.stringify(keys)])
-  return true
+}
+
+function remember(kind, content) {
+  const now = performance.now()
+  sent.messages.push({kind, content, at: now})
+  for (; now - sent.messages[0].at > HOLD_KEYS_MS; sent.forgotten++) sent.messages.shift()
+}
+
+// After a reconnect, holds the input again that the broken connection did not deliver.
+// `received` names the last connection that delivered any, and counts its messages.
+function recoverInput(received) {
+  const {since, forgotten, messages} = sent
+  sent = {since: 0, forgotten: 0, messages: []}
+  if (!messages.length) return
+  const count = !received || received.since > since ? -1 : received.since === since ? received.count : 0
+  const missed = messages.slice(Math.max(0, count - forgotten))
+  const later = heldInput.splice(0), wasDiscarding = isDiscarding
+  isDiscarding = count < forgotten || missed.some(({at}) => performance.now() - at > HOLD_KEYS_MS)
+  for (const {kind, content} of missed) holdInput(kind, content)
+  if (isDiscarding) wasDiscarded = true
+  else heldInput.push(...later)
+  isDiscarding ||= wasDiscarding
 }

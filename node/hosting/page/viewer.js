@@ -2,11 +2,16 @@
 "use strict"
 const ASKABLE = ["keyboard", "mouse"]
 const REPLACED = 4000 // the close code when another tab has taken over
-let socket, allowed = [], asked = [], possible = [], watches = false, isOwnerActive = false, lostKeys = null, tries = 0, over = false
+const NOTE_MS = 20000
+let socket, noteTimer, allowed = [], asked = [], possible = [], watches = false, isOwnerActive = false, lostKeys = null, tries = 0, over = false
 
 function send(kind, content) { if (!holdBack(kind, content)) transmit(kind, content) }
 
 function transmit(kind, content) {
+  if (kind === "I" || kind === "P") {
+    if (!socket?.isAdmitted) return
+    remember(kind, content)
+  }
   if (socket?.readyState !== 1) return
   const body = typeof content === "string" ? new TextEncoder().encode(content) : content
   const whole = new Uint8Array(1 + body.length)
@@ -15,11 +20,13 @@ function transmit(kind, content) {
   socket.send(whole)
 }
 
-function say(sentence) { $("state").textContent = sentence }
+function say(sentence) { $("state").textContent = $("state").title = sentence }
 
-function notify(sentence) {
+function notify(sentence, stays = false) {
   $("note").textContent = sentence
   $("note").hidden = false
+  clearTimeout(noteTimer)
+  if (!stays) noteTimer = setTimeout(() => { $("note").hidden = true }, NOTE_MS)
 }
 
 function describeRights() {
@@ -36,7 +43,15 @@ function ask(right) {
   say(`the owner is asked for: ${right}`)
 }
 
+function welcome(told) {
+  [tries, watches, allowed] = [0, told.watches, []]
+  recoverInput(told.received)
+  socket.isNew = socket.isAdmitted = true
+  say(describeRights())
+}
+
 function tell(told) {
+  sent.since = told.since
   const before = describeRights(), isFirst = socket.isNew
   socket.isNew = false
   ;[allowed, possible] = [told.allowed, told.possible ?? []]
@@ -70,7 +85,8 @@ function tell(told) {
 }
 
 function endVisit(why) {
-  over = true
+  over = text.disabled = true
+  allowed = []
   withdrawPolicy()
   say(why)
   for (const id of ["recorded", "line", "rename", "files", ...ASKABLE]) $(id).hidden = true
@@ -78,7 +94,7 @@ function endVisit(why) {
 }
 
 function connect() {
-  over = false
+  over = text.disabled = false
   $("here").hidden = true
   for (const id of ["recorded", "line", "rename"]) $(id).hidden = false
   socket = new WebSocket(`ws://${location.host}${location.pathname}desk`)
@@ -89,18 +105,19 @@ function connect() {
     if (kind === "E") begin(body)
     else if (kind === "F") decode(body)
     else if (kind === "s") hear(body)
-    else if (kind === "W") { tries = 0; watches = facts().watches; allowed = []; socket.isNew = true; say(describeRights()) }
+    else if (kind === "W") welcome(facts())
     else if (kind === "R") tell(facts())
     else if (kind === "M") choose(facts())
     else if (kind === "X") take(facts())
     else if (kind === "T") agree(facts())
-    else if (kind === "G") notify(facts())
+    else if (kind === "G") notify(facts(), true)
     else if (kind === "x") takePicture(facts())
     else if (kind === "l") list(facts())
     else if (kind === "b") became(facts())
     else if (kind === "N") endVisit(facts())
   }
   socket.onclose = event => {
+    socket.isAdmitted = false
     forgetFrames()
     withdrawPolicy()
     if (over) return

@@ -182,7 +182,10 @@ async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(ki
 
         assert await guest.pastes() == [], "an empty clipboard"
         await copies("password")
-        assert await guest.pastes() == [], "pasting is not allowed"
+        assert names_of(await guest.received([CTRL, V])) == [], (
+            "it is not allowed, and the desktop's clipboard was not meant"
+        )
+        assert await guest.pastes() == [], "a second press pastes the desktop's clipboard"
         await awaited("request to paste", lambda: guest.line.asked == ["paste"])
         guest.line.allow("keyboard", "mouse", "paste")
         await window.until("allowed.includes('paste')")
