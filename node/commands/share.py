@@ -192,23 +192,27 @@ async def _host(
                 await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
             invite()
             orders.tell_more()
-            rights = (
-                f"may use: {desk.grants.in_words()}" if desk.allowed else "may do nothing until you `allow` it here"
-            )
-            console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
-            if (page := (facts.get("web") or {}).get("address") or "").startswith("http"):
-                console.say(f"Your node's page does the same: {page}remote")
-            nursery.start_soon(orders.confirmations.expire, console.say)
-            status = partial(line_of, recorder, has_pictures=True)
-            terminal = OwnerTerminal(orders, console, status, recorder.now)
-            nursery.start_soon(terminal.run)
-            nursery.start_soon(terminal.report_pauses)
+            nursery.start_soon(_attend, orders, recorder, console, (facts.get("web") or {}).get("address") or "")
     finally:
         recorder.show = recorder.hear = lambda _piece: None
         (folder / "display").unlink(missing_ok=True)
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(hands.close)
             clipboard.close()
+
+
+async def _attend(orders: DeskOrders, recorder: Recorder, console: Console, web_address: str) -> None:
+    """Say what guests may do, and serve the owner's terminal until cancelled."""
+    grants = orders.desk.grants
+    rights = f"may use: {grants.in_words()}" if grants.allowed else "may do nothing until you `allow` it here"
+    console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
+    if web_address.startswith("http"):
+        console.say(f"Your node's page does the same: {web_address}remote")
+    terminal = OwnerTerminal(orders, console, partial(line_of, recorder, has_pictures=True), recorder.now)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(orders.confirmations.expire, console.say)
+        nursery.start_soon(terminal.run)
+        nursery.start_soon(terminal.report_pauses)
 
 
 def _told(recorder: Recorder, console: Console, kind: str, **fields: Any) -> None:

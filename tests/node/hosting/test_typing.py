@@ -186,7 +186,7 @@ async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(ki
             "it is not allowed, and the desktop's clipboard was not meant"
         )
         assert await guest.pastes() == [], "a second press pastes the desktop's clipboard"
-        await awaited("request to paste", lambda: guest.line.asked == ["paste"])
+        await awaited("request to paste", lambda: guest.line.asked == ["paste"] * 2)
         guest.line.allow("keyboard", "mouse", "paste")
         await window.until("allowed.includes('paste')")
         assert await guest.pastes() == ["password"]
