@@ -342,8 +342,8 @@ async def test_a_guest_who_does_more_than_a_person_is_sent_away_and_fills_no_dis
     async with a_desktop() as stage:
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
-        with pytest.raises(trio.BrokenResourceError):
-            for _ in range(10 * NOTES_BURST):
+        with pytest.raises(trio.BrokenResourceError), trio.fail_after(PATIENCE_S):
+            while True:
                 await guest.says(Said.ASK, b"keyboard")
                 await trio.sleep(0)
         while stage.trail[-1][0] != "left":
