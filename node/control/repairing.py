@@ -14,11 +14,11 @@ FROM_BACKUP: Final = (
 
 def repair_session(home: Home, session: SessionId) -> str:
     """Ask for the repair and wait for it. Return why it may have failed; the caller checks the chunks again in any case."""
-    if not home.network.exists():
-        return FROM_BACKUP
     try:
         ask(home.path, "restore", {"session": session.hex(), "verify": True})
     except NoDaemon:
+        if not home.network.exists():
+            return FROM_BACKUP
         return "to repair it from a replica, start the node with `lucid-node run` and try again"
     except Ended as error:
         return f"the node could not repair it from a replica: {error}"

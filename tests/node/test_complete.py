@@ -56,7 +56,7 @@ def test_no_export_hands_on_a_damaged_chunk(recorded: str, typed: Typed, home: P
         ["--to", recipient],
     ):
         code, _, stderr = typed("export", recorded, *options, "--out", tmp_path / "proof.html")
-        assert (code, "lucid-node run" in stderr, list(tmp_path.glob("proof*"))) == (1, True, [])
+        assert (code, "lucid-node backup restore" in stderr, list(tmp_path.glob("proof*"))) == (1, True, [])
     assert typed("export", recorded, "--out", tmp_path / "proof.tar")[0] == 0, "the records are intact"
 
 

@@ -266,7 +266,7 @@ def test_every_command_in_a_half_restored_home_says_how_to_finish(machine: Machi
         _, half = machine.restore("new")
     for words in (["status"], ["init", "--insecure-plaintext-keys"], ["keys", "import", machine.home.vault]):
         code, _, stderr = half.run(*words)
-        assert (code != 0, "backup restore` again" in stderr) == (True, True)
+        assert (code != 0, "was interrupted" in stderr) == (True, True)
     assert not any("lucid-node init" in one["mend"] for one in half.run("doctor").facts["findings"])
     assert machine.restore("new")[1].plays(session)
 

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
@@ -27,14 +27,13 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def clipboard(told: trio.MemorySendChannel[object]) -> AsyncIterator[tuple[str, Clipboard]]:
-    async with virtual_display(64, 48) as display, trio.open_nursery() as nursery:
-        ours, say = Clipboard(display), told.send_nowait
-        nursery.start_soon(ours.watch, lambda: True, say, say, say)
-        try:
-            yield display, ours
-        finally:
-            ours.close()
-            nursery.cancel_scope.cancel()
+    async with virtual_display(64, 48) as display:
+        with closing(Clipboard(display)) as ours:
+            async with trio.open_nursery() as nursery:
+                say = told.send_nowait
+                nursery.start_soon(ours.watch, lambda: True, say, say, say)
+                yield display, ours
+                nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("kind", [TEXT, PICTURE])
