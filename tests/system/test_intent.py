@@ -234,7 +234,7 @@ async def test_the_owner_answers_and_stops_on_the_indicator_and_a_guest_cannot_a
 @pytest.mark.parametrize(
     ("options", "cause"),
     [
-        (("--rdp", "--fresh", "1280x720"), "sets the size"),
+        (("--rdp", "--fresh", "1280x720"), "sets the desktop's size"),
         (("--rdp", "--monitor", "1"), "whole desktop"),
         (("--files", "x", "--policy", "POLICY"), "no file transfers"),
     ],
