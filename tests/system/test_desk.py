@@ -19,6 +19,7 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed
+from tests.system.waiting import awaited
 from tests.system.windows import window_manager
 
 pytestmark = pytest.mark.system
@@ -90,7 +91,7 @@ async def holds(page: Browser, script: str) -> Any:
     return found
 
 
-async def passes_text(page: Browser, sharing: Program, display: str) -> None:
+async def passes_text(page: Browser, sharing: Program, display: str, received: Path) -> None:
     """What the guest pastes gets into the terminal, and what a program copies there gets to him."""
     for right in ("paste", "copy"):
         await sharing.type(f"allow {right}")
@@ -101,6 +102,7 @@ async def passes_text(page: Browser, sharing: Program, display: str) -> None:
         "text.dispatchEvent(event);"
         'act("k", "Insert", "s"); take = copied => { window.copied = copied }'
     )
+    await awaited("the pasted text", lambda: received.read_text().endswith("hier"))
     program = await trio.to_thread.run_sync(Clipboard, display)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(program.watch, lambda: False, print)
@@ -246,10 +248,7 @@ async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_hi
                     while not received.read_text().endswith("\n"):
                         await trio.sleep(0.05)
                 assert received.read_text() == "grüß €\n"
-                await passes_text(page, sharing, display)
-                with trio.move_on_after(LIMIT_S):
-                    while not received.read_text().endswith("hier"):
-                        await trio.sleep(0.05)
+                await passes_text(page, sharing, display, received)
                 assert received.read_text() == "grüß €\n\x16von hier"
                 await hears_sound(page, sharing, place)
                 await passes_files(page, sharing, folder / "kept")

@@ -139,7 +139,7 @@ async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp
         await window.xdotool("search", "--name", "My Bank", "windowsize", 560, 500)
         await window.until("innerWidth < 600 || !window.chrome")  # Firefox stays maximised
         choice, text, field, drag = [await window.place(name) for name in ("select", "p", "input", "div")]
-        by_class = Hidden(windows=("firefox-esr", "chromium"))
+        by_class = Hidden(windows=("firefox-esr", "chromium*"))  # newer builds have the class Chromium-browser
         with ExitStack() as stack:
             watch = Watch(window.display, [BY_TITLE, by_class, Hidden(applications=("xterm",))], stack)
             await watch.opens_all(choice, text, drag)
