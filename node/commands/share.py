@@ -59,8 +59,9 @@ FPS: Final = 25
 def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node share`."""
     home.check()
-    args.fps = args.fps or (FPS if home.leaves_open("fps") else home.config().fps)
-    args.audit = home.config().audit
+    config = home.config()
+    args.fps = args.fps or (FPS if home.leaves_open("fps") else config.fps)
+    args.audit = config.audit
     args.policy = chosen(args, console)
     _check_options(args)
     if not answers(home.path):

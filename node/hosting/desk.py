@@ -299,7 +299,7 @@ class SharedDesktop:
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
         watches = self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
         guest = self._made(hello)(node, self._now(), stream.send_all, watches=watches)
-        if self.grants.is_paused and not guest.needs_key:
+        if self.grants.is_paused and not guest.gets_frames:
             await stream.send_all(DeskMessage(Said.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack())
             return None
         role = Role.OBSERVER if watches else Role.CLIENT
@@ -460,7 +460,7 @@ class SharedDesktop:
             facts = self._rights_of(guest)
             self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
             guest.say(Said.RIGHTS, facts)
-            if self.grants.is_paused and not guest.needs_key:  # xrdp would go on showing the desktop
+            if self.grants.is_paused and not guest.gets_frames:  # xrdp would go on showing the desktop
                 guest.hang_up()
 
     def _rights_of(self, guest: Guest) -> dict[str, Any]:

@@ -65,8 +65,10 @@ class Grants:
         self._note("allow" if yes else "deny", right=right, **{"once": True} if yes and once else {})
         return True
 
+    def labels(self) -> tuple[str, ...]:
+        """Name the allowed rights for the owner, marking those that are allowed once."""
+        return tuple(f"{right} (once)" if right in self.once else right for right in sorted(self.allowed))
+
     def in_words(self) -> str:
-        """List the allowed rights for the owner."""
-        return (
-            ", ".join(f"{right} (once)" if right in self.once else right for right in sorted(self.allowed)) or "nothing"
-        )
+        """List the allowed rights in a sentence."""
+        return ", ".join(self.labels()) or "nothing"

@@ -46,8 +46,8 @@ class Guest:
         self._heard = trio.current_time()
         self._more = trio.Event()
         self._notes, self._noted = float(NOTES_BURST), self._heard
-        self.needs_key = True
-        """False for a guest whose picture comes from another encoder."""
+        self.gets_frames = True
+        """Whether the guest is sent the recorded frames; an RDP client's picture comes from another encoder."""
         self.inputs = 0
         """The input messages that this connection has delivered."""
         self.signed = 0
@@ -87,7 +87,7 @@ class Guest:
 
     def expect(self, epoch: bytes) -> None:
         """Send the current epoch ahead of the first frame, so that the viewer knows that it lacks the picture."""
-        if epoch and self.needs_key:
+        if epoch and self.gets_frames:
             self._said.append(DeskMessage(Said.EPOCH, epoch))
 
     def hang_up(self) -> None:
@@ -107,7 +107,7 @@ class Guest:
     def wants_keyframe(self) -> bool:
         """Return whether to ask the encoder for a keyframe now."""
         now = trio.current_time()
-        if not self.needs_key or now < self._next_keyframe or not self._pacer.wants_keyframe(now):
+        if not self.gets_frames or now < self._next_keyframe or not self._pacer.wants_keyframe(now):
             return False
         if self.watches and self.lag_ms:
             self._next_keyframe = now + OBSERVER_KEYFRAME_S

@@ -40,7 +40,7 @@ class OwnerView:
     def view(self) -> DesktopView:
         """Describe the session as it is now."""
         grants = self._desk.grants
-        rights = tuple(f"{right} (once)" if right in grants.once else right for right in sorted(grants.allowed))
+        rights = grants.labels()
         guests = tuple(
             GuestView(one.name, one.node.hex()[:12], () if one.watches else rights, one.watches)
             for one in self._desk.guests
@@ -54,11 +54,12 @@ class OwnerView:
         """Return the open confirmation, or else the oldest request and the right that it is for."""
         if (pending := self._orders.confirmations.pending) is not None:
             return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ""
-        guests = {one.node: one for one in self._desk.guests}
-        for (node, right), at in self._desk.grants.asked.items():
-            if not self._desk.grants.is_confirming:
-                return Question(-at, f"{guests[node].title} asks for: {right}. Allow it?", offers_once=True), right
-        return None, ""
+        grants = self._desk.grants
+        if grants.is_confirming or not grants.asked:
+            return None, ""
+        (node, right), at = next(iter(grants.asked.items()))
+        guest = next(one for one in self._desk.guests if one.node == node)
+        return Question(-at, f"{guest.title} asks for: {right}. Allow it?", offers_once=True), right
 
     def _answer(self, key: int, decision: Decision) -> None:
         (question, right), pending = self._question(), self._orders.confirmations.pending

@@ -183,7 +183,7 @@ class RdpGuest(Guest):
                 await send(data)
 
         super().__init__(node, since, one_at_a_time, watches=False)
-        self.needs_key = False
+        self.gets_frames = False
         self._server, self._rights = server, list[str]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
         self._begun = trio.Event()

@@ -22,7 +22,7 @@ from node.hosting.key_readers import KeyReaders
 from node.hosting.keysyms import FUNCTION_KEYS, VOID
 from node.hosting.spare_keys import LEARN_S, Slot, SpareKeys
 from pipeline.sources.display import NoDisplay, open_display
-from pipeline.sources.monitors import Monitor, monitors
+from pipeline.sources.monitors import Monitor, is_xwayland
 from pipeline.sources.viewport import X_SESSION, Portion
 from pipeline.sources.wayland import OUTPUT, WaylandSession, place
 
@@ -272,12 +272,9 @@ def session_of(display: str) -> str | None:
     """The socket of the Wayland session that a display is, or that its X server only serves; None for an X session."""
     if ":" in display:
         connection = open_display(display)
-        # Xwayland has the extension from 23.1 on. Older releases can be recognised by the names of their monitors.
-        is_xwayland = connection.query_extension("XWAYLAND") is not None or any(
-            monitor.name.startswith("XWAYLAND") for monitor in monitors(connection)
-        )
+        is_wayland = is_xwayland(connection)
         connection.close()
-        if not is_xwayland:
+        if not is_wayland:
             return None
     if (session := place(display)) is None:
         raise NoDisplay(f"there is no display {display}: X displays are called :0, :1 and so on")

@@ -34,6 +34,12 @@ def monitors(connection: Any) -> list[Monitor]:
     ]
 
 
+def is_xwayland(connection: Any) -> bool:
+    """Recognise Xwayland by its extension or, before version 23.1, by the names of its monitors."""
+    names = (monitor.name for monitor in monitors(connection))
+    return bool(connection.query_extension("XWAYLAND")) or any(name.startswith("XWAYLAND") for name in names)
+
+
 def chosen(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
     """The one of this name, of this number from 1, or "primary"; raises NoDisplay with what there is."""
     if wanted == "primary" and known:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from Xlib import XK, X, error
 
-from node.hosting.indicator.window import is_xwayland
+from pipeline.sources.monitors import is_xwayland
 
 KEYS: Final = ("End", "Insert", "Pause")
 """With Ctrl+Alt. The first one that no other program has taken is used."""

@@ -17,7 +17,7 @@ from node.hosting.indicator import view as rules
 from node.hosting.indicator.canvas import Box, Canvas
 from node.hosting.indicator.panel import WIDTH, Action, PanelLayout, PanelPlace, lay_out
 from node.hosting.indicator.view import DesktopView, Question
-from pipeline.sources.monitors import chosen, monitors
+from pipeline.sources.monitors import chosen, is_xwayland, monitors
 
 WINDOW_CLASS: Final = "lucid-indicator"
 _REQUEST_BYTES: Final = 200_000
@@ -193,12 +193,6 @@ class IndicatorWindow:
         window.map()
         window.clear_area()
         self._panel = panel
-
-
-def is_xwayland(connection: Any) -> bool:
-    """Recognise Xwayland by its extension or, before version 23.1, by the names of its monitors."""
-    names = (monitor.name for monitor in monitors(connection))
-    return bool(connection.query_extension("XWAYLAND")) or any(name.startswith("XWAYLAND") for name in names)
 
 
 def _box(geometry: Any) -> Box:
