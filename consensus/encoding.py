@@ -8,6 +8,8 @@ bytes, no tags, no floats. So two equal values have one spelling, and a signatur
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+from consensus.errors import LucidError
+
 Value: TypeAlias = "int | bytes | str | bool | list[Value] | tuple[Value, ...] | dict[int | str, Value] | None"
 
 _MANY: Final = 16
@@ -20,7 +22,7 @@ _UINT64_MAX: Final = (1 << 64) - 1
 _FALSE, _TRUE, _NULL = b"\xf4", b"\xf5", b"\xf6"
 
 
-class Malformed(Exception):
+class MalformedError(LucidError):
     """The bytes are not the canonical encoding of anything that was expected."""
 
 
@@ -35,7 +37,7 @@ def decode(data: bytes) -> Value:
     """The value whose canonical encoding is exactly data; raises Malformed for anything else, at a cost linear in data."""
     value, end = _decode(data, 0, DEPTH_MAX)
     if end != len(data):
-        raise Malformed(f"{len(data) - end} bytes after the end of the value")
+        raise MalformedError(f"{len(data) - end} bytes after the end of the value")
     return value
 
 
@@ -53,7 +55,7 @@ def _head(major: int, argument: int) -> bytes:
 
 def _encode_int(value: int) -> bytes:
     if value > _UINT64_MAX or value < -_UINT64_MAX - 1:
-        raise Malformed("an integer beyond 64 bits has no encoding")
+        raise MalformedError("an integer beyond 64 bits has no encoding")
     return _head(0x00, value) if value >= 0 else _head(0x20, -1 - value)
 
 
@@ -61,7 +63,7 @@ def _encode_text(value: str) -> bytes:
     try:
         raw = value.encode()
     except UnicodeEncodeError as error:
-        raise Malformed("text with a lone surrogate has no encoding") from error
+        raise MalformedError("text with a lone surrogate has no encoding") from error
     return _head(0x60, len(raw)) + raw
 
 
@@ -94,24 +96,24 @@ def _encode(value: Value, out: list[bytes], depth: int) -> None:
                 out.append(key)
                 _encode(item, out, depth - 1)
         case _:
-            raise Malformed(f"a {type(value).__name__} has no encoding")
+            raise MalformedError(f"a {type(value).__name__} has no encoding")
 
 
 def _encode_key(key: object) -> bytes:
     match key:
         case bool():
-            raise Malformed("a map key is an integer or text")
+            raise MalformedError("a map key is an integer or text")
         case int():
             return _encode_int(key)
         case str():
             return _encode_text(key)
         case _:
-            raise Malformed("a map key is an integer or text")
+            raise MalformedError("a map key is an integer or text")
 
 
 def _enter(depth: int) -> None:
     if depth <= 0:
-        raise Malformed(f"nested deeper than {DEPTH_MAX}")
+        raise MalformedError(f"nested deeper than {DEPTH_MAX}")
 
 
 def _argument(data: bytes, at: int) -> tuple[int, int]:
@@ -120,26 +122,26 @@ def _argument(data: bytes, at: int) -> tuple[int, int]:
     if low < 24:
         return low, at + 1
     if low > 27:
-        raise Malformed("indefinite lengths and reserved heads are not canonical")
+        raise MalformedError("indefinite lengths and reserved heads are not canonical")
     width = 1 << (low - 24)
     end = at + 1 + width
     if end > len(data):
-        raise Malformed("the data ends inside a head")
+        raise MalformedError("the data ends inside a head")
     argument = int.from_bytes(data[at + 1 : end], "big")
     if argument < (24 if width == 1 else 1 << (4 * width)):
-        raise Malformed("a head longer than it needs to be is not canonical")
+        raise MalformedError("a head longer than it needs to be is not canonical")
     return argument, end
 
 
 def _span(data: bytes, at: int, size: int) -> bytes:
     if at + size > len(data):
-        raise Malformed("the data ends inside a string")
+        raise MalformedError("the data ends inside a string")
     return data[at : at + size]
 
 
 def _decode(data: bytes, at: int, depth: int) -> tuple[Value, int]:
     if at >= len(data):
-        raise Malformed("the data ends where a value was due")
+        raise MalformedError("the data ends where a value was due")
     return _DECODERS[data[at] >> 5](data, at, depth)
 
 
@@ -162,14 +164,14 @@ def _decode_text(data: bytes, at: int, _depth: int) -> tuple[Value, int]:
     try:
         return _span(data, at, size).decode(), at + size
     except UnicodeDecodeError as error:
-        raise Malformed("text that is not UTF-8") from error
+        raise MalformedError("text that is not UTF-8") from error
 
 
 def _decode_array(data: bytes, at: int, depth: int) -> tuple[Value, int]:
     _enter(depth)
     count, at = _argument(data, at)
     if count > len(data) - at:  # each item takes a byte at least: refuse before a list of that length exists
-        raise Malformed("an array announces more items than there are bytes")
+        raise MalformedError("an array announces more items than there are bytes")
     items: list[Value] = []
     for _ in range(count):
         item, at = _decode(data, at, depth - 1)
@@ -181,24 +183,24 @@ def _decode_map(data: bytes, at: int, depth: int) -> tuple[Value, int]:
     _enter(depth)
     count, at = _argument(data, at)
     if 2 * count > len(data) - at:
-        raise Malformed("a map announces more entries than there are bytes")
+        raise MalformedError("a map announces more entries than there are bytes")
     entries: dict[int | str, Value] = {}
     last = b""
     for _ in range(count):
         start = at
         key, at = _decode(data, at, depth - 1)
         if isinstance(key, bool) or not isinstance(key, (int, str)):
-            raise Malformed("a map key is an integer or text")
+            raise MalformedError("a map key is an integer or text")
         spelled = data[start:at]
         if spelled <= last:
-            raise Malformed("map keys are repeated or out of order")
+            raise MalformedError("map keys are repeated or out of order")
         last = spelled
         entries[key], at = _decode(data, at, depth - 1)
     return entries, at
 
 
 def _decode_tag(_data: bytes, _at: int, _depth: int) -> tuple[Value, int]:
-    raise Malformed("tags are not part of the encoding")
+    raise MalformedError("tags are not part of the encoding")
 
 
 def _decode_simple(data: bytes, at: int, _depth: int) -> tuple[Value, int]:
@@ -210,7 +212,7 @@ def _decode_simple(data: bytes, at: int, _depth: int) -> tuple[Value, int]:
         case 0xF6:
             return None, at + 1
         case _:
-            raise Malformed("floats and other simple values are not part of the encoding")
+            raise MalformedError("floats and other simple values are not part of the encoding")
 
 
 _DECODERS: Final[tuple[Callable[[bytes, int, int], tuple[Value, int]], ...]] = (
@@ -223,3 +225,7 @@ _DECODERS: Final[tuple[Callable[[bytes, int, int], tuple[Value, int]], ...]] = (
     _decode_tag,
     _decode_simple,
 )
+
+
+# Names of earlier releases.
+Malformed = MalformedError

@@ -12,7 +12,7 @@ from enum import IntEnum
 from functools import cache
 from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 
 Record = TypeVar("Record")
 _Reader = Callable[[Value], Any]
@@ -73,12 +73,12 @@ def _codec(kind: Any) -> tuple[_Reader, _Writer]:
 
     def read(value: Value) -> Any:
         if not isinstance(value, dict) or value.keys() != names:
-            raise Malformed(f"not the fields of a {kind.__name__}")
+            raise MalformedError(f"not the fields of a {kind.__name__}")
         spoken = value["v"]
         if type(spoken) is not int:
-            raise Malformed(f"the version of a {kind.__name__} is not int")
+            raise MalformedError(f"the version of a {kind.__name__} is not int")
         if spoken != version:
-            raise Malformed(f"{kind.__name__} of version {spoken}; this program reads version {version}")
+            raise MalformedError(f"{kind.__name__} of version {spoken}; this program reads version {version}")
         return kind(**{name: reader(value[name]) for name, reader, _ in plan})
 
     def write(record: Any) -> Value:
@@ -116,7 +116,7 @@ def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Wr
 
     def check(value: Any) -> Any:
         if type(value) is not kind:
-            raise Malformed(f"{where} is not {kind.__name__}")
+            raise MalformedError(f"{where} is not {kind.__name__}")
         for limit in limits:
             match limit:
                 case Size(size):
@@ -128,7 +128,7 @@ def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Wr
                 case _:
                     raise TypeError(f"{where}: {limit!r} is no limit")
             if not fits:
-                raise Malformed(f"{where} breaks its limit {limit}")
+                raise MalformedError(f"{where} breaks its limit {limit}")
         return value
 
     return check, check
@@ -137,7 +137,7 @@ def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Wr
 def _enum(kind: type[IntEnum], where: str) -> tuple[_Reader, _Writer]:
     def read(value: Value) -> Any:
         if type(value) is not int or value not in kind.__members__.values():
-            raise Malformed(f"{where} is no {kind.__name__}")
+            raise MalformedError(f"{where} is no {kind.__name__}")
         return kind(value)
 
     return read, lambda value: int(read(int(value)))
@@ -157,11 +157,11 @@ def _tuple(arms: tuple[Any, ...], limits: tuple[Any, ...], where: str) -> tuple[
 
     def check(count: int) -> None:
         if most is not None and count > most:
-            raise Malformed(f"{where} has {count} items, {most} at most")
+            raise MalformedError(f"{where} has {count} items, {most} at most")
 
     def read_all(value: Value) -> Any:
         if not isinstance(value, list):
-            raise Malformed(f"{where} is not an array")
+            raise MalformedError(f"{where} is not an array")
         check(len(value))
         return tuple(read(item) for item in value)
 

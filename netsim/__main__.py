@@ -17,25 +17,27 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.replicas.placement import Registrant
-from netsim import explaining, hunting, law, rehearsal, whatif, whatif_report
+from netsim import explain as explaining
+from netsim import fuzz, network_rules, rehearsal, whatif, whatif_report
 from netsim.arguments import parser
-from netsim.catalogue import SCENARIOS, Scenario, Unknown, named
-from netsim.engine import tape
+from netsim.catalogue import SCENARIOS, Scenario, UnknownScenarioError, named
+from netsim.engine import replay as tape
 from netsim.engine.checks import Broken
-from netsim.engine.faults import Contradiction, Plan, described
-from netsim.engine.tape import Recipe
-from netsim.kinds import KINDS, Scrutiny, build, kind_of
-from netsim.replicas.durability import Senseless
+from netsim.engine.faults import InvalidPlanError, Plan, described
+from netsim.engine.replay import Recipe
+from netsim.replicas.durability import InvalidOptionsError
 from netsim.replicas.holder import Arrive, Enter, Strike
-from netsim.results import batch, beside, comparison, page, versus
+from netsim.results import batch, batch_comparison, comparison, page
+from netsim.results import comparison_page as beside
 from netsim.results.animation import Animation
 from netsim.results.lines import lines_of, spoken
 from netsim.results.live import overwrite
-from netsim.results.pictures import can_draw
+from netsim.results.png import can_draw
 from netsim.results.run import Run, write
+from netsim.scenario_kinds import KINDS, Scrutiny, build, kind_of
 from netsim.scenarios import from_file, recipe
-from node import program
-from node.exits import UNAVAILABLE, Unavailable, Usage
+from node import entrypoint
+from node.exits import UNAVAILABLE, UnavailableError, UsageError
 from node.overlay.feeds.entries import LogName
 from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
@@ -62,7 +64,9 @@ def run(args: argparse.Namespace) -> int:
         print(explaining.example(named(args.scenario or "bootstrap")), end="")
         return HELD
     if args.scenario is None:
-        raise Unknown("run needs a SCENARIO: `list` names them, and --example prints a file of your own to begin with")
+        raise UnknownScenarioError(
+            "run needs a SCENARIO: `list` names them, and --example prints a file of your own to begin with"
+        )
     base, table, more = _chosen(args.scenario)
     settings = _law(base, args.network, table.get("network"), Path(args.scenario).parent)
     settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
@@ -111,8 +115,10 @@ def _law(base: Scenario, asked: str | None, written: str | None, beside: Path) -
     if file is None:
         return {}
     if not KINDS[base.kind].has_slots:
-        raise Unknown(f"{base.name} has no slots and no leaders, so the rules of {file} change nothing: leave it out")
-    return {key: str(value) for key, value in law.options_of(file).items()}
+        raise UnknownScenarioError(
+            f"{base.name} has no slots and no leaders, so the rules of {file} change nothing: leave it out"
+        )
+    return {key: str(value) for key, value in network_rules.options_of(file).items()}
 
 
 def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
@@ -157,7 +163,7 @@ def _chosen(name: str) -> tuple[Scenario, dict[str, Any], Plan]:
     if name.endswith(".toml"):
         return from_file(Path(name))
     if name not in SCENARIOS and Path(name).is_file():
-        raise Unknown(
+        raise UnknownScenarioError(
             f"{name} is a file, and no scenario: one of your own ends in .toml, and the file of a network stands behind --network"
         )
     return named(name), {}, Plan()
@@ -171,7 +177,7 @@ def _ours(folder: Path, command: str | None) -> None:
     else:
         taken = (folder / batch.FILE).exists() or (kept.exists() and comparison.read(kept).get("command") != command)
     if taken:
-        raise Unknown(f"{folder} has the report of another run: name another folder, or remove it first")
+        raise UnknownScenarioError(f"{folder} has the report of another run: name another folder, or remove it first")
 
 
 def _writable(folder: Path) -> None:
@@ -242,12 +248,12 @@ def compare(args: argparse.Namespace) -> int:
         _writable(out)
     told: dict[str, Any]
     if "runs" in a or "runs" in b:
-        laid = versus.versus(a, b)
+        laid = batch_comparison.versus(a, b)
         names = ("a", "b", "ratio", "chance", "differs")
         rows = {one.name: {name: getattr(one, name) for name in names} for one in laid.rows}
         for row in rows.values():
             row |= {side: row[side]._asdict() for side in "ab"}
-        told, (said, table) = {**laid._asdict(), "rows": rows}, versus.said(laid)
+        told, (said, table) = {**laid._asdict(), "rows": rows}, batch_comparison.said(laid)
     else:
         compared = comparison.compare(a, b)
         figures = {one.name: {"a": one.a, "b": one.b, "ratio": one.ratio} for one in compared.figures}
@@ -280,7 +286,7 @@ def hunt(args: argparse.Namespace) -> int:
     out, counts, spent = Path(args.out), Counter[str](), time.monotonic()
     _writable(out)
 
-    def tell(prey: hunting.Prey) -> None:
+    def tell(prey: fuzz.Prey) -> None:
         counts[prey.recipe.scenario] += 1
         overwrite(f"{sum(counts.values())} worlds, {time.monotonic() - spent:.0f} s")
         if prey.is_found and prey.broken is not None:
@@ -290,10 +296,10 @@ def hunt(args: argparse.Namespace) -> int:
             )
 
     worlds = None if args.world is None else [args.world]
-    found = hunting.hunt(args.seed, worlds, args.minutes, build, tell)
+    found = fuzz.hunt(args.seed, worlds, args.minutes, build, tell)
     tapes = []
     for prey in found:
-        path, left, of = hunting.kept(prey, build, out)
+        path, left, of = fuzz.kept(prey, build, out)
         tapes.append(
             {
                 "world": prey.world,
@@ -345,7 +351,7 @@ def what_if(args: argparse.Namespace) -> int:
         print(whatif.example(), end="")
         return HELD
     if args.file is None:
-        raise Unknown("what-if needs a FILE; --example prints one to begin with")
+        raise UnknownScenarioError("what-if needs a FILE; --example prints one to begin with")
     network, out = whatif.read(Path(args.file)), Path(args.out) if args.out else None
     if out is not None:
         _writable(out)
@@ -380,7 +386,7 @@ DOES: Final = {
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command; what ends it early is one sentence on stderr, and an object where --json asked for one."""
-    program.open_streams()
+    entrypoint.open_streams()
     words = sys.argv[1:] if argv is None else argv
 
     def tell(sentence: str, code: int) -> None:
@@ -392,15 +398,20 @@ def main(argv: Sequence[str] | None = None) -> int:
         args = parser(DOES).parse_args(words)
         try:
             code: int = args.does(args)
-        except (Unknown, Contradiction, Senseless) as error:
-            raise Usage(str(error)) from error
-        except (tape.Refused, tape.Diverged, comparison.NoResult, batch.SeedFailed) as error:
-            raise Unavailable(str(error)) from error
+        except (UnknownScenarioError, InvalidPlanError, InvalidOptionsError) as error:
+            raise UsageError(str(error)) from error
+        except (
+            tape.InvalidReplayError,
+            tape.ReplayDivergedError,
+            comparison.InvalidResultError,
+            batch.SeedFailedError,
+        ) as error:
+            raise UnavailableError(str(error)) from error
         except KeyboardInterrupt:
-            raise Unavailable("interrupted before there was a result; nothing more was written") from None
+            raise UnavailableError("interrupted before there was a result; nothing more was written") from None
         return code
 
-    return program.run(work, tell)
+    return entrypoint.run(work, tell)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """The named worlds: what happens in each, what is measured, and what must hold.
 
 A scenario is data: its minutes, its options with defaults, its faults, and the checks that it runs under. What its kind of world
-is made of stands in netsim.kinds.
+is made of stands in netsim.scenario_kinds.
 """
 
 from collections.abc import Callable, Mapping
@@ -9,10 +9,11 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
 
+from consensus.errors import LucidError
 from consensus.params import MAINNET
 from consensus.signing import KeyPair
+from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Gone
 from netsim.engine.links import LOSSY, TOR, LinkModel
-from netsim.engine.mishaps import Churn, Crash, Cut, Fault, Gone
 from netsim.peers.adversaries import (
     CONTENT,
     ContentEclipse,
@@ -23,7 +24,7 @@ from netsim.peers.adversaries import (
     TargetedEclipse,
 )
 from netsim.peers.desktops import Desktops
-from netsim.peers.measures import Measures
+from netsim.peers.metrics import Measures
 
 MINUTE: Final = 60_000
 WEEK: Final = 7 * 24 * 60
@@ -33,7 +34,7 @@ SAMPLES: Final = 120
 Options = Mapping[str, int]
 
 
-class Unknown(Exception):
+class UnknownScenarioError(LucidError):
     """There is no such scenario or option, or it makes no sense; the sentence says what there is."""
 
 
@@ -52,7 +53,7 @@ class Scenario:
     look_ups_found: int = 950
     """Of 1,000 look-ups, how many must find their node."""
     kind: str = "overlay"
-    """What makes its world, by its name in netsim.kinds."""
+    """What makes its world, by its name in netsim.scenario_kinds."""
     adversary: Recruit | None = None
     """What the option `adversaries` says how many of: in thousandths of all nodes, none of them a bootstrap node."""
     is_aimed: bool = False
@@ -415,5 +416,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
 def named(name: str) -> Scenario:
     """A scenario by its name; raises Unknown."""
     if name not in SCENARIOS:
-        raise Unknown(f"there is no scenario {name}: there are {', '.join(SCENARIOS)}, or the TOML file of your own")
+        raise UnknownScenarioError(
+            f"there is no scenario {name}: there are {', '.join(SCENARIOS)}, or the TOML file of your own"
+        )
     return SCENARIOS[name]

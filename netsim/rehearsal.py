@@ -19,7 +19,7 @@ from trio.testing import MockClock
 
 from consensus.ids import Millis, Network, NodeId
 from consensus.signing import KeyPair, verify_as_is
-from netsim.catalogue import MINUTE, Unknown, keys_of
+from netsim.catalogue import MINUTE, UnknownScenarioError, keys_of
 from netsim.engine.seeds import derive
 from netsim.engine.world import EPOCH
 from node.libp2p.memory import Meeting
@@ -264,9 +264,9 @@ class Rehearsal:
 def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
     """Play one rehearsal; raises Unknown for what makes none. The same for the same seed, nodes and minutes."""
     if not NODES[0] <= nodes <= NODES[1]:
-        raise Unknown(f"a rehearsal has {NODES[0]} to {NODES[1]} nodes, and {nodes} were asked for")
+        raise UnknownScenarioError(f"a rehearsal has {NODES[0]} to {NODES[1]} nodes, and {nodes} were asked for")
     if minutes <= SETTLE_MIN:
-        raise Unknown(f"a rehearsal takes more than the {SETTLE_MIN} minutes in which it settles")
+        raise UnknownScenarioError(f"a rehearsal takes more than the {SETTLE_MIN} minutes in which it settles")
     made = Rehearsal(seed, nodes, minutes)
 
     async def main() -> float:

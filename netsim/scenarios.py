@@ -18,16 +18,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from netsim.catalogue import MINUTE, SCENARIOS, Scenario, Unknown, keys_of, named
-from netsim.engine.faults import Contradiction, Plan, complaints, parse
-from netsim.engine.mishaps import OF_CHUNKS
-from netsim.engine.tape import Recipe
-from netsim.kinds import KINDS
-from netsim.law import RULES, broken_by
-from node.input import contents
-from node.parsing import decoded
+from netsim.catalogue import MINUTE, SCENARIOS, Scenario, UnknownScenarioError, keys_of, named
+from netsim.engine.fault_types import OF_CHUNKS
+from netsim.engine.faults import InvalidPlanError, Plan, complaints, parse
+from netsim.engine.replay import Recipe
+from netsim.network_rules import RULES, broken_by
+from netsim.scenario_kinds import KINDS
+from node.input_files import contents
+from node.value_parsers import decoded
 
-__all__ = ["SCENARIOS", "Scenario", "Unknown", "from_file", "keys_of", "named", "recipe"]
+__all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_of", "named", "recipe"]
 
 FILE_BYTES_MAX: Final = 1 << 20
 ADVERSARIES_MAX: Final = 500
@@ -39,21 +39,21 @@ def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
     try:
         table = tomllib.loads(decoded(contents(path, FILE_BYTES_MAX, "scenario", may_be_empty=True)))
     except ValueError as error:
-        raise Unknown(f"{path} is not TOML: {error}") from error
+        raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     known = {"base", "nodes", "minutes", "seed", "network", "options", "faults"}
     if strange := [key for key in table if key not in known]:
-        raise Unknown(f"{path}: {', '.join(strange)} is unknown; there are {', '.join(sorted(known))}")
+        raise UnknownScenarioError(f"{path}: {', '.join(strange)} is unknown; there are {', '.join(sorted(known))}")
     for key in ("nodes", "minutes", "seed"):
         if key in table and (type(table[key]) is not int or (table[key] < 1 and key != "seed")):
-            raise Unknown(f"{path}: {key} is a whole number{'' if key == 'seed' else ' above 0'}")
+            raise UnknownScenarioError(f"{path}: {key} is a whole number{'' if key == 'seed' else ' above 0'}")
     base = named(str(table.get("base", "bootstrap")))
     faults = table.pop("faults", {})
     if not isinstance(table.get("network", ""), str):
-        raise Unknown(f"{path}: network is the name of a network's file")
+        raise UnknownScenarioError(f"{path}: network is the name of a network's file")
     if not isinstance(table.get("options", {}), dict):
-        raise Unknown(f"{path}: options are a table: [options]")
+        raise UnknownScenarioError(f"{path}: options are a table: [options]")
     if not isinstance(faults, dict) or not all(_is_tables(entries) for entries in faults.values()):
-        raise Unknown(f"{path}: faults are tables in double brackets: [[faults.crash]]")
+        raise UnknownScenarioError(f"{path}: faults are tables in double brackets: [[faults.crash]]")
     text = "".join(_toml(kind, entry) for kind, entries in faults.items() for entry in entries)
     return base, table, parse(text)
 
@@ -78,29 +78,33 @@ def recipe(
     for name, text in options.items():
         key = "rule" if name == "leader_rule" and "rule" in chosen else name
         if key not in chosen and not (kind.has_slots and key in RULES):
-            raise Unknown(
+            raise UnknownScenarioError(
                 f"{scenario.name} has no option {key}; it has {', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
                 + (f", and the rules of its network: {', '.join(RULES)}" if kind.has_slots else "")
             )
         if not str(text).isdecimal():
-            raise Unknown(f"the option {key} is a number, and {text} is none")
+            raise UnknownScenarioError(f"the option {key} is a number, and {text} is none")
         chosen[key] = int(text)
     if not -(1 << 63) <= seed < 1 << 63:
-        raise Unknown(f"a seed has 64 bits, its sign among them, and {seed} has more")
+        raise UnknownScenarioError(f"a seed has 64 bits, its sign among them, and {seed} has more")
     if nodes < 2:
-        raise Unknown(f"a network has at least 2 nodes, and {nodes} were asked for")
+        raise UnknownScenarioError(f"a network has at least 2 nodes, and {nodes} were asked for")
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
-        raise Unknown(f"adversaries is a number in 1,000, at most {ADVERSARIES_MAX}")
+        raise UnknownScenarioError(f"adversaries is a number in 1,000, at most {ADVERSARIES_MAX}")
     if wrong := scenario.links(chosen).complaints() + (broken_by(chosen) if kind.has_slots else []):
-        raise Unknown("; ".join(wrong))
+        raise UnknownScenarioError("; ".join(wrong))
     own = Plan(scenario.faults(nodes, chosen))
     least = max(chosen.get("join_s", 0) * 1000 + 3 * MINUTE, own.end) + scenario.settle_min * MINUTE
     if length < least:
-        raise Unknown(f"{scenario.name} takes {-(-least // MINUTE)} minutes at least with these options")
+        raise UnknownScenarioError(f"{scenario.name} takes {-(-least // MINUTE)} minutes at least with these options")
     plan = Plan((*own.faults, *more.faults))
     if wrong := complaints(plan, nodes):
-        raise Contradiction("; ".join(wrong))
+        raise InvalidPlanError("; ".join(wrong))
     if any(isinstance(fault, OF_CHUNKS) and type(fault) not in kind.faults.values() for fault in plan.faults):
-        raise Contradiction(f"{scenario.name} has no disks of chunks that a fault could happen to: durability has")
+        raise InvalidPlanError(f"{scenario.name} has no disks of chunks that a fault could happen to: durability has")
     return Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
+
+
+# Names of earlier releases.
+Unknown = UnknownScenarioError

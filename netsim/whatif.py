@@ -16,17 +16,17 @@ from typing import Annotated, Any, Final, NamedTuple, get_type_hints
 from consensus.params import MAINNET, LeaderRule
 from consensus.replicas.placement import REPLICAS
 from netsim.blocks import BLOCK_BYTES, CALL_BYTES, PAYLOAD_BYTES, calls_of, share_of_block
-from netsim.consensus.trials import LAG_HOURS
-from netsim.law import NETWORK_FILE, broken_by, hour_ms, law_of, options_of
+from netsim.consensus.scenarios import LAG_HOURS
+from netsim.network_rules import NETWORK_FILE, broken_by, hour_ms, law_of, options_of
 from netsim.replicas.census import YEAR_MS, poisson_bounds
 from netsim.replicas.durability_report import CHALLENGE_MB
 from netsim.replicas.population import lifetime_ms
 from netsim.results.batch import figures
 from netsim.results.significance import Estimate, estimate
-from netsim.scenarios import FILE_BYTES_MAX, Unknown
-from node.input import contents
+from netsim.scenarios import FILE_BYTES_MAX, UnknownScenarioError
+from node.input_files import contents
 from node.overlay.replicas.custody import HOUR_MS, ReplicateLimits
-from node.parsing import decoded
+from node.value_parsers import decoded
 
 YEAR_S: Final = 365 * 86_400
 HOUR_S: Final = 3_600
@@ -138,7 +138,7 @@ def read(path: Path) -> Described:
         text = decoded(contents(path, FILE_BYTES_MAX, "description of a network", may_be_empty=True))
         table = {"network": path.name} if text.startswith(NETWORK_FILE) else tomllib.loads(text)
     except ValueError as error:
-        raise Unknown(f"{path} is not TOML: {error}") from error
+        raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     spans = {name: hint.__metadata__[0] for name, hint in get_type_hints(Described, include_extras=True).items()}
     file = table.get("network", "")
     wrong = [f"{key} is unknown; there are {', '.join(spans)}" for key in table if key not in spans]
@@ -151,19 +151,19 @@ def read(path: Path) -> Described:
     if table.get("leader_rule", "sortition") not in RULES:
         wrong.append(f"leader_rule is {table['leader_rule']!r}: {', '.join(RULES)}")
     if wrong:
-        raise Unknown(f"{path}: {'; '.join(wrong)}")
+        raise UnknownScenarioError(f"{path}: {'; '.join(wrong)}")
     if file:
         table = {**_of_file(path.parent / file), **table, "network": str(path.parent / file)}
     network = Described(**table)
     if "challenge_hours" not in table:
         network = replace(network, challenge_hours=min(network.challenge_hours, network.repair_hours // 2))
     if 2 * network.challenge_hours > network.repair_hours:
-        raise Unknown(
+        raise UnknownScenarioError(
             f"{path}: challenge_hours is {network.challenge_hours}, and two challenges have to fit into the "
             f"{network.repair_hours} of repair_hours"
         )
     if unfit := broken_by(network.rules):
-        raise Unknown(f"{path}: {'; '.join(unfit)}")
+        raise UnknownScenarioError(f"{path}: {'; '.join(unfit)}")
     return network
 
 

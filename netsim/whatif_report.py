@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
-from netsim.kinds import KINDS
 from netsim.results.lines import SaidTable, lines_of
 from netsim.results.page import NAME, document, listed, tabled, text
+from netsim.scenario_kinds import KINDS
 from netsim.whatif import Answer, Described, Part, assumed
 
 FILE: Final = "what-if.json"

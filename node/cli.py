@@ -12,10 +12,10 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from node import config, parsing, program
+from node import config, entrypoint, value_parsers
 from node.console import Console, shell_word
-from node.exits import EPILOG, Usage
-from node.stopping import quit_as_terminate
+from node.exits import EPILOG, UsageError
+from node.shutdown import quit_as_terminate
 from node.words import (
     Add,
     backups,
@@ -51,7 +51,7 @@ class _Parser(argparse.ArgumentParser):
     """Reads each argument as its kind asks for, which is what the help calls it, before its type looks at it."""
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
-        read = parsing.KINDS.get(action.metavar)
+        read = value_parsers.KINDS.get(action.metavar)
         if read is not None and not arg_string and action.default is not argparse.SUPPRESS:
             raise argparse.ArgumentError(action, "is empty: a shell's variable may have no value")
         try:
@@ -62,7 +62,7 @@ class _Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """What is wrong with the words, and where the right ones stand."""
-        raise Usage(f"{message.removeprefix('argument ')} (`{self.prog} --help` lists what there is)")
+        raise UsageError(f"{message.removeprefix('argument ')} (`{self.prog} --help` lists what there is)")
 
 
 def _common() -> _Parser:
@@ -194,7 +194,7 @@ def parser() -> argparse.ArgumentParser:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code; what ends it early becomes one sentence on stderr."""
-    program.open_streams()
+    entrypoint.open_streams()
     words, folders = sys.argv[1:] if argv is None else argv, list[Path]()
     console = Console(as_json="--json" in words)
 
@@ -208,7 +208,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         nonlocal other_home
         try:
             args = parser().parse_args(words)
-        except Usage as error:
+        except UsageError as error:
             tell(str(error), error.code)
             raise SystemExit(error.code) from None
         for name in ("home", "json", "passphrase_file"):
@@ -226,7 +226,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             code: int = getattr(import_module(f"node.commands.{module}"), function)(args, home, console)
         return code
 
-    code = program.run(work, tell, folders)
+    code = entrypoint.run(work, tell, folders)
     if other_home is not None and console.has_suggested and console.err.isatty():
         console.warn(f"To run a suggested command on this node, add --home {shell_word(other_home.path)}")
     return code
@@ -234,7 +234,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _is_default(home: config.Home) -> bool:
     """Return whether a command without --home uses this data directory."""
-    with suppress(Usage):
+    with suppress(UsageError):
         return config.home(None).path == home.path
     return False
 
@@ -244,16 +244,16 @@ def _name_last(args: argparse.Namespace, home: config.Home) -> None:
     for argument in ("session", "what"):
         said = getattr(args, argument, None)
         names = said if isinstance(said, list) else [said]
-        if parsing.LAST in names:
+        if value_parsers.LAST in names:
             from node.sessions.read_home import youngest
 
-            names = [youngest(home).hex() if one == parsing.LAST else one for one in names]
+            names = [youngest(home).hex() if one == value_parsers.LAST else one for one in names]
             setattr(args, argument, names if isinstance(said, list) else names[0])
 
 
 def _work_as_owner(home: config.Home, console: Console) -> None:
     """Root leaves nothing in another's home that its owner could not use."""
-    from node.owner import become
+    from node.ownership import become
 
     if (owner := become(home.path)) is not None:
         given = f"; {owner.given} files in it belonged to root, and are theirs again" if owner.given else ""

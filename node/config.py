@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from consensus.ids import SessionId
-from node import mounts, owner, parsing
-from node.exits import Unavailable, Usage, reason
+from node import mounts, ownership, value_parsers
+from node.exits import UnavailableError, UsageError, reason
 from node.settings import TEMPLATE, Config, checked, written
 from pipeline import durable
 
@@ -47,7 +47,7 @@ class Home:
     drill = _Place("drill")
     """What the last restore drill found (node/sessions/drill)."""
     network = _Place("network")
-    """The signed file of the network that was joined, if any (node/terms/joined)."""
+    """The signed file of the network that was joined, if any (node/network_spec/joined)."""
     store = _Place("store")
     """A folder: the records (LMDB)."""
     moving = _Place("moving")
@@ -71,13 +71,13 @@ class Home:
     replicas = _Place("replicas")
     """A folder: the chunks that are kept for others."""
     agreements = _Place("agreements")
-    """A folder: who may come to a desktop of this home again, and to whose its owner may (node/hosting/agreements)."""
+    """A folder: who may come to a desktop of this home again, and to whose its owner may (node/sharing/agreements)."""
     policies = _Place("policies")
     """A folder: policies for shared desktops, as their owner wrote them on the node's page."""
     payrolls = _Place("payrolls")
-    """A folder: the MONTHs that this node has closed (node/payroll/closing)."""
+    """A folder: the MONTHs that this node has closed (node/payouts/closing)."""
     inbox = _Place("payrolls/inbox")
-    """A folder: payments that wait for signatures (node/payroll/inbox)."""
+    """A folder: payments that wait for signatures (node/payouts/inbox)."""
     chain = _Place("chain")
     """A folder: the payloads and accounts of the network's chain."""
     settings = _Place("config.toml")
@@ -93,7 +93,7 @@ class Home:
     web = _Place("web")
     """A folder: who may open the node's page (node/web/accounts)."""
     updates = _Place("updates")
-    """What the owner wants of this node's updates (node/appliance/updates/wishes)."""
+    """What the owner wants of this node's updates (node/updates/wishes)."""
     web_onion = _Place("web.onion")
     """The seed of the onion of that page."""
     onion_socket = _Place("onion.socket")
@@ -132,18 +132,18 @@ class Home:
         Raises Usage where there is a node already, Unavailable where nothing can be written.
         """
         if (advice := self.interrupted_restore()) is not None:
-            raise Usage(advice)
+            raise UsageError(advice)
         if os.path.lexists(self.vault):
-            raise Usage(f"{self.path} is a node's home already; choose another with --home, nothing was changed")
+            raise UsageError(f"{self.path} is a node's home already; choose another with --home, nothing was changed")
         if (place := mounts.unmounted(self.path)) is not None:
-            raise Unavailable(mounts.mend(self.path, place))
+            raise UnavailableError(mounts.mend(self.path, place))
         place = next(path for path in (self.path, *self.path.parents) if path.exists())
         probe = place / f".{os.urandom(8).hex()}.tmp"
         try:
             probe.mkdir(mode=0o700)
             probe.rmdir()
         except OSError as error:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{self.path} cannot be made a home ({reason(error)}); choose another with --home"
             ) from error
 
@@ -161,7 +161,7 @@ class Home:
             with socket.socket(socket.AF_UNIX) as sock:
                 sock.bind(probe)
         except OSError as error:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{self.path} is on a disk without sockets, as exFAT and FAT have none ({error.strerror}): a node that takes "
                 "part in a network needs a home on a disk of this machine; choose one with --home"
             ) from error
@@ -182,7 +182,7 @@ class Home:
             if not self.settings.exists():
                 self.settings.write_text(written(chosen or {}))
         except OSError as error:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{self.path} cannot be made a home ({reason(error)}); choose another with --home"
             ) from error
 
@@ -190,42 +190,42 @@ class Home:
         """Whether config.toml says nothing of a setting; raises Usage, Unavailable as `config` does."""
         self.config()
         file = self.settings
-        table = parsing.settings(parsing.decoded(file.read_bytes())) if file.exists() else {}
+        table = value_parsers.settings(value_parsers.decoded(file.read_bytes())) if file.exists() else {}
         return all(name not in section for section in table.values())
 
     def choose(self, chosen: Mapping[str, int | str]) -> None:
         """Put settings in force in config.toml; raises Unavailable."""
         file = self.settings
         try:
-            text = parsing.decoded(file.read_bytes()) if file.exists() else TEMPLATE
+            text = value_parsers.decoded(file.read_bytes()) if file.exists() else TEMPLATE
             durable.replace(file, written(chosen, text).encode(), 0o644)
         except OSError as error:
-            raise Unavailable(f"{file} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
     def check(self) -> None:
         """Refuse a home that is missing or that a newer program wrote; raises Unavailable or Usage."""
         if self.path.exists() and not self.path.is_dir():
-            raise Usage(f"{self.path} is a file, and no node's home: name a folder with --home")
-        if (closed := owner.locked(self.path)) is not None:
-            raise Unavailable(owner.mend(self.path, closed))
+            raise UsageError(f"{self.path} is a file, and no node's home: name a folder with --home")
+        if (closed := ownership.locked(self.path)) is not None:
+            raise UnavailableError(ownership.mend(self.path, closed))
         try:
             text = self.version.read_text()
         except FileNotFoundError:
             if (place := mounts.unmounted(self.path)) is not None:
-                raise Unavailable(mounts.mend(self.path, place)) from None
-            raise Unavailable(
+                raise UnavailableError(mounts.mend(self.path, place)) from None
+            raise UnavailableError(
                 self.interrupted_restore()
                 or f"{self.path} is no node's home yet: make it one with `lucid-node init`, or after a loss with "
                 "`lucid-node keys import FILE` or `lucid-node backup restore DIR`"
             ) from None
         except OSError as error:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{self.path} cannot be read ({reason(error)}): check its owner and permissions"
             ) from error
         if not text.strip().isdigit():
-            raise Usage(f"{self.version} is damaged: it should hold the number {HOME_VERSION}")
+            raise UsageError(f"{self.version} is damaged: it should hold the number {HOME_VERSION}")
         if int(text) > HOME_VERSION:
-            raise Usage(
+            raise UsageError(
                 f"{self.path} was written by a newer lucid-node (layout {int(text)}, this program knows {HOME_VERSION}): "
                 "update this program; nothing was changed"
             )
@@ -234,23 +234,23 @@ class Home:
         """The settings in config.toml; raises Usage naming every error in it at once."""
         file = self.settings
         try:
-            text = parsing.decoded(file.read_bytes())
-            return checked(file, text, parsing.settings(text))
+            text = value_parsers.decoded(file.read_bytes())
+            return checked(file, text, value_parsers.settings(text))
         except FileNotFoundError:
             return Config()
         except OSError as error:
-            raise Unavailable(f"{file} cannot be read: {reason(error)}") from error
+            raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
         except (ArgumentTypeError, ValueError) as error:
-            raise Usage(f"{file} cannot be read as settings: {error}") from error
+            raise UsageError(f"{file} cannot be read as settings: {error}") from error
 
 
 def home(option: str | None) -> Home:
     """The home that --home names, else LUCID_HOME, else ~/.lucid; raises Usage where that says nothing."""
-    named = option or parsing.file_name(os.environ.get("LUCID_HOME", ""))
+    named = option or value_parsers.file_name(os.environ.get("LUCID_HOME", ""))
     try:
         return Home(Path(named or _user_folder() / ".lucid").absolute())
     except FileNotFoundError:
-        raise Usage(
+        raise UsageError(
             "the folder that you are in was removed: change to another, or name the home's whole path"
         ) from None
 
@@ -261,7 +261,7 @@ def _user_folder() -> Path:
     with suppress(KeyError):
         found = found or pwd.getpwuid(os.getuid()).pw_dir
     if not found:
-        raise Usage("this user has no folder of its own: name the node's home with --home DIR or LUCID_HOME")
+        raise UsageError("this user has no folder of its own: name the node's home with --home DIR or LUCID_HOME")
     return Path(found)
 
 
@@ -282,7 +282,7 @@ def set_user_folder(folder: str) -> None:
 
 def passphrase_file(option: str | None) -> str | None:
     """The file that --passphrase-file names, else LUCID_PASSPHRASE_FILE."""
-    return option or parsing.file_name(os.environ.get("LUCID_PASSPHRASE_FILE", "")) or None
+    return option or value_parsers.file_name(os.environ.get("LUCID_PASSPHRASE_FILE", "")) or None
 
 
 def display() -> str | None:

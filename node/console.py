@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final, TextIO
 
-from node.exits import Unavailable, Usage, reason
+from node.exits import UnavailableError, UsageError, reason
 
 _SUGGESTION: Final = re.compile(r"(?:`|: +|^ +)lucid-node (?![^`]*--(?:home|help))\w")
 
@@ -89,7 +89,7 @@ class Console:
         if yes:
             return True
         if self.as_json or not sys.stdin.isatty():
-            raise Usage(f"{undone}: there is nobody to ask; `--yes` says that you are sure")
+            raise UsageError(f"{undone}: there is nobody to ask; `--yes` says that you are sure")
         self.say(f"{question} [y/N]")
         if sys.stdin.readline().strip().lower() in {"y", "yes"}:
             return True
@@ -111,7 +111,7 @@ class Console:
 def _write_failure(error: OSError) -> Exception:
     if isinstance(error, BrokenPipeError):
         return error
-    return Unavailable(f"what this command says cannot be written: {reason(error)}")
+    return UnavailableError(f"what this command says cannot be written: {reason(error)}")
 
 
 def _try_write(stream: TextIO, text: str) -> None:

@@ -3,6 +3,8 @@
 import errno
 from typing import ClassVar, Final
 
+from consensus.errors import LucidError
+
 DONE: Final = 0
 NO: Final = 1
 USAGE: Final = 2
@@ -12,31 +14,33 @@ CRASHED: Final = 4
 EPILOG: Final = "Exit codes: 0 done · 1 the answer is no · 2 usage or configuration · 3 could not be done now · 4 a fault of this program."
 
 
-class Ended(Exception):
+class CommandError(LucidError):
     """A command cannot go on; its message is one sentence that names the cause and the mend."""
 
     code: ClassVar[int]
 
 
-class Usage(Ended):
+class UsageError(CommandError):
     """What was asked for makes no sense, or the configuration is wrong: asking again changes nothing."""
 
     code = USAGE
 
 
-class Unavailable(Ended):
+class UnavailableError(CommandError):
     """It could not be done now: something is missing, busy or full."""
 
     code = UNAVAILABLE
 
 
-class Refuted(Ended):
+class CheckFailedError(CommandError):
     """The answer is no."""
 
     code = NO
 
 
-CODES: Final[dict[int, type[Ended]]] = {kind.code: kind for kind in (Refuted, Usage, Unavailable)}
+CODES: Final[dict[int, type[CommandError]]] = {
+    kind.code: kind for kind in (CheckFailedError, UsageError, UnavailableError)
+}
 """The way an ending that was told as a number ends here."""
 
 
@@ -59,3 +63,10 @@ _MENDS: Final = {
 def reason(error: OSError) -> str:
     """Why the system refused something, with the mend where there is one."""
     return _MENDS.get(error.errno or 0, error.strerror or str(error))
+
+
+# Names of earlier releases.
+Ended = CommandError
+Usage = UsageError
+Unavailable = UnavailableError
+Refuted = CheckFailedError

@@ -4,7 +4,7 @@ from typing import Final
 
 from coincurve import PrivateKey, PublicKey
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 
 SIGNATURE_BYTES: Final = 65
@@ -29,10 +29,10 @@ def signer_of_digest(digest: bytes, signature: bytes) -> Address:
     """Who signed a digest; raises Malformed unless the signature has its one form, with a low s and v 0 or 1."""
     r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
     if len(signature) != SIGNATURE_BYTES or signature[64] > 1 or not 0 < s <= HALF_ORDER or not r:
-        raise Malformed("invalid transaction v, r, s values: the signature is not in its one form")
+        raise MalformedError("invalid transaction v, r, s values: the signature is not in its one form")
     try:
         return _address(PublicKey.from_signature_and_message(signature, digest, hasher=None))
     except Exception as error:
         if type(error) in (Exception, ValueError):  # coincurve raises plain ones
-            raise Malformed("invalid sender: a transaction that nobody signed") from error
+            raise MalformedError("invalid sender: a transaction that nobody signed") from error
         raise

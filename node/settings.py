@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from node import parsing
-from node.exits import Usage
+from node import value_parsers
+from node.exits import UsageError
 
 TEMPLATE: Final = """\
 # Settings of this Lucid node. Every line is optional; what is commented out shows the default.
@@ -248,15 +248,15 @@ _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "tor_rotate_days": (0, 3650),
 }
 _READ: Final[Mapping[str, Callable[[str], Any]]] = {
-    "fps": parsing.fps,
-    "quota_gb": parsing.quota,
-    "replicas_gb": parsing.quota,
-    "tor_bridges": parsing.bridges,
+    "fps": value_parsers.fps,
+    "quota_gb": value_parsers.quota,
+    "replicas_gb": value_parsers.quota,
+    "tor_bridges": value_parsers.bridges,
 }
 _READ_KIND: Final[Mapping[type, Callable[[str], Any]]] = {
-    str: parsing.line,
-    bool: parsing.flag,
-    int: partial(parsing.whole, low=-(10**15), high=10**15, what="a whole number"),
+    str: value_parsers.line,
+    bool: value_parsers.flag,
+    int: partial(value_parsers.whole, low=-(10**15), high=10**15, what="a whole number"),
 }
 _SEPARATORS: Final = {"tor_bridges": "\n", "rpc_origins": " ", "tron_nodes": " ", "payouts_partners": " "}
 """What parts the values of a setting with several, which may stand in a list too."""
@@ -356,7 +356,7 @@ def checked(file: Path, text: str, table: Mapping[str, Any]) -> Config:
             f'tor.bridges is for a tor of our own, and tor.mode is "{mode}": put them into the torrc of that tor'
         )
     if wrong:
-        raise Usage(f"{file}: " + "; ".join(wrong))
+        raise UsageError(f"{file}: " + "; ".join(wrong))
     return Config(**values)
 
 

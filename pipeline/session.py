@@ -17,6 +17,7 @@ from typing import Final
 import trio
 
 from consensus import merkle
+from consensus.errors import LucidError
 from consensus.ids import Digest, Millis
 from consensus.signing import KeyPair
 from pipeline.proofs.manifest import (
@@ -37,8 +38,8 @@ from pipeline.proofs.manifest import (
 )
 from pipeline.sealing.chunk import Bounds
 from pipeline.sealing.seal import SessionKeys
-from pipeline.sealing.writer import Bench, Desk, TooManyGaps, Writer
-from pipeline.stores import ChunkKeeper, Ledger, NoRoom
+from pipeline.sealing.writer import Bench, Desk, TooManyGapsError, Writer
+from pipeline.stores import ChunkKeeper, Ledger, NoSpaceError
 from pipeline.stream import Piece, Stream
 
 HEAD_SECONDS: Final = 30.0
@@ -51,11 +52,11 @@ Source = Callable[[trio.MemorySendChannel[Piece]], Awaitable[None]]
 """Sends a stream's pieces and returns when there are no more, or when its `stop` event says so."""
 
 
-class SourceLost(Exception):
+class SourceLostError(LucidError):
     """A source cannot go on; the sentence becomes the session's reason."""
 
 
-class NotClosed(Exception):
+class SessionNotClosedError(LucidError):
     """The session could not be closed: what was taken is in its journals, and `lucid-node recover` closes it."""
 
 
@@ -145,7 +146,7 @@ async def record(
         heads.leaves.append(chunk.leaf())
         stored(chunk)
         if next(counted) == CHUNKS_MAX - LAST_CHUNKS:
-            failed(SourceLost(f"nearly {CHUNKS_MAX} chunks, the limit of a session: start a new one"))
+            failed(SourceLostError(f"nearly {CHUNKS_MAX} chunks, the limit of a session: start a new one"))
 
     bench = Bench(terms.bounds, WORKERS)
     keys = SessionKeys(opening.network, opening.session, terms.secret)
@@ -176,13 +177,13 @@ async def _line(
     try:
         if isinstance(source, int):
             if not await writer.run_file(source, now, stop):
-                failed(SourceLost(f"stopped after {writer.offset:,} bytes, before the end of the file"))
+                failed(SourceLostError(f"stopped after {writer.offset:,} bytes, before the end of the file"))
             return
         send, receive = trio.open_memory_channel[Piece](CHANNEL_PIECES)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_feed, source, send, failed)
             await writer.run(receive)
-    except* (OSError, TooManyGaps) as errors:
+    except* (OSError, TooManyGapsError) as errors:
         failed(cause(errors))
     finally:
         stop.set()
@@ -194,7 +195,7 @@ async def _feed(source: Source, send: trio.MemorySendChannel[Piece], failed: Cal
             await source(send)
         except* trio.BrokenResourceError:
             pass  # the writer is gone, and its line tells why
-        except* (SourceLost, OSError) as errors:
+        except* (SourceLostError, OSError) as errors:
             failed(cause(errors))
 
 
@@ -222,7 +223,7 @@ async def _beat(
             with trio.CancelScope(shield=True):  # a head that is in the ledger has to be in the chain
                 try:
                     await _head(heads, writers, ledger, now)
-                except (OSError, NoRoom) as error:
+                except (OSError, NoSpaceError) as error:
                     failed(error)
 
 
@@ -244,7 +245,9 @@ async def _close(
     now: Callable[[], Millis],
 ) -> Manifest:
     if unstored := sum(writer.unstored for writer in writers):
-        raise NotClosed(f"{unstored} bytes could not be stored ({failures[0]}); what is journalled waits for recovery")
+        raise SessionNotClosedError(
+            f"{unstored} bytes could not be stored ({failures[0]}); what is journalled waits for recovery"
+        )
     opening = terms.opening
     for writer in writers:
         writer.tail = None

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
+from consensus.errors import LucidError
 from consensus.ids import Digest
 from pipeline.proofs.manifest import Chunk, GapNote, Opening, Signed
 
 
-class NoRoom(Exception):
+class NoSpaceError(LucidError):
     """The disk is full, or the quota for sealed chunks is used up; free space or raise the quota."""
 
 
@@ -27,7 +28,7 @@ def said_full(place: Path) -> Iterator[None]:
     except OSError as error:
         if error.errno not in FULL:
             raise
-        raise NoRoom(f"the disk that holds {place} is full: free some space on it") from error
+        raise NoSpaceError(f"the disk that holds {place} is full: free some space on it") from error
 
 
 def free_bytes(folder: Path) -> int:
@@ -83,3 +84,7 @@ class ChunkSource(Protocol):
 
 class ChunkKeeper(ChunkSink, ChunkSource, Protocol):
     """Both: what recovery needs, which reads what no head vouches for before it signs it."""
+
+
+# Names of earlier releases.
+NoRoom = NoSpaceError

@@ -14,8 +14,8 @@ from Xlib import X
 from Xlib.ext import xinput, xtest
 from Xlib.protocol import rq
 
-from node.hosting.keysyms import of_character
-from node.hosting.xkb import LockState, Xkb
+from node.sharing.keysyms import of_character
+from node.sharing.xkb import LockState, Xkb
 from pipeline.child import child
 from pipeline.sources.display import open_display
 from tests.system.waiting import within

@@ -12,15 +12,15 @@ import pytest
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule, Params, settled_hours
 from consensus.rewards.reward import paid_slots
-from node.daemon import calendar_of, limits_of
+from node.daemon.wiring import calendar_of, limits_of
+from node.network_spec.consensus_rules import law_of
+from node.network_spec.network_file import ADMISSION_BITS, TIMINGS, Carrier, Genesis, Mode, NetworkTerms
 from node.overlay.machine import Channel
-from node.terms.consensus_rules import law_of
-from node.terms.network_file import ADMISSION_BITS, TIMINGS, Carrier, Genesis, Mode, NetworkTerms
 
 ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs/protocol.md").read_text()
 ARCHITECTURE = (ROOT / "docs/architecture.md").read_text()
-RULES = ("consensus", "node/overlay", "node/sessions", "node/terms/network_file.py")
+RULES = ("consensus", "node/overlay", "node/sessions", "node/network_spec/network_file.py")
 """Where the constants of the protocol are."""
 
 

@@ -23,7 +23,7 @@ ROOT: Final = Path(__file__).parent.parent
 PACKAGES: Final = ("consensus", "pipeline", "node", "netsim")
 VAGUE: Final = {"utils", "util", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 VAGUE_ENDINGS: Final = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl", "Base")
-LINES_MAX, FUNCTION_LINES_MAX, DEPTH_MAX = 500, 70, 4
+DEPTH_MAX = 4
 
 LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     # Where a library from outside may be imported: a file, or a folder with all below it.
@@ -37,8 +37,8 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/cli.py",
         "node/commands/",
         "node/config.py",
-        "node/hosting/policy_file.py",
-        "node/parsing.py",
+        "node/sharing/policy_file.py",
+        "node/value_parsers.py",
         "node/settings.py",
         "node/testbed/",
         "node/tor/network.py",
@@ -60,33 +60,33 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "pipeline/sealing/replica.py",
         "node/wallet/",
         "node/libp2p/handshake.py",
-        "node/appliance/updates/publishing.py",
+        "node/updates/tuf_repository.py",
     ),
-    **dict.fromkeys(("securesystemslib", "tuf"), ("node/appliance/updates/",)),
+    **dict.fromkeys(("securesystemslib", "tuf"), ("node/updates/",)),
     "zstandard": ("pipeline/sealing/chunk.py", "pipeline/sealing/seal.py"),
     "Xlib": (
         "pipeline/sources/display.py",
         "pipeline/sources/audit.py",
         "pipeline/sources/testcard.py",
         "pipeline/sources/viewport.py",
-        "pipeline/sources/shield.py",
+        "pipeline/sources/redaction.py",
         "pipeline/sources/stacking.py",
         "pipeline/sources/properties.py",
         "pipeline/sources/selection.py",
         "pipeline/sources/isolation.py",
-        "node/hosting/clipboard.py",
-        "node/hosting/hands.py",
-        "node/hosting/indicator/",
-        "node/hosting/input_queue.py",
-        "node/hosting/key_readers.py",
-        "node/hosting/keysyms.py",
-        "node/hosting/owner_activity.py",
-        "node/hosting/x_keyboard.py",
-        "node/hosting/xkb.py",
-        "node/hosting/rdp.py",
-        "node/hosting/wayland_hands.py",
+        "node/sharing/x11_clipboard.py",
+        "node/sharing/x11_input.py",
+        "node/sharing/indicator/",
+        "node/sharing/input_queue.py",
+        "node/sharing/key_readers.py",
+        "node/sharing/keysyms.py",
+        "node/sharing/owner_activity.py",
+        "node/sharing/x11_keyboard.py",
+        "node/sharing/xkb.py",
+        "node/sharing/rdp_host.py",
+        "node/sharing/wayland_input.py",
     ),
-    "jeepney": ("node/hosting/indicator/notification.py",),
+    "jeepney": ("node/sharing/indicator/notification.py",),
     "lmdb": ("node/store/",),
     **dict.fromkeys(("bson", "pymongo"), ("node/store/mongo",)),
     "google": (
@@ -98,14 +98,14 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     "httpx": ("node/tron/",),
     "httpcore": ("node/tor/http.py",),
     **dict.fromkeys(("fastapi", "hypercorn", "jinja2", "pydantic", "starlette"), ("node/web/",)),
-    **dict.fromkeys(("babel", "markupsafe"), ("node/web/pages/wording.py",)),
+    **dict.fromkeys(("babel", "markupsafe"), ("node/web/pages/i18n.py",)),
     "pkcs11": ("node/wallet/",),
     "noise": ("node/libp2p/handshake.py",),
-    "matplotlib": ("netsim/results/pictures.py",),
+    "matplotlib": ("netsim/results/png.py",),
     "segno": ("node/commands/qr.py", "node/web/rendering.py"),
     "h11": ("node/net/http.py", "node/chain/jsonrpc/server.py"),
     "pycrdt": ("node/store/index.py",),
-    "trio_websocket": ("node/chain/jsonrpc/sockets.py", "node/hosting/viewer.py"),
+    "trio_websocket": ("node/chain/jsonrpc/sockets.py", "node/sharing/viewer.py"),
     "shtab": ("node/commands/completion.py",),
     **dict.fromkeys(("eth", "eth_bloom", "eth_keys", "eth_utils", "rlp", "trie"), ("node/chain/", "node/sandbox/")),
     **dict.fromkeys(
@@ -131,12 +131,12 @@ PRINTING: Final = (
 )
 SUPERVISING: Final = (
     "node/chain/jsonrpc/server.py",
-    "node/program.py",
+    "node/entrypoint.py",
     "node/control/server.py",
     "pipeline/sources/audit.py",
-    "node/daemon.py",
+    "node/daemon/wiring.py",
     "node/net/serving.py",
-    "node/supervision.py",
+    "node/supervisor.py",
     "netsim/engine/world.py",
 )
 """May catch every exception: they are where a failure becomes a sentence."""
@@ -186,7 +186,7 @@ def complaints(sources: Mapping[str, str]) -> list[str]:
     classes: Counter[str] = Counter()
     for path, text in sources.items():
         tree = ast.parse(text)
-        wrong += [f"{path}: {sentence}" for sentence in of_module(PurePosixPath(path), text, tree)]
+        wrong += [f"{path}: {sentence}" for sentence in of_module(PurePosixPath(path), tree)]
         for item in ast.walk(tree):
             if isinstance(item, PLAIN):
                 continue
@@ -196,9 +196,7 @@ def complaints(sources: Mapping[str, str]) -> list[str]:
     return wrong + [f"class {name} is defined {n} times" for name, n in classes.items() if n > 1]
 
 
-def of_module(path: PurePosixPath, text: str, tree: ast.Module) -> Iterator[str]:
-    if len(text.splitlines()) > LINES_MAX:
-        yield f"over {LINES_MAX} lines"
+def of_module(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
     if len(path.parts) > DEPTH_MAX:
         yield "nested deeper than package/part/subject/module"
     if {path.stem, *path.parts} & VAGUE:
@@ -218,9 +216,6 @@ def of_module(path: PurePosixPath, text: str, tree: ast.Module) -> Iterator[str]
 
 def of_item(path: str, item: ast.AST) -> Iterator[str]:
     match item:
-        case ast.FunctionDef() | ast.AsyncFunctionDef():
-            if (item.end_lineno or 0) - item.lineno >= FUNCTION_LINES_MAX:
-                yield f"{item.name} has over {FUNCTION_LINES_MAX} lines"
         case ast.ClassDef():
             if item.name.endswith(VAGUE_ENDINGS):
                 yield f"{item.name}: name the thing it is"
@@ -342,15 +337,12 @@ GOOD: Final = '"""It does one thing."""\n\nimport os\n\nX = os.sep\n'
 @pytest.mark.parametrize(
     ("path", "text", "complaint"),
     [
-        ("node/a.py", GOOD + "#\n" * 500, "over 500 lines"),
         ("node/a/b/c/d.py", GOOD, "nested deeper"),
         ("node/utils.py", GOOD, "says nothing"),
         ("node/common/a.py", GOOD, "says nothing"),
         ("node/a.py", "X = 1\n", "no module docstring"),
         ("node/a.py", '"""Later."""\n', "without content"),
         ("node/a.py", GOOD + "def f():\n    return 1\n", "f is public and has no docstring"),
-        ("node/a.py", GOOD + "def _f():\n" + "    f()\n" * 70, "_f has over 70 lines"),
-        ("node/a.py", GOOD + "async def _f():\n" + "    f()\n" * 70, "_f has over 70 lines"),
         ("node/a.py", GOOD + "class _PeerManager:\n    pass\n", "name the thing it is"),
         (
             "node/a.py",

@@ -15,7 +15,7 @@ from typing import Annotated, ClassVar, Final
 from blake3 import blake3
 
 from consensus.blocks.finality import DoubleVote, SignedVote
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network
 from consensus.members.admission import SignatureList, SignedPool, SignedRegistration, check_pool_shape
 from consensus.members.report import SignedReport, check_shape
@@ -158,16 +158,16 @@ def contradict_headers(one: BlockHeader, other: BlockHeader) -> bool:
 def read_block(data: bytes) -> Block:
     """The block that data spells, its body the one that its header names; or Malformed. No signature is looked at."""
     if len(data) > BLOCK_BYTES_MAX:
-        raise Malformed("a block that is too long")
+        raise MalformedError("a block that is too long")
     block = unpack(Block, data)
     if body_digest(block.body) != block.header.body:
-        raise Malformed("a block with another body than its header names")
+        raise MalformedError("a block with another body than its header names")
     for report in block.body.reports:
         check_shape(report.report)
     for pool in block.body.pools:
         check_pool_shape(pool.pool)
     for signed in block.body.votes:
         if signed.vote.source_hour >= signed.vote.target_hour:
-            raise Malformed("a block with a vote from no earlier HOUR")
+            raise MalformedError("a block with a vote from no earlier HOUR")
     split(block.body.payload)
     return block

@@ -20,7 +20,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.params import ERA_LOT, SMALL, Params
 from consensus.records import Size, pack, unpack
@@ -107,10 +107,10 @@ def sign_vote(vote: Vote, key: KeyPair, network: Network) -> SignedVote:
 def read_vote(data: bytes) -> SignedVote:
     """The vote that data spells, from an earlier HOUR to a later one; or Malformed. Its signature is not looked at."""
     if len(data) > VOTE_BYTES_MAX:
-        raise Malformed("a vote that is too long")
+        raise MalformedError("a vote that is too long")
     signed = unpack(SignedVote, data)
     if signed.vote.source_hour >= signed.vote.target_hour:
-        raise Malformed("a vote from no earlier HOUR")
+        raise MalformedError("a vote from no earlier HOUR")
     return signed
 
 

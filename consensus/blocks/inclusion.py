@@ -15,6 +15,7 @@ from consensus.blocks.block import DoubleProposal, SignedHeader, contradict_head
 from consensus.blocks.checkpoint import Constitution, Included
 from consensus.blocks.finality import DoubleVote, Point, SignedVote, contradict, vote_signable, voters_root
 from consensus.blocks.state import State, at_hour, proposer
+from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.members.admission import (
     Registration,
@@ -32,7 +33,7 @@ from consensus.params import SERVER_RANK, UNCLE_SLOTS
 from consensus.reasons import Reason
 
 
-class Invalid(Exception):
+class InvalidBlockError(LucidError):
     """A block breaks a rule; the sentence says which."""
 
 
@@ -53,15 +54,15 @@ def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[
     """The VRF output of a header that was its entity's to make; raises Invalid."""
     header, law = signed.header, rules.law
     if header.rank < SERVER_RANK and (header.rank >= len(drawn) or drawn[header.rank] != header.entity):
-        raise Invalid(f"rank {header.rank} of slot {header.slot} is another's")
+        raise InvalidBlockError(f"rank {header.rank} of slot {header.slot} is another's")
     by = proposer(law, state, header)
     if by is None:
-        raise Invalid("a block by nobody registered")
+        raise InvalidBlockError("a block by nobody registered")
     if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, law.network), rules.verify):
-        raise Invalid("a block that its proposer has not signed")
+        raise InvalidBlockError("a block that its proposer has not signed")
     output = rules.verify_proof(by.vrf_key, vrf_input(law.network, seed, header.slot), header.proof)
     if output is None:
-        raise Invalid("a block whose VRF proof is wrong")
+        raise InvalidBlockError("a block whose VRF proof is wrong")
     return output
 
 
@@ -208,6 +209,6 @@ def check_uncle(rules: Rules, state: State, signed: SignedHeader) -> Reason | No
         return Reason.SECOND_UNCLE
     try:
         check_header(rules, state, signed, at.drawn, at.before)
-    except Invalid:
+    except InvalidBlockError:
         return Reason.UNCLE_INVALID
     return None

@@ -12,7 +12,7 @@ from consensus.blocks.block import Block, BlockBody, BlockHeader, block_id, next
 from consensus.blocks.checkpoint import Constitution, Happened, active
 from consensus.blocks.finality import Point
 from consensus.blocks.inclusion import (
-    Invalid,
+    InvalidBlockError,
     Rules,
     check_double_proposal,
     check_double_vote,
@@ -39,12 +39,12 @@ def extend(rules: Rules, parent: State, block: Block) -> State:
     """
     law, header = rules.law, block.header
     if header.slot <= parent.slot:
-        raise Invalid("a block that is not after its parent")
+        raise InvalidBlockError("a block that is not after its parent")
     state = at_slot(law, parent, header.slot)
     drawn = leaders(law, state, header.slot)
     output = check_header(rules, state, block.signed, drawn, state.seed)
     if header.state != state.state:
-        raise Invalid("a block on top of another state")
+        raise InvalidBlockError("a block on top of another state")
     happened, links = _take_votes(rules, state, block.body)
     happened = _take_reports(rules, state, block, happened)
     happened = _take_registrations(rules, state, block.body, happened)
@@ -96,7 +96,7 @@ def _take_votes(rules: Rules, state: State, body: BlockBody) -> tuple[Happened, 
     links = dict(state.links)
     for signed in body.votes:
         if reason := check_vote(rules, replace(state, happened=happened), signed):
-            raise Invalid(reason)
+            raise InvalidBlockError(reason)
         vote = signed.vote
         source, target = Point(vote.source_hour, vote.source), Point(vote.target_hour, vote.target)
         links[source, target] = links.get((source, target), frozenset()) | {vote.voter}
@@ -123,10 +123,10 @@ def _take_reports(rules: Rules, state: State, block: Block, happened: Happened) 
     for signed in block.body.reports:
         key = signed.report.hour, signed.report.node
         if key in reports:
-            raise Invalid("a second report")
+            raise InvalidBlockError("a second report")
         seen = check_report(rules, state, block.header.slot, signed)
         if isinstance(seen, Reason):
-            raise Invalid(seen)
+            raise InvalidBlockError(seen)
         reports[key] = seen._replace(includer=block.header.entity)
     return replace(happened, reports=reports)
 
@@ -134,12 +134,12 @@ def _take_reports(rules: Rules, state: State, block: Block, happened: Happened) 
 def _take_registrations(rules: Rules, state: State, body: BlockBody, happened: Happened) -> Happened:
     for signed in body.registrations:
         if reason := check_registration(rules, replace(state, happened=happened), signed):
-            raise Invalid(reason)
+            raise InvalidBlockError(reason)
         one = signed.registration
         happened = replace(happened, registrations={**happened.registrations, one.node: one})
     for signed_pool in body.pools:
         if reason := check_pool(rules, replace(state, happened=happened), signed_pool):
-            raise Invalid(reason)
+            raise InvalidBlockError(reason)
         name = pool_id(signed_pool.pool, rules.law.network)
         happened = replace(happened, pools={**happened.pools, name: signed_pool.pool})
     return happened
@@ -155,14 +155,14 @@ def _take_evidence(rules: Rules, state: State, body: BlockBody, happened: Happen
 
 def _expel(happened: Happened, found: bytes | Reason) -> Happened:
     if isinstance(found, Reason):
-        raise Invalid(found)
+        raise InvalidBlockError(found)
     return replace(happened, expelled=(*happened.expelled, found))
 
 
 def _take_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[Published, ...]:
     for signed in body.uncles:
         if reason := check_uncle(rules, state, signed):
-            raise Invalid(reason)
+            raise InvalidBlockError(reason)
         slot, rank = signed.header.slot, signed.header.rank
         marked = [one._replace(uncles=(*one.uncles, rank)) if one.slot == slot else one for one in state.published]
         state = replace(state, published=tuple(marked))

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from consensus.blocks.actions import Keep
 from consensus.blocks.block import Block, read_block
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest
 
 Stored: TypeAlias = Callable[[str, bytes], bytes | None]
@@ -77,7 +77,7 @@ class Ancestry:
         read = [self._stored("blocks", name) for name in names]
         for data in (*read, *(data for (table, _), data in rows.items() if table == "blocks")):
             if data is not None:
-                with suppress(Malformed):  # a damaged row: peers have the block
+                with suppress(MalformedError):  # a damaged row: peers have the block
                     yield read_block(data), data
 
     def _above(self) -> Iterator[bytes]:

@@ -18,9 +18,17 @@ from consensus.blocks.actions import Keep
 from consensus.blocks.checkpoint import Constitution, credits_name
 from consensus.blocks.finality import Point
 from consensus.blocks.state import State
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history.ancestry import Stored, key_of
-from consensus.history.proof import PROOF_BYTES_MAX, ChainVerdict, ProofWrong, Verify, check, genesis_trust, read_proof
+from consensus.history.proof import (
+    PROOF_BYTES_MAX,
+    ChainVerdict,
+    InvalidProofError,
+    Verify,
+    check,
+    genesis_trust,
+    read_proof,
+)
 from consensus.history.snapshot import LAST, PROOF, credits_named, read, rows_of, unhashed
 from consensus.history.succession import HAND_OVERS, proof_row, stored_hand_overs, with_hand_overs
 from consensus.records import pack
@@ -57,7 +65,7 @@ def sections(stored: Stored) -> list[bytes] | None:
         rows = [stored("credits", name) or b"" for name in credits_named(snapshot)]
         for row in rows:
             unhashed(row)
-    except Malformed:
+    except MalformedError:
         return None
     return [proof, snapshot, *rows]
 
@@ -72,21 +80,21 @@ def spell(parts: Iterable[bytes]) -> Iterator[bytes]:
 def split(data: bytes) -> list[bytes]:
     """The sections of a file; raises Malformed for what is none of this version, cut off, or too long."""
     if data[: len(MAGIC) - 1] != MAGIC[:-1]:
-        raise Malformed("no checkpoint file")
+        raise MalformedError("no checkpoint file")
     if data[: len(MAGIC)] != MAGIC:
-        raise Malformed("a checkpoint file of another version than this program reads")
+        raise MalformedError("a checkpoint file of another version than this program reads")
     at, found = len(MAGIC), list[bytes]()
     while at < len(data):
         size = int.from_bytes(data[at : at + _LENGTH], "big")
         at += _LENGTH
         if size > SECTION_BYTES_MAX or len(found) == SECTIONS_MAX:
-            raise Malformed("a checkpoint file that is too long")
+            raise MalformedError("a checkpoint file that is too long")
         if at + size > len(data):
-            raise Malformed("a checkpoint file that is cut off")
+            raise MalformedError("a checkpoint file that is cut off")
         found.append(data[at : at + size])
         at += size
     if len(found) < 2:
-        raise Malformed("a checkpoint file that is cut off")
+        raise MalformedError("a checkpoint file that is cut off")
     return found
 
 
@@ -103,12 +111,12 @@ def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered
     state, point = read(law, snapshot, rows.get)
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
-        raise ProofWrong("the snapshot is of another state than the header names")
+        raise InvalidProofError("the snapshot is of another state than the header names")
     if all(one is not state.at_final for one in state.recent) or state.at_final.point != state.final:
-        raise ProofWrong("the snapshot's last final checkpoint is older than what the header tells of")
+        raise InvalidProofError("the snapshot's last final checkpoint is older than what the header tells of")
     again = rows_of(state)
     if again.snapshot != snapshot or again.hours.keys() != rows.keys():  # a row's bytes follow from its name
-        raise Malformed("a checkpoint file in another spelling than its state's own")
+        raise MalformedError("a checkpoint file in another spelling than its state's own")
     kept = [Keep("credits", (name,), row) for name, row in rows.items()]
     kept += [Keep(HAND_OVERS, (key_of(at),), pack(one)) for at, one in enumerate(proof.hand_overs)]
     kept += [Keep("chain", (key_of(state.height),), point.block), Keep("heights", (point.block,), key_of(state.height))]

@@ -33,7 +33,8 @@ from typing import Annotated, ClassVar, Final, Literal, NamedTuple, TypeAlias
 from consensus.blocks.block import BlockHeader, block_id
 from consensus.blocks.checkpoint import Checkpoint, Constitution
 from consensus.blocks.finality import Point, Vote, Voter, is_quorum, vote_signable, voters_root
-from consensus.encoding import Malformed, Value, decode
+from consensus.encoding import MalformedError, Value, decode
+from consensus.errors import LucidError
 from consensus.ids import Digest, Network, NodeId
 from consensus.params import ERA_LOT, SMALL
 from consensus.records import Between, Most, Size, unpack
@@ -56,7 +57,7 @@ FROM_GENESIS: Final = "a history in which the genesis Server and its successors 
 """docs/protocol.md §9."""
 
 
-class ProofWrong(Exception):
+class InvalidProofError(LucidError):
     """A proof does not show what it claims to; the sentence names the first thing that is wrong."""
 
 
@@ -201,7 +202,7 @@ def checkpoint_trust(law: Constitution, at: Checkpoint) -> TrustPoint | None:
 def read_proof(data: bytes) -> ChainProof:
     """The proof that data spells; or Malformed. Nothing in it is looked at."""
     if len(data) > PROOF_BYTES_MAX:
-        raise Malformed("a proof that is too long")
+        raise MalformedError("a proof that is too long")
     return unpack(ChainProof, data)
 
 
@@ -212,9 +213,9 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
     good, and one more: 2 × 512 an ERA at the most.
     """
     if (proof.trust_hour, proof.trust_block) != trust.point:
-        raise ProofWrong("the proof begins at another point than the one that is trusted")
+        raise InvalidProofError("the proof begins at another point than the one that is trusted")
     if proof.finality is None and proof.hand_overs:
-        raise ProofWrong("the hand-overs lead to no final checkpoint")
+        raise InvalidProofError("the hand-overs lead to no final checkpoint")
     final = trust.point if proof.finality is None else proof.finality.point
     block = _check_headers(proof.headers, final, trust.network)
     shown = _Shown(read_voters(trust.voters), (trust.point,))
@@ -240,7 +241,7 @@ def read_voters(data: bytes) -> tuple[Voter, ...]:
     pairs = [data[at * VOTER_BYTES :][:VOTER_BYTES] for at in range(size)]
     voters = tuple(Voter(NodeId(pair[:32]), pair[32:]) for pair in pairs)
     if rest or not voters or any(one.node >= other.node for one, other in pairwise(voters)):
-        raise ProofWrong("a list of voters is not one of nodes and keys in their order")
+        raise InvalidProofError("a list of voters is not one of nodes and keys in their order")
     return voters
 
 
@@ -249,9 +250,9 @@ def _check_successors(one: HandOver, shown: _Shown, trust: TrustPoint, where: st
     successors = read_voters(one.successors)
     root = voters_root(successors, trust.network)
     if {one.finality.justifies.successors, one.finality.finalises.successors} != {root}:
-        raise ProofWrong(f"{where}: the votes name other successors than it lists")
+        raise InvalidProofError(f"{where}: the votes name other successors than it lists")
     if successors == shown.voters:
-        raise ProofWrong(f"{where}: it hands over to those who vote already")
+        raise InvalidProofError(f"{where}: it hands over to those who vote already")
     return successors
 
 
@@ -261,17 +262,17 @@ def _check_finality(
     """How many voted, twice; raises ProofWrong where it is not final or contradicts what is known."""
     first, second = finality.justifies, finality.finalises
     if second.origin != first.point:
-        raise ProofWrong(f"{where}: the two certificates do not meet in one checkpoint")
+        raise InvalidProofError(f"{where}: the two certificates do not meet in one checkpoint")
     if second.target_hour != first.target_hour + 1:
-        raise ProofWrong(f"{where}: the second certificate is not for the HOUR after the first")
+        raise InvalidProofError(f"{where}: the second certificate is not for the HOUR after the first")
     if first.source_hour >= first.target_hour:
-        raise ProofWrong(f"{where}: votes from no earlier HOUR")
+        raise InvalidProofError(f"{where}: votes from no earlier HOUR")
     if first.target_hour <= shown.points[-1].hour:
-        raise ProofWrong(f"{where}: its HOUR is over at what is final before it")
+        raise InvalidProofError(f"{where}: its HOUR is over at what is final before it")
     if first.source_hour < shown.points[0].hour:
-        raise ProofWrong(f"{where}: its votes surround those for what is final before it")
+        raise InvalidProofError(f"{where}: its votes surround those for what is final before it")
     if any(first.source_hour == hour and first.source != block for hour, block in shown.points):
-        raise ProofWrong(f"{where}: its votes come from another checkpoint than the one that is justified")
+        raise InvalidProofError(f"{where}: its votes come from another checkpoint than the one that is justified")
     return _check_votes(first, shown.voters, trust, verify, where), _check_votes(
         second, shown.voters, trust, verify, where
     )
@@ -282,20 +283,20 @@ def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, v
     where = f"{where}, the votes for HOUR {one.target_hour}"
     mask = int.from_bytes(one.voted, "little")
     if len(one.voted) != mask_bytes(len(voters)) or mask >> len(voters):
-        raise ProofWrong(f"{where}: they are of another number of voters")
+        raise InvalidProofError(f"{where}: they are of another number of voters")
     agreed = [voter for place, voter in enumerate(voters) if mask >> place & 1]
     if len(one.head_of) != len(agreed) or len(one.signatures) != SIGNATURE_BYTES * len(agreed):
-        raise ProofWrong(f"{where}: there are not as many heads and signatures as votes")
+        raise InvalidProofError(f"{where}: there are not as many heads and signatures as votes")
     if [*dict.fromkeys(one.head_of)] != [*range(len(one.heads))] or len({*one.heads}) != len(one.heads):
-        raise ProofWrong(f"{where}: the heads are not listed once each and in order")
+        raise InvalidProofError(f"{where}: the heads are not listed once each and in order")
     if not is_quorum(voters, trust.server, {voter.node for voter in agreed}, ()):
-        raise ProofWrong(f"{where}: {len(agreed)} of {len(voters)} are no quorum")
+        raise InvalidProofError(f"{where}: {len(agreed)} of {len(voters)} are no quorum")
     for at, voter in enumerate(agreed):
         head = one.heads[one.head_of[at]]
         vote = Vote(voter.node, one.source_hour, one.source, one.target_hour, one.target, one.successors, head)
         signature = one.signatures[at * SIGNATURE_BYTES :][:SIGNATURE_BYTES]
         if not verify(voter.key, signature, vote_signable(vote, trust.network)):
-            raise ProofWrong(f"{where}: that of {voter.node.hex()[:8]} is not signed with its key")
+            raise InvalidProofError(f"{where}: that of {voter.node.hex()[:8]} is not signed with its key")
     return _Count(len(agreed), len(voters))
 
 
@@ -304,9 +305,9 @@ def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Networ
     names = [block_id(header, network) for header in headers]
     for parent, header in zip(names, headers[1:], strict=False):
         if header.parent != parent:
-            raise ProofWrong(f"the header of slot {header.slot} has another parent than the one before it")
+            raise InvalidProofError(f"the header of slot {header.slot} has another parent than the one before it")
     if not names or names[-1] != final.block:
-        raise ProofWrong("the headers do not lead to the final checkpoint")
+        raise InvalidProofError("the headers do not lead to the final checkpoint")
     return names[0]
 
 
@@ -357,7 +358,11 @@ def part_of(state: Digest, network: Network, parts: Sequence[Digest], place: int
     The order of the parts is that of `checkpoint.part_digests`; bytes that have the digest and are no value are Malformed.
     """
     if any(len(one) != 32 for one in parts) or digest("state", network, b"".join(parts)) != state:
-        raise ProofWrong("the parts are those of another state")
+        raise InvalidProofError("the parts are those of another state")
     if not 0 <= place < len(parts) or digest("part", network, part) != parts[place]:
-        raise ProofWrong(f"the bytes are not those of part {place}")
+        raise InvalidProofError(f"the bytes are not those of part {place}")
     return decode(part)
+
+
+# Names of earlier releases.
+ProofWrong = InvalidProofError

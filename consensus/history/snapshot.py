@@ -19,7 +19,7 @@ from consensus.blocks.actions import Keep
 from consensus.blocks.checkpoint import Checkpoint, Constitution, Duty, Happened, Included, checkpoint_digest, weigh
 from consensus.blocks.finality import Point, Voter
 from consensus.blocks.state import Published, State, left_open, state_digest
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.history.ancestry import Stored
 from consensus.ids import Digest
 from consensus.members.admission import PoolRegistration, Registration
@@ -85,7 +85,7 @@ def _well_formed() -> Iterator[None]:
     try:
         yield
     except (ValueError, TypeError, KeyError, IndexError, AttributeError, OverflowError, ZeroDivisionError) as error:
-        raise Malformed(f"a row that spells no state: {type(error).__name__}") from error
+        raise MalformedError(f"a row that spells no state: {type(error).__name__}") from error
 
 
 def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
@@ -123,7 +123,7 @@ def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], byt
         links={(Point(*source), Point(*target)): frozenset(who) for source, target, who in links},
     )
     if state_digest(law, found) != name:
-        raise Malformed("a snapshot of another state than it says")
+        raise MalformedError("a snapshot of another state than it says")
     return found, at.point
 
 
@@ -143,7 +143,7 @@ class Snapshots:
             return None
         try:
             found, final = read(self._law, row, partial(self._stored, "credits"))
-        except Malformed:
+        except MalformedError:
             return None
         self.point = final
         self._credits = frozenset(name for one in (*found.recent, found.at_final) for name in one.credit_digests)
@@ -175,10 +175,10 @@ def _hashed(data: bytes) -> bytes:
 def unhashed(row: bytes) -> bytes:
     """What a row holds, which is as it was written; or Malformed."""
     if row[:1] != bytes((VERSION,)):
-        raise Malformed(f"a row of version {row[:1].hex()}; this program reads version {VERSION}")
+        raise MalformedError(f"a row of version {row[:1].hex()}; this program reads version {VERSION}")
     data = row[1 + _HASH_BYTES :]
     if blake3(data).digest() != row[1 : 1 + _HASH_BYTES]:
-        raise Malformed("a row that is damaged")
+        raise MalformedError("a row that is damaged")
     return data
 
 
@@ -192,7 +192,7 @@ def credits_row(hour: HourCredits) -> bytes:
 
 def _credits(data: bytes | None) -> HourCredits:
     if data is None:
-        raise Malformed("a snapshot whose credits are not all there")
+        raise MalformedError("a snapshot whose credits are not all there")
     return read_spelled(unhashed(data))
 
 
@@ -211,7 +211,7 @@ def _tally(
 ) -> Tally:
     """The tally of the HOURs of those names: that of the checkpoint before and one more, where it is."""
     if len(names) > law.params.window_hours or len({*names}) < len(names):
-        raise Malformed("a snapshot that names credits twice, or more of them than a window has")
+        raise MalformedError("a snapshot that names credits twice, or more of them than a window has")
     if before is not None and names and names == (*before.credit_digests, names[-1])[-len(names) :]:
         return advance(before.tally, _credits(credits_of(names[-1])), law.params.window_hours)
     return recompute(_credits(credits_of(name)) for name in names)

@@ -21,7 +21,7 @@ from consensus.blocks.block import Block
 from consensus.blocks.checkpoint import Checkpoint, Constitution
 from consensus.blocks.finality import Point
 from consensus.blocks.state import State
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history.ancestry import Stored, key_of
 from consensus.history.proof import ChainProof, HandOver, genesis_trust, spell_voters
 from consensus.history.prover import hand_overs, prove, steps_to
@@ -100,7 +100,7 @@ def with_hand_overs(stored: ChainProof, known: Iterable[HandOver]) -> ChainProof
 
 def stored_hand_overs(stored: Stored) -> Iterator[HandOver]:
     """Yield the stored hand-overs in their order, up to the first that is missing or damaged."""
-    with suppress(Malformed):  # what follows a damaged row leads from nowhere
+    with suppress(MalformedError):  # what follows a damaged row leads from nowhere
         for number in count():  # pragma: no branch
             if (row := stored(HAND_OVERS, key_of(number))) is None:
                 return

@@ -30,11 +30,11 @@ from consensus.blocks.actions import (
 from consensus.blocks.block import REPORTS_MAX, Block, BlockHeader, block_id, read_block
 from consensus.blocks.finality import Point, SignedVote, Vote, read_vote, vote_signable
 from consensus.blocks.forks import Tree
-from consensus.blocks.inclusion import Invalid, Rules, era_keys
+from consensus.blocks.inclusion import InvalidBlockError, Rules, era_keys
 from consensus.blocks.payload import terms_of
 from consensus.blocks.state import State, at_hour
 from consensus.blocks.transition import extend
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history import catchup
 from consensus.history.ancestry import Stored
 from consensus.history.final_chain import Finalised
@@ -127,7 +127,7 @@ class ConsensusParticipant:
             kept += self._follow(block.header.slot)
             parent = self.tree.state(block.header.parent)
             if parent is not None and block_id(block.header, self.law.network) not in self.tree:
-                with suppress(Invalid):  # which a later release may say of it: peers have the chain
+                with suppress(InvalidBlockError):  # which a later release may say of it: peers have the chain
                     self._join(block, data, extend(self.rules, parent, block), is_late=False)
         kept = [one for one in kept + self._follow(self._slot) if isinstance(one, Keep)]
         self._rows = {}
@@ -279,7 +279,7 @@ class ConsensusParticipant:
             if topic is Topic.VOTES:
                 return self._on_vote_heard(read_vote(data))
             found = take_in(self.rules, self.pools, self.next, self._slot, topic, data)
-        except Malformed as error:
+        except MalformedError as error:
             return self._refuse(topic, str(error))
         return self._refuse(topic, found) if isinstance(found, Reason) else (found, [])
 
@@ -366,7 +366,7 @@ class ConsensusParticipant:
             self._orphans.add(block, data)
             return Acceptance.IGNORE, [] if peer is None else [FetchBlocks(peer, self.question())]
         state = self._known.after(parent, block, name)
-        if isinstance(state, Invalid):
+        if isinstance(state, InvalidBlockError):
             return self._refuse(Topic.BLOCKS, str(state))
         due = Millis(self.start_of(header.slot) + header.rank * self.params.rank_ms)
         if due > now + EARLY_MS:
@@ -477,7 +477,7 @@ class ConsensusParticipant:
         """Blocks that a peer sent: taken in one after the other; while they are new it is asked for more."""
         try:
             read = [(read_block(data), data) for data in unpack(catchup.BlockAnswer, answer).blocks]
-        except Malformed as error:
+        except MalformedError as error:
             return self._refuse(Topic.BLOCKS, str(error))
         if read and (fact := catchup.gap(peer, read[0][0].header, self.tree.__contains__, self.finalised.past)):
             return Acceptance.ACCEPT, [Told(fact)]

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from consensus.blocks.block import Block
-from consensus.blocks.inclusion import Invalid, Rules
+from consensus.blocks.inclusion import InvalidBlockError, Rules
 from consensus.blocks.state import State, at_slot, leaders
 from consensus.blocks.transition import extend
 from consensus.ids import Digest
@@ -76,15 +76,15 @@ class Conclusions:
         """Who may publish a slot; state is that at its beginning."""
         return self._deduce(("leaders", state.id, slot), partial(leaders, self._rules.law, state, slot))
 
-    def after(self, parent: State, block: Block, name: Digest) -> State | Invalid:
+    def after(self, parent: State, block: Block, name: Digest) -> State | InvalidBlockError:
         """The state after a block of that name, or why there is none."""
         return self._deduce(("after", name, block.signed.signatures), partial(self._extended, parent, block))
 
-    def _extended(self, parent: State, block: Block) -> State | Invalid:
+    def _extended(self, parent: State, block: Block) -> State | InvalidBlockError:
         try:
             return extend(self._rules, self.at(parent, block.header.slot), block)
-        except Invalid as error:
-            return Invalid(*error.args)  # without its traceback, which holds the block
+        except InvalidBlockError as error:
+            return InvalidBlockError(*error.args)  # without its traceback, which holds the block
 
     def _deduce(self, key: Any, made: Callable[[], Deduced]) -> Deduced:
         if key not in self._known:

@@ -17,7 +17,7 @@ from typing import Annotated, ClassVar, Final
 from blake3 import blake3
 from nacl.bindings import crypto_pwhash_alg, crypto_pwhash_ALG_ARGON2ID13
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Network, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import digest, domain
@@ -107,7 +107,7 @@ def registration_signable(registration: Registration, network: Network) -> bytes
 def read_registration(data: bytes) -> SignedRegistration:
     """The registration that data spells; or Malformed. Neither its signature nor its work is looked at."""
     if len(data) > REGISTRATION_BYTES_MAX:
-        raise Malformed("a registration that is too long")
+        raise MalformedError("a registration that is too long")
     return unpack(SignedRegistration, data)
 
 
@@ -139,7 +139,7 @@ def are_signed(
 def read_pool(data: bytes) -> SignedPool:
     """The pool's registration that data spells, with keys for its threshold, each key and member once; or Malformed."""
     if len(data) > POOL_BYTES_MAX:
-        raise Malformed("a pool that is too long")
+        raise MalformedError("a pool that is too long")
     signed = unpack(SignedPool, data)
     check_pool_shape(signed.pool)
     return signed
@@ -148,9 +148,9 @@ def read_pool(data: bytes) -> SignedPool:
 def check_pool_shape(pool: PoolRegistration) -> None:
     """Raises Malformed for a pool that lists a key or a member twice, or has fewer keys than its threshold."""
     if len({*pool.keys}) != len(pool.keys) or len({*pool.members}) != len(pool.members):
-        raise Malformed("a pool with a key or a member twice")
+        raise MalformedError("a pool with a key or a member twice")
     if pool.threshold > len(pool.keys):
-        raise Malformed("a pool with fewer keys than its threshold")
+        raise MalformedError("a pool with fewer keys than its threshold")
 
 
 def work_of(network: Network, node: NodeId, checkpoint: Digest, nonce: bytes) -> int:

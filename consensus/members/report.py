@@ -21,7 +21,7 @@ from typing import Annotated, ClassVar, Final
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.members.tally import Work, median
 from consensus.params import PER_MILLE, WITNESSES
@@ -121,7 +121,7 @@ def report_signable(report: HourReport, network: Network) -> bytes:
 def read_report(data: bytes) -> SignedReport:
     """The report that data spells, with as many statements as its mask says; or Malformed. No signature is looked at."""
     if len(data) > REPORT_BYTES_MAX:
-        raise Malformed("a report that is too long")
+        raise MalformedError("a report that is too long")
     signed = unpack(SignedReport, data)
     check_shape(signed.report)
     return signed
@@ -130,9 +130,9 @@ def read_report(data: bytes) -> SignedReport:
 def check_shape(report: HourReport) -> None:
     """Raises Malformed for a report whose statements are not those of its mask, or say more than there is."""
     if len(report.said) != report.mask.bit_count() * _STATEMENT:
-        raise Malformed("a report without the statements of its mask")
+        raise MalformedError("a report without the statements of its mask")
     if any(work.uptime > PER_MILLE for _, work, _ in _statements(report)):
-        raise Malformed("a report of more than the whole time")
+        raise MalformedError("a report of more than the whole time")
 
 
 def _statements(report: HourReport) -> list[tuple[int, Work, bytes]]:

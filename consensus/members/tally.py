@@ -19,7 +19,7 @@ from itertools import pairwise
 from struct import Struct
 from typing import Final, NamedTuple, Self
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, PPM
 
@@ -178,10 +178,10 @@ def spell(made: HourCredits) -> bytes:
 def read_spelled(data: bytes) -> HourCredits:
     """The credits that bytes spell; raises Malformed for what `spell` never makes."""
     if len(data) < _HOUR_BYTES or (len(data) - _HOUR_BYTES) % _ENTRY.size:
-        raise Malformed("credits of no whole number of entries")
+        raise MalformedError("credits of no whole number of entries")
     made = HourCredits(int.from_bytes(data[:_HOUR_BYTES], "big", signed=True), data[_HOUR_BYTES:])
     if any(one >= other for (one, _), (other, _) in pairwise(made.witnessed())):
-        raise Malformed("credits whose names are not ascending")
+        raise MalformedError("credits whose names are not ascending")
     return made
 
 

@@ -18,7 +18,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.merkle import SEGMENT, included, prove_all
 from consensus.records import Between, Most, Size, pack, unpack
@@ -98,24 +98,24 @@ def receipt_id(receipt: Receipt) -> Digest:
 def read_deposit(data: bytes, network: Network) -> Deposit:
     """The deposit that data spells, of this network and with a root for each replica, all different; or Malformed."""
     if len(data) > DEPOSIT_BYTES_MAX:
-        raise Malformed("a deposit that is too long")
+        raise MalformedError("a deposit that is too long")
     deposit = unpack(Deposit, data)
     if deposit.network != network:
-        raise Malformed("a deposit of another network")
+        raise MalformedError("a deposit of another network")
     if len(set(deposit.roots)) != REPLICAS:
-        raise Malformed(f"a deposit without {REPLICAS} different roots")
+        raise MalformedError(f"a deposit without {REPLICAS} different roots")
     return deposit
 
 
 def read_receipt(data: bytes, network: Network) -> Receipt:
     """The receipt that data spells, of this network and for at least one slot; or Malformed."""
     if len(data) > RECEIPT_BYTES_MAX:
-        raise Malformed("a receipt that is too long")
+        raise MalformedError("a receipt that is too long")
     receipt = unpack(Receipt, data)
     if receipt.network != network:
-        raise Malformed("a receipt of another network")
+        raise MalformedError("a receipt of another network")
     if receipt.since >= receipt.until:
-        raise Malformed("a receipt for no time")
+        raise MalformedError("a receipt for no time")
     return receipt
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Address, Digest, SessionId
 
 IDLE, BUSY = b"\0", b"\1"
@@ -99,12 +99,12 @@ def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
     begins = 1 + LENGTH_BYTES
     ends = begins + int.from_bytes(payload[1:begins], "big")
     if not begins < ends <= len(payload):
-        raise Malformed("a payload whose session events are cut off")
+        raise MalformedError("a payload whose session events are cut off")
     match decode(payload[begins:ends]):
         case [_, *_] as items:
             return tuple(map(_read, items)), payload[ends:]
         case _:
-            raise Malformed("a payload with session events that say nothing")
+            raise MalformedError("a payload with session events that say nothing")
 
 
 def _spelled(one: SessionEvent) -> Value:
@@ -136,7 +136,7 @@ def _read(value: Any) -> SessionEvent:
         ) and _counts(number, replica):
             return ReplicaShown(SessionId(session), number, replica, Address(holder), Address(prober))
         case _:
-            raise Malformed("an event of a session that spells nothing")
+            raise MalformedError("an event of a session that spells nothing")
 
 
 def _chunk(value: Any) -> ChunkNamed:
@@ -144,7 +144,7 @@ def _chunk(value: Any) -> ChunkNamed:
         case [bytes(chunk), int(size), bytes(roots)] if _sized((chunk, roots)) and _counts(size):
             return ChunkNamed(Digest(chunk), size, Digest(roots))
         case _:
-            raise Malformed("an event of a chunk that spells nothing")
+            raise MalformedError("an event of a chunk that spells nothing")
 
 
 def _sized(words: Iterable[bytes], accounts: Iterable[bytes] = ()) -> bool:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from struct import Struct
 from typing import Any, Final
 
-from consensus.encoding import Malformed, Value
+from consensus.encoding import MalformedError, Value
 from consensus.ids import Address, NodeId
 from consensus.members.registry import Member, Registry
 from consensus.members.tally import HourCredits
@@ -85,7 +85,7 @@ def spell_month(month: Mapping[NodeId, int]) -> bytes:
 def read_month(data: bytes) -> dict[NodeId, int]:
     """The sums of such rows; raises Malformed for bytes that are none."""
     if len(data) % _UPTIME.size:
-        raise Malformed("a MONTH that is cut off")
+        raise MalformedError("a MONTH that is cut off")
     return {NodeId(node): count for node, count in _UPTIME.iter_unpack(data)}
 
 

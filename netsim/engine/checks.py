@@ -11,10 +11,10 @@ be reached (`Converges`). And a fault that did nothing proves nothing, so `Fault
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from netsim.engine.fault_types import EVIDENCE, Cut
 from netsim.engine.faults import Plan
-from netsim.engine.mishaps import EVIDENCE, Cut
 from netsim.engine.nodes import Node
-from netsim.engine.world import MachineRaised, World
+from netsim.engine.world import StateMachineError, World
 
 CUT_EVIDENCE: Final = ("frames sent into a cut", "frames lost to a cut", "dials into a cut")
 
@@ -57,7 +57,7 @@ def judge(world: World, until: int, checks: Sequence[Check]) -> Broken | None:
         check.watch(world, report)
     try:
         world.run(until)
-    except MachineRaised as error:
+    except StateMachineError as error:
         return Broken("MachineRaised", error.now, error.node, str(error))
     if not broken:
         for check, report in reports:

@@ -20,7 +20,7 @@ from heapq import heappush
 from typing import Final
 
 from consensus.ids import NodeId
-from netsim.engine.agenda import Agenda
+from netsim.engine.event_queue import Agenda
 from netsim.engine.links import QUANTILE_BITS, SCALE_BITS, LinkModel, exponential, lognormal
 from netsim.engine.nodes import Node, Pipe
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send

@@ -16,10 +16,10 @@ from dataclasses import MISSING, asdict, dataclass, fields
 from functools import partial
 from typing import Final
 
-from netsim.engine import hazards
+from consensus.errors import LucidError
+from netsim.engine import fault_injection
 from netsim.engine.clocks import DRIFT_PPM_MAX
-from netsim.engine.links import QUANTILE_BITS, exponential
-from netsim.engine.mishaps import (
+from netsim.engine.fault_types import (
     KINDS,
     Churn,
     Crash,
@@ -37,11 +37,12 @@ from netsim.engine.mishaps import (
     Slow,
     StepClock,
 )
+from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
 
 
-class Contradiction(Exception):
+class InvalidPlanError(LucidError):
     """A plan that cannot happen as it is written; the text is a sentence for each reason."""
 
 
@@ -65,7 +66,7 @@ def parse(text: str) -> Plan:
     try:
         tables = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise Contradiction(f"the plan is not TOML: {error}") from error
+        raise InvalidPlanError(f"the plan is not TOML: {error}") from error
     faults: list[Fault] = []
     wrong: list[str] = []
     for name, entries in tables.items():
@@ -76,30 +77,30 @@ def parse(text: str) -> Plan:
         for entry in entries:
             try:
                 faults.append(from_fields(kind, entry))
-            except Contradiction as error:
+            except InvalidPlanError as error:
                 wrong.append(f"[[{name}]] {error}")
     if wrong:
-        raise Contradiction("; ".join(wrong))
+        raise InvalidPlanError("; ".join(wrong))
     return Plan(tuple(faults))
 
 
 def from_fields(kind: type[Fault], entry: object) -> Fault:
     """A fault from its fields by name; raises Contradiction when one is missing, unknown or of another type."""
     if not isinstance(entry, dict):
-        raise Contradiction("has no fields")
+        raise InvalidPlanError("has no fields")
     known = {field.name: field for field in fields(kind)}
     if unknown := [str(name) for name in entry if name not in known]:
-        raise Contradiction(f"has no field {', '.join(unknown)}: its fields are {', '.join(known)}")
+        raise InvalidPlanError(f"has no field {', '.join(unknown)}: its fields are {', '.join(known)}")
     if missing := [name for name, field in known.items() if field.default is MISSING and name not in entry]:
-        raise Contradiction(f"lacks {', '.join(missing)}")
+        raise InvalidPlanError(f"lacks {', '.join(missing)}")
     values: dict[str, object] = {}
     for name, value in entry.items():
         if "tuple" in str(known[name].type):
             if not (isinstance(value, list) and all(type(item) is int for item in value)):
-                raise Contradiction(f"{name} is a list of node indices")
+                raise InvalidPlanError(f"{name} is a list of node indices")
             values[name] = tuple(value)
         elif type(value) is not (expected := str if known[name].type is str else int):
-            raise Contradiction(f"{name} is {'text' if expected is str else 'a whole number'}")
+            raise InvalidPlanError(f"{name} is {'text' if expected is str else 'a whole number'}")
         else:
             values[name] = value
     return kind(**values)  # type: ignore[arg-type] # checked against the fields just above
@@ -132,7 +133,7 @@ def expand(plan: Plan, seed: int, nodes: int) -> Plan:
     Each Churn and MassRestart draws from a generator of its own, by its fields: removing another fault does not shift it.
     """
     if wrong := complaints(plan, nodes):
-        raise Contradiction("; ".join(wrong))
+        raise InvalidPlanError("; ".join(wrong))
     faults: list[Fault] = []
     for fault in plan.faults:
         if isinstance(fault, MassRestart):
@@ -174,37 +175,37 @@ def _schedule(world: World, start: int, fault: Fault) -> None:
     at = start + fault.at
     match fault:
         case Crash(node, _, down_ms, torn):
-            world.at(at, partial(hazards.crash, world, node, torn))
+            world.at(at, partial(fault_injection.crash, world, node, torn))
             if down_ms:
-                world.at(at + down_ms, partial(hazards.restart, world, node))
+                world.at(at + down_ms, partial(fault_injection.restart, world, node))
         case Restart(node):
-            world.at(at, partial(hazards.restart, world, node))
+            world.at(at, partial(fault_injection.restart, world, node))
         case Freeze(node, _, for_ms):
-            world.at(at, partial(hazards.freeze, world, node, for_ms))
+            world.at(at, partial(fault_injection.freeze, world, node, for_ms))
         case FullDisk(node, _, for_ms):
-            world.at(at, partial(hazards.fill_disk, world, node, full=True))
+            world.at(at, partial(fault_injection.fill_disk, world, node, full=True))
             if for_ms:
-                world.at(at + for_ms, partial(hazards.fill_disk, world, node, full=False))
+                world.at(at + for_ms, partial(fault_injection.fill_disk, world, node, full=False))
         case MissingDisk(node, _, for_ms):
-            world.at(at, partial(world.note, node, hazards.DiskMissing(is_missing=True, is_lost=not for_ms)))
+            world.at(at, partial(world.note, node, fault_injection.DiskMissing(is_missing=True, is_lost=not for_ms)))
             if for_ms:
-                world.at(at + for_ms, partial(world.note, node, hazards.DiskMissing(is_missing=False)))
+                world.at(at + for_ms, partial(world.note, node, fault_injection.DiskMissing(is_missing=False)))
         case RottenDisk(node, _, share):
-            world.at(at, partial(world.note, node, hazards.DiskRots(share)))
+            world.at(at, partial(world.note, node, fault_injection.DiskRots(share)))
         case Slow(nodes, _, latency_ms, for_ms):
-            world.at(at, partial(hazards.slow, world, nodes, latency_ms))
+            world.at(at, partial(fault_injection.slow, world, nodes, latency_ms))
             if for_ms:
-                world.at(at + for_ms, partial(hazards.slow, world, nodes, -latency_ms))
+                world.at(at + for_ms, partial(fault_injection.slow, world, nodes, -latency_ms))
         case StepClock(node, _, delta_ms):
-            world.at(at, partial(hazards.step_clock, world, node, delta_ms))
+            world.at(at, partial(fault_injection.step_clock, world, node, delta_ms))
         case DriftClock(node, _, ppm):
-            world.at(at, partial(hazards.drift_clock, world, node, ppm))
+            world.at(at, partial(fault_injection.drift_clock, world, node, ppm))
         case Cut(name, _, sources, targets, for_ms):
-            world.at(at, partial(hazards.cut, world, name, sources, targets))
+            world.at(at, partial(fault_injection.cut, world, name, sources, targets))
             if for_ms:
-                world.at(at + for_ms, partial(hazards.heal, world, name))
+                world.at(at + for_ms, partial(fault_injection.heal, world, name))
         case Heal(name):
-            world.at(at, partial(hazards.heal, world, name))
+            world.at(at, partial(fault_injection.heal, world, name))
         case MassRestart() | Churn() | Gone():
             raise AssertionError("expanded before it is scheduled")
 

@@ -9,7 +9,7 @@ What happens within one millisecond happens in the order in which it was schedul
 node, kind of event, sender and frame of everything handled: two runs are the same run when it agrees.
 
 A full disk stops a node in the step that persists, with none of that step's sends released (`Stopped`); a machine that
-raises ends the whole run (`MachineRaised`). Everything else that may go wrong is in netsim.engine.hazards.
+raises ends the whole run (`StateMachineError`). Everything else that may go wrong is in netsim.engine.fault_injection.
 """
 
 import gc
@@ -22,9 +22,10 @@ from typing import Any, Final, NamedTuple
 
 from blake3 import blake3
 
+from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
-from netsim.engine.agenda import Agenda, Entry
 from netsim.engine.circuits import Circuits
+from netsim.engine.event_queue import Agenda, Entry
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.nodes import Call, Life, Make, Node, Pipe, Step
 from netsim.engine.seeds import derive
@@ -77,7 +78,7 @@ class Started(NamedTuple):
     life: int
 
 
-class MachineRaised(Exception):
+class StateMachineError(LucidError):
     """A machine raised an exception, which no input may bring it to; the cause is the exception itself.
 
     Node -1 is the simulation: the world, a check or a measure.
@@ -320,12 +321,12 @@ class World:
         elif type(entry[2]) is Pipe:
             self.circuits.accept(entry[2])  # which refuses, and lets the other side find out
 
-    def _raised(self, error: Exception, entry: Entry) -> MachineRaised:
+    def _raised(self, error: Exception, entry: Entry) -> StateMachineError:
         node, event, _ = entry
         if node is None:  # a call: a start, or something of ours or of a check's
             name = getattr(getattr(event, "func", event), "__qualname__", "a call")
-            return MachineRaised(self.now, self._acting, name, error)
-        return MachineRaised(self.now, node.index, type(event).__name__, error)
+            return StateMachineError(self.now, self._acting, name, error)
+        return StateMachineError(self.now, node.index, type(event).__name__, error)
 
     def _hash_codes(self) -> None:
         self._codes_hash.update(array("q", self._codes).tobytes())
@@ -430,3 +431,7 @@ class World:
         actions = handle(now, event)
         node.cpu_ns += cpu_ns() - begun
         return actions
+
+
+# Names of earlier releases.
+MachineRaised = StateMachineError

@@ -20,7 +20,7 @@ from heapq import nsmallest
 from random import Random
 from typing import Final, TypeAlias
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.signing import KeyPair
 from netsim.engine.seeds import derive
@@ -193,7 +193,7 @@ class Intruder:
         for peer in decode_kad(frame).closer:
             try:
                 self._hear_of(node_id(peer.id))
-            except Malformed:
+            except MalformedError:
                 continue
         return []
 

@@ -20,11 +20,11 @@ from netsim.engine.links import QUANTILE_BITS, exponential
 from netsim.engine.nodes import Call, Node
 from netsim.engine.seeds import derive
 from netsim.engine.world import Started, World
-from netsim.peers.measures import ENTRY_LIFE_MS, Measures
+from netsim.peers.metrics import ENTRY_LIFE_MS, Measures
 from node.overlay.feeds.advert import Advert, read_advert, write_advert
 from node.overlay.feeds.entries import LogName, written
 from node.overlay.feeds.own_log import Append
-from node.overlay.kademlia import meeting_place
+from node.overlay.kademlia import rendezvous
 from node.overlay.kademlia.queries import ValueFound, ValuePut
 from node.overlay.peer import Peer
 
@@ -124,23 +124,23 @@ class Desktops:
         if world.now >= visit.ends:
             return
         address, now = self._address(host), host.now(world.now)
-        if host.up and meeting_place.is_due(visit.said, address, now):
+        if host.up and rendezvous.is_due(visit.said, address, now):
 
             def done(call: Call) -> None:
                 if isinstance(call.result, ValuePut) and call.result.stored:
                     visit.said = address, now
 
             keys = self._keys_of(world.seed, host.index)
-            world.command(host.index, meeting_place.told(keys, NO_NETWORK, visit.session, address, now), done)
+            world.command(host.index, rendezvous.told(keys, NO_NETWORK, visit.session, address, now), done)
         if visit.met_at:
-            self.counted.sat_ms += meeting_place.LOOK_MS
+            self.counted.sat_ms += rendezvous.LOOK_MS
             lives = self.world.links.life_ms
             is_there = host.up and visit.met_at == address  # else he dials in vain, and asks where the host is now
-            if not is_there or (lives and self._draw.randrange(lives) < meeting_place.LOOK_MS):
+            if not is_there or (lives and self._draw.randrange(lives) < rendezvous.LOOK_MS):
                 self.counted.broken += 1
             if not is_there:
                 self._lose(visit)
-        world.at(world.now + meeting_place.LOOK_MS, lambda: self._tend(visit))
+        world.at(world.now + rendezvous.LOOK_MS, lambda: self._tend(visit))
 
     def _advertise(self, host: Node) -> None:
         """Have a node say in the directory where it is met, as every node does when it begins."""
@@ -167,12 +167,12 @@ class Desktops:
             self._arrive(visit, by_directory=True)
             return
         world.at(world.now + TRY_MS, lambda: self._seek(visit))
-        if world.now - visit.asked < meeting_place.SOUGHT_MS:
+        if world.now - visit.asked < rendezvous.SOUGHT_MS:
             return
         visit.asked = asked = world.now
 
         def done(call: Call) -> None:
-            is_there = host.up and meeting_place.found(call.result) == self._address(host)
+            is_there = host.up and rendezvous.found(call.result) == self._address(host)
             settled = asked - max(self._began[host.index], self.measures.begun) > SETTLED_MS
             if isinstance(call.result, ValueFound) and host.up and settled:
                 self.counted.settled += 1
@@ -180,7 +180,7 @@ class Desktops:
             if is_there and not visit.met_at:
                 self._arrive(visit, by_directory=False)
 
-        world.command(visit.guest.index, meeting_place.sought(host.id, visit.session), done)
+        world.command(visit.guest.index, rendezvous.sought(host.id, visit.session), done)
 
     def _arrive(self, visit: _Visit, *, by_directory: bool) -> None:
         now = self.world.now

@@ -7,7 +7,7 @@ from typing import Final
 from consensus.ids import NodeId
 from netsim.engine.checks import Check, Report
 from netsim.engine.world import World
-from netsim.peers.measures import Measures
+from netsim.peers.metrics import Measures
 from node.overlay.peer import Blocked
 
 KEPT_TIMES: Final = 4

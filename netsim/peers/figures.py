@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from netsim.peers.measures import LATENCY_STEP_MS, LookUp, Measures
+from netsim.peers.metrics import LATENCY_STEP_MS, LookUp, Measures
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 
 WINDOWS: Final = 12

@@ -6,7 +6,7 @@ neighbour is left, and everybody pays for it: a message crosses nearly every lin
 
 from collections.abc import Sequence
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.signing import KeyPair
 from netsim.engine.verify import CachedVerify
@@ -38,7 +38,7 @@ class Flood:
         """Pass on what is new and signed."""
         try:
             messages = decode_rpc(event.frame).publish
-        except Malformed:
+        except MalformedError:
             return []
         new = [
             one

@@ -8,8 +8,8 @@ from typing import Any, Final
 from netsim.catalogue import named
 from netsim.peers.adversaries import Intruder
 from netsim.peers.figures import overlay_figures
-from netsim.peers.measures import LATENCY_STEP_MS, Measures
-from netsim.peers.stage import Stage
+from netsim.peers.metrics import LATENCY_STEP_MS, Measures
+from netsim.peers.setup import Stage
 from netsim.results.chart import Figure
 from netsim.results.run import Run, capitalised, outcome, told
 

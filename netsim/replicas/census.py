@@ -24,7 +24,7 @@ from typing import Any, Final
 from consensus.ids import Digest
 from consensus.replicas.placement import REPLICAS
 from netsim.engine.world import World
-from netsim.replicas.liars import SERVED, SHOWN, THROWN
+from netsim.replicas.adversaries import SERVED, SHOWN, THROWN
 from node.overlay.machine import Rejected
 from node.overlay.replicas.custody import (
     Challenged,

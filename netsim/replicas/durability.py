@@ -6,7 +6,7 @@ Every node runs the daemon's replication (netsim.replicas.holder) on links that 
 hours. `departures` per cent of the holders leave within a month, each after an exponential lifetime, and a fresh one with
 an identity of its own joins at once; the registry tells of either at the next ERA. Nobody else is ever away, and no
 disk is lost or damaged, unless `away`, `disks`, `rot` or a plan of faults says so (netsim.replicas.population). `liars` per cent of the holders lie in ways that challenges find out, `withholders` per cent in one that
-they cannot (netsim.replicas.liars); 10 and 0 are assumptions. Owners hold nothing and never depart; `owners_online` per cent of them stay, the others leave when their
+they cannot (netsim.replicas.adversaries); 10 and 0 are assumptions. Owners hold nothing and never depart; `owners_online` per cent of them stay, the others leave when their
 chunks are placed. An owner that stays can encode every replica again, so its chunks cannot be lost.
 
 Source: docs/architecture.md, docs/protocol.md §4.
@@ -15,15 +15,16 @@ Source: docs/architecture.md, docs/protocol.md §4.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from consensus.errors import LucidError
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS
-from netsim import law
+from netsim import network_rules
 from netsim.engine.checks import Broken, Check, FaultsTook, Report, TimeForward
-from netsim.engine.tape import Recipe
+from netsim.engine.replay import Recipe
 from netsim.engine.world import World
+from netsim.replicas.adversaries import LIARS_MAX, SERVED, SHOWN, TURN_MS, LyingDisk
 from netsim.replicas.census import Census, poisson_bounds
 from netsim.replicas.holder import replica
-from netsim.replicas.liars import LIARS_MAX, SERVED, SHOWN, TURN_MS, LyingDisk
 from netsim.replicas.population import PLACING_MS, KeySource, Population
 from node.overlay.replicas.custody import HOUR_MS, Challenged, ReplicateLimits, Stored
 
@@ -33,7 +34,7 @@ MENDING_MS: Final = 24 * HOUR_MS
 """What finding the next holder and copying may take on top of noticing."""
 
 
-class Senseless(Exception):
+class InvalidOptionsError(LucidError):
     """These options make no world; the sentence says which, and what they may be."""
 
 
@@ -182,22 +183,28 @@ def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
     if 2 * every > max(2, options["repair_h"]):
         wrong.append(f"challenge_h is {every}: two challenges have to fit into the repair time")
     if any(wrong):
-        raise Senseless("; ".join(filter(None, wrong)))
-    return law.limits_of(law.law_of(options), challenge_hours=every, repair_hours=options["repair_h"])
+        raise InvalidOptionsError("; ".join(filter(None, wrong)))
+    return network_rules.limits_of(
+        network_rules.law_of(options), challenge_hours=every, repair_hours=options["repair_h"]
+    )
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | None = None) -> DurabilityStage:
     """The world of a recipe with everything scheduled; real signatures when keys are given. Raises Senseless."""
     options = {key: int(value) for key, value in recipe.options}
     if recipe.nodes < REPLICAS + 1:
-        raise Senseless(f"{recipe.nodes} nodes cannot replace one of {REPLICAS} holders: {REPLICAS + 1} are the least")
+        raise InvalidOptionsError(
+            f"{recipe.nodes} nodes cannot replace one of {REPLICAS} holders: {REPLICAS + 1} are the least"
+        )
     limits = limits_of(options)
     for sort in ("liars", "withholders"):
         if 0 < recipe.nodes * options[sort] < 100:
-            raise Senseless(f"{options[sort]} per cent of {recipe.nodes} nodes are no {sort}; 0 stands for none")
+            raise InvalidOptionsError(
+                f"{options[sort]} per cent of {recipe.nodes} nodes are no {sort}; 0 stands for none"
+            )
     everybody = Population(recipe.seed, options, limits, keys)
     if recipe.duration_ms < everybody.settled_ms + 2 * HOUR_MS:
-        raise Senseless(
+        raise InvalidOptionsError(
             f"with liars it takes {everybody.settled_ms // HOUR_MS + 2} hours at least, to place and to find out"
         )
     everybody.settle(recipe.nodes, recorded)

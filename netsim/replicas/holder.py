@@ -46,7 +46,7 @@ def corrupted(data: bytes) -> bytes:
 
 
 class Disk(dict[Digest, bytes]):
-    """Replicas by their roots, on a host that is true; netsim.replicas.liars has others."""
+    """Replicas by their roots, on a host that is true; netsim.replicas.adversaries has others."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -3,7 +3,7 @@
 A holder lives exponentially long, and a fresh one with an identity of its own joins in the millisecond in which it departs;
 the registry tells of either at the next ERA. Owners hold nothing and never depart: they place their chunks and stay, or
 go away when that is done. Of all holders that are ever born, `liars` and `withholders` per cent have a host that lies
-(netsim.replicas.liars); the liars are half of either kind that a challenge finds out.
+(netsim.replicas.adversaries); the liars are half of either kind that a challenge finds out.
 
 Holders are away for `away` per cent of the time, two hours in the mean; of their disks `disks` per cent fail within a year and are
 replaced by empty ones, and of 10,000 replicas `rot` are damaged. What a plan of faults does to a holder comes on top: one that is
@@ -21,17 +21,17 @@ from blake3 import blake3
 from consensus.ids import Digest, NodeId
 from consensus.merkle import segment_root
 from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
-from netsim.engine import hazards
+from netsim.engine import fault_injection
+from netsim.engine.fault_types import Crash
 from netsim.engine.faults import Plan, apply, restarts
 from netsim.engine.links import LinkModel
-from netsim.engine.mishaps import Crash
 from netsim.engine.nodes import Node
 from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import Started, Stopped, World
+from netsim.replicas.adversaries import Fickle, Forgetful, LyingDisk, Withholder, lot
 from netsim.replicas.census import YEAR_MS, Census
 from netsim.replicas.holder import Arrive, Disk, Enter, Keeper, Seal, Strike, replica, unsealed
-from netsim.replicas.liars import Fickle, Forgetful, LyingDisk, Withholder, lot
 from node.overlay.machine import Command, Machine, Verify
 from node.overlay.replicas.custody import HOUR_MS, Fetch, Place, ReplicateLimits, Signs
 from node.overlay.replicas.register import ERAS_KEPT
@@ -101,10 +101,10 @@ class Population:
         self.census = Census(world, world.now, lifetime_ms(self.options["departures"]))
         world.on_fact(Started, lambda _now, node, _fact: self._greet(world.nodes[node]))
         world.on_fact(Fetch, lambda _now, node, fact: self._fetch(world.nodes[node], fact))
-        for kind in (Started, Stopped, hazards.Crashed, hazards.ReachChanged):
+        for kind in (Started, Stopped, fault_injection.Crashed, fault_injection.ReachChanged):
             world.on_fact(kind, lambda _now, node, _fact: self._reach_changed(node))
-        world.on_fact(hazards.DiskMissing, lambda _now, node, fact: self._disk_missing(node, fact))
-        world.on_fact(hazards.DiskRots, lambda _now, node, fact: self._disk_rots(node, fact.share))
+        world.on_fact(fault_injection.DiskMissing, lambda _now, node, fact: self._disk_missing(node, fact))
+        world.on_fact(fault_injection.DiskRots, lambda _now, node, fact: self._disk_rots(node, fact.share))
         for _ in range(nodes):
             self._add_holder()
         self._register()
@@ -226,10 +226,10 @@ class Population:
 
         def leave() -> None:
             self.returns.setdefault(index, []).append(end)
-            hazards.crash(self.world, index)
+            fault_injection.crash(self.world, index)
 
         def come_back() -> None:
-            hazards.restart(self.world, index)
+            fault_injection.restart(self.world, index)
             if index in self.holders:
                 self._go_away(index, rng, up_ms)
 
@@ -302,7 +302,7 @@ class Population:
             other.handle is not None and other is not node and reachable(other, node) for other in self.world.nodes
         )
 
-    def _disk_missing(self, index: int, fact: hazards.DiskMissing) -> None:
+    def _disk_missing(self, index: int, fact: fault_injection.DiskMissing) -> None:
         if index not in self.holders:
             return
         self.disks[self.world.nodes[index].id].is_missing = fact.is_missing

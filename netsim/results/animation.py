@@ -9,7 +9,7 @@ too many nodes likewise, and what is told says so.
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from netsim.engine.hazards import Crashed, ReachChanged
+from netsim.engine.fault_injection import Crashed, ReachChanged
 from netsim.engine.nodes import Node, Pipe
 from netsim.engine.world import Started, Stopped, World
 from node.overlay.machine import Received

@@ -19,10 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from netsim.kinds import kind_of
+from consensus.errors import LucidError
 from netsim.results.comparison import is_counter, leaves
 from netsim.results.lines import Said, SaidTable, lines_of
 from netsim.results.significance import Estimate, estimate
+from netsim.scenario_kinds import kind_of
 
 FILE: Final = "seeds.json"
 PROGRESS: Final = re.compile(r"(\d+\.\d) %\n")
@@ -32,7 +33,7 @@ MACHINE: Final = frozenset({"wall_s", "cpu_s", "peak_mb", "events_per_s"})
 """Figures that are the machine's: no two runs have the same."""
 
 
-class SeedFailed(Exception):
+class SeedFailedError(LucidError):
     """A run came to no result; the sentence says which, and what it said."""
 
 
@@ -87,7 +88,7 @@ def play(
             return None
         if process.returncode > 1 or not lines:
             told = "".join(complained).strip() or "it said nothing"
-            raise SeedFailed(f"seed {seed} ended with {process.returncode}: {told}")
+            raise SeedFailedError(f"seed {seed} ended with {process.returncode}: {told}")
         found: Mapping[str, Any] = json.loads(lines[-1])
         return found
 
@@ -104,7 +105,7 @@ def play(
         except KeyboardInterrupt:
             stop()
             found = [future.result() if future.done() and future.exception() is None else None for future in futures]
-        except SeedFailed:
+        except SeedFailedError:
             stop()
             raise
     results = tuple(one for one in found if one is not None)

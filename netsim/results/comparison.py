@@ -1,6 +1,6 @@
 """Two runs side by side: what was run differently, and each figure with its ratio. A run is its result.json, or the folder of it.
 
-Where one side has several seeds (seeds.json) both are taken as such: netsim.results.versus tells differences from luck.
+Where one side has several seeds (seeds.json) both are taken as such: netsim.results.batch_comparison tells differences from luck.
 
 Whatever number stands in both results is a figure, so a scenario's own numbers need no mention here. Counters (network, facts,
 rejected) that a result lacks were never moved and count as 0.
@@ -12,17 +12,18 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from netsim.catalogue import SCENARIOS, Unknown
+from consensus.errors import LucidError
+from netsim.catalogue import SCENARIOS, UnknownScenarioError
 from netsim.results.lines import SaidTable, spoken
-from node.input import contents
-from node.parsing import decoded
+from node.input_files import contents
+from node.value_parsers import decoded
 
 RESULT_BYTES_MAX: Final = 1 << 28
 COUNTERS: Final = ("network", "facts", "rejected")
 SETTINGS: Final = ("scenario", "seed", "nodes")
 
 
-class NoResult(Exception):
+class InvalidResultError(LucidError):
     """A file is not the result of a run; the sentence says which."""
 
 
@@ -54,11 +55,13 @@ def read(path: Path) -> dict[str, Any]:
     try:
         numbers = json.loads(decoded(contents(file, RESULT_BYTES_MAX, "result of a run")))
     except ValueError as error:
-        raise NoResult(f"{file} is not JSON: {error}") from error
+        raise InvalidResultError(f"{file} is not JSON: {error}") from error
     if isinstance(numbers, dict) and numbers.get("runs") and {"seeds", "figures"} <= numbers.keys():
         return numbers
     if not isinstance(numbers, dict) or not {*SETTINGS, "options", "digest", "virtual_s"} <= numbers.keys():
-        raise NoResult(f"{file} is not the result of a run: name a folder that `run --out` wrote, or its result.json")
+        raise InvalidResultError(
+            f"{file} is not the result of a run: name a folder that `run --out` wrote, or its result.json"
+        )
     return numbers
 
 
@@ -66,7 +69,7 @@ def one_kind(a: Mapping[str, Any], b: Mapping[str, Any]) -> None:
     """See that two results are of one kind of scenario; raises Unknown. Scenarios that are not known here are taken as they are."""
     kinds = [SCENARIOS[one["scenario"]].kind for one in (a, b) if one["scenario"] in SCENARIOS]
     if len(set(kinds)) > 1:
-        raise Unknown(
+        raise UnknownScenarioError(
             f"{a['scenario']} is of kind {kinds[0]} and {b['scenario']} of kind {kinds[1]}: what they measure cannot be compared"
         )
 

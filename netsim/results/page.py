@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from netsim.catalogue import named
-from netsim.explaining import explained, means
-from netsim.kinds import KINDS
+from netsim.explain import explained, means
 from netsim.results.batch import FILE, folder
 from netsim.results.chart import STYLE, Figure, read, svg
 from netsim.results.comparison import leaves, spell
 from netsim.results.lines import Said, SaidTable
 from netsim.results.run import capitalised
+from netsim.scenario_kinds import KINDS
 
 NAME: Final = "report.html"
 _HERE: Final = Path(__file__).parent

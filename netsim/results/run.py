@@ -9,9 +9,9 @@ from typing import Any, Protocol
 
 from netsim.engine.checks import Broken
 from netsim.engine.faults import described
-from netsim.engine.tape import Recipe
+from netsim.engine.replay import Recipe
 from netsim.engine.world import World
-from netsim.results import pictures
+from netsim.results import png
 from netsim.results.chart import Figure, svg
 from netsim.results.lines import Said
 
@@ -85,7 +85,7 @@ def drawn(folder: Path, figures: Sequence[Figure]) -> list[str]:
     """Draw figures into a folder, and return their names; raises OSError."""
     for figure in figures:
         (folder / f"{figure.name}.svg").write_text(svg(figure))
-    pictures.draw(folder, figures)
+    png.draw(folder, figures)
     return [figure.name for figure in figures]
 
 

@@ -18,9 +18,9 @@ from blake3 import blake3
 
 from consensus.ids import NodeId
 from consensus.params import PER_MILLE, LeaderRule
-from netsim.catalogue import MINUTE, Options, Unknown
-from netsim.engine.tape import Recipe
-from netsim.law import law_of
+from netsim.catalogue import MINUTE, Options, UnknownScenarioError
+from netsim.engine.replay import Recipe
+from netsim.network_rules import law_of
 from netsim.results.significance import at_least
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rigs, share_of, sized
@@ -288,7 +288,7 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
     for percent in (options["share"],) if options["share"] else CARTELS:
         count = recipe.nodes * percent // 100
         if not count:
-            raise Unknown(f"{percent} per cent of {recipe.nodes} nodes are nobody")
+            raise UnknownScenarioError(f"{percent} per cent of {recipe.nodes} nodes are nobody")
         others, found = _others(recipe, recipe.nodes)
         real, times = options["real"], options["times"]
         own = tuple(Rig(rig.storage * real // 100, rig.relay * real // 100, rig.up) for rig in found[-count:])
@@ -342,25 +342,25 @@ def stage(recipe: Recipe) -> EconomyStage:
     """The worlds of a recipe, none of them played yet; raises Unknown for options that make none."""
     options = {key: int(value) for key, value in recipe.options}
     if recipe.plan.faults:
-        raise Unknown(f"{recipe.scenario} has no network that faults could happen to")
+        raise UnknownScenarioError(f"{recipe.scenario} has no network that faults could happen to")
     if options.get("share", 0) >= 100:
-        raise Unknown(f"share is {options['share']}: per cent, below 100")
+        raise UnknownScenarioError(f"share is {options['share']}: per cent, below 100")
     if options.get("rule", 0) > max(LeaderRule) or (
         recipe.scenario in {"poot-split", "poot-baseline"} and not options["rule"]
     ):
-        raise Unknown(f"rule is {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}")
+        raise UnknownScenarioError(f"rule is {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}")
     if options.get("stored_gb", 1) < 1 or options.get("away", 0) > 50:
-        raise Unknown("stored_gb is at least 1, and away at most 50 per cent")
+        raise UnknownScenarioError("stored_gb is at least 1, and away at most 50 per cent")
     if options.get("identities", 1) < 1:
-        raise Unknown("identities are at least 1")
+        raise UnknownScenarioError("identities are at least 1")
     if options["sessions"] * recipe.nodes > SESSIONS_MAX * 100:
-        raise Unknown(f"sessions are for every hundred nodes, and {SESSIONS_MAX:,} an HOUR in all at most")
+        raise UnknownScenarioError(f"sessions are for every hundred nodes, and {SESSIONS_MAX:,} an HOUR in all at most")
     cases = CASES[recipe.scenario](recipe, options)
     if "leader_rule" in options:
         cases = [case._replace(rule=LeaderRule(options["leader_rule"])) for case in cases]
     made = EconomyStage(recipe, cases)
     if made.slots <= made.begins:
-        raise Unknown(
+        raise UnknownScenarioError(
             f"work leads from slot {made.begins} on: {-(-(made.begins + 1) * made.law.slot_ms // MINUTE)} minutes at least"
         )
     return made

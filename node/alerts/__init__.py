@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from consensus.ids import Millis
 from node.config import Home
-from node.owner import in_name_of
+from node.ownership import in_name_of
 from pipeline import durable
 
 SAYS_MAX: Final = 2_000

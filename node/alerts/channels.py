@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
 from node.alerts import Alert, AlertState
-from node.exits import Unavailable, reason
+from node.exits import UnavailableError, reason
 from node.net.endpoints import Endpoint
 from node.settings import Config
 
@@ -46,13 +46,13 @@ class AlertFile:
             with open(fd, "r+b", buffering=0) as out:
                 about = os.fstat(fd)
                 if not stat.S_ISREG(about.st_mode):
-                    raise Unavailable(f"{self._file} is no plain file: name another one in alerts.file")
+                    raise UnavailableError(f"{self._file} is no plain file: name another one in alerts.file")
                 size = about.st_size
                 torn = size > 0 and os.pread(fd, 1, size - 1) != b"\n"  # by a full disk, or a power cut
                 out.write(b"\n" * torn + lines.encode("utf-8", "replace"))
                 os.fsync(fd)
         except OSError as error:
-            raise Unavailable(f"{self._file} takes no alerts: {reason(error)}") from error
+            raise UnavailableError(f"{self._file} takes no alerts: {reason(error)}") from error
         return self._file
 
 
@@ -77,9 +77,9 @@ class AlertWebhook:
             ):
                 status = response.status
         except HttpError as error:
-            raise Unavailable(f"{host}:{port} takes no alerts: {error}") from error
+            raise UnavailableError(f"{host}:{port} takes no alerts: {error}") from error
         if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{host}:{port} answers with {status}: see alerts.webhook in config.toml, and the receiver"
             )
         return f"{host}:{port}, which answered with {status}"

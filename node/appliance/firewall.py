@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from node.alerts.findings import Finding
 from node.appliance import service
-from node.appliance.findings import Finding
 from node.appliance.unit import FIREWALL, Reach, Service
 from node.config import Home
 from pipeline import durable

@@ -9,8 +9,8 @@ Source: the Tor Project's instructions for its Debian repository and for automat
 from shlex import quote
 from typing import Final
 
+from node.appliance.installed_versions import USUAL
 from node.appliance.recovery import GENERATED, SAVED
-from node.appliance.updates.versions import USUAL
 
 USER: Final = "lucid-node"
 HOME: Final = "/var/lib/lucid-node/home"

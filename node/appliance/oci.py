@@ -21,8 +21,8 @@ from hashlib import file_digest, sha256
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO, Final
 
-from node.appliance.updates.environment import compile_below
-from node.exits import Unavailable
+from node.appliance.venv import compile_below
+from node.exits import UnavailableError
 
 USER: Final = 65532
 HOME: Final = "/home/lucid"
@@ -64,7 +64,9 @@ def image(packages: Mapping[str, Path], python: str, out: BinaryIO) -> str:
 def _fill(root: Path, architecture: str, package: Path, python: str) -> None:
     """All files of the image, in a folder."""
     if shutil.which("mmdebstrap") is None:
-        raise Unavailable("mmdebstrap is not installed, which unpacks Debian's packages: apt-get install mmdebstrap")
+        raise UnavailableError(
+            "mmdebstrap is not installed, which unpacks Debian's packages: apt-get install mmdebstrap"
+        )
     root.mkdir()
     wanted = f"python{python},tor,util-linux,ca-certificates"
     command = ["mmdebstrap", "--quiet", "--variant=extract", f"--architectures={architecture}", f"--include={wanted}"]
@@ -76,7 +78,7 @@ def _fill(root: Path, architecture: str, package: Path, python: str) -> None:
                     _unpack(archive, entry, root, f"python{python}")
             said = made.stderr.read().decode(errors="replace").splitlines() if made.stderr else []
         if made.returncode:
-            raise Unavailable(f"{words[0]} failed: {' '.join(said[-1:])}")
+            raise UnavailableError(f"{words[0]} failed: {' '.join(said[-1:])}")
     for name, text in _ACCOUNTS.items():
         (root / name).parent.mkdir(exist_ok=True)
         (root / name).write_text(text)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
 
 SECTOR: Final = 512
 _TABLE: Final = 446
@@ -24,24 +24,26 @@ def boot_offset(image: Path) -> int:
         head = file.read(SECTOR)
     for magic, unpack in _PACKED.items():
         if head.startswith(magic):
-            raise Usage(f"{image} is packed: unpack it first, as by `{unpack} {image}`")
+            raise UsageError(f"{image} is packed: unpack it first, as by `{unpack} {image}`")
     if len(head) < SECTOR or head[510:] != b"\x55\xaa":
-        raise Usage(f"{image} is no image of a disk: name the .img file that a card would be written with")
+        raise UsageError(f"{image} is no image of a disk: name the .img file that a card would be written with")
     if head[54:57] == b"FAT" or head[82:85] == b"FAT":
         return 0
     for at in range(_TABLE, _TABLE + 64, 16):
         if head[at + 4] in _FAT:
             return int.from_bytes(head[at + 8 : at + 12], "little") * SECTOR
-    raise Usage(f"{image} has no partition that cloud-init's files could go to: take Ubuntu Server for Raspberry Pi")
+    raise UsageError(
+        f"{image} has no partition that cloud-init's files could go to: take Ubuntu Server for Raspberry Pi"
+    )
 
 
 def copy_into(image: Path, files: Sequence[Path]) -> None:
     """Put files into the boot partition, in place of those of their names; raises Usage, Unavailable, OSError."""
     place = f"{image}@@{boot_offset(image)}"
     if shutil.which("mcopy") is None:
-        raise Unavailable("mtools is not installed, which writes into images: apt-get install mtools")
+        raise UnavailableError("mtools is not installed, which writes into images: apt-get install mtools")
     done = subprocess.run(
         ["mcopy", "-o", "-i", place, *map(str, files), "::/"], capture_output=True, text=True, check=False
     )
     if done.returncode:
-        raise Unavailable(f"{image} could not be written to: {' '.join(done.stderr.split())}")
+        raise UnavailableError(f"{image} could not be written to: {' '.join(done.stderr.split())}")

@@ -12,14 +12,14 @@ from typing import Final, NamedTuple
 
 import consensus
 from node import mounts
+from node.appliance.installed_versions import Versions
 from node.appliance.unit import CLOCK, CLOCK_UNIT, CREDENTIAL, NAME, Reach, Service, unit
-from node.appliance.updates.versions import Versions
 from node.config import Home
-from node.exits import Unavailable, Usage
-from node.net.endpoints import BadEndpoint, parse_endpoint
+from node.exits import UnavailableError, UsageError
+from node.net.endpoints import BadEndpointError, parse_endpoint
+from node.network_spec.membership import joined
+from node.network_spec.network_file import Carrier
 from node.settings import Config
-from node.terms.joined import joined
-from node.terms.network_file import Carrier
 from pipeline import durable
 
 UNIT: Final = Path("/etc/systemd/system") / NAME
@@ -50,7 +50,7 @@ def account(home: Home, wanted: str | None) -> Account:
             found = pwd.getpwuid(home.path.stat().st_uid if home.path.exists() else os.getuid())
         return Account(found.pw_name, grp.getgrgid(found.pw_gid).gr_name)
     except KeyError:
-        raise Usage(
+        raise UsageError(
             f"this machine knows no user {wanted or 'that owns ' + str(home.path)}: name one with --user"
         ) from None
 
@@ -76,8 +76,8 @@ def _of_tor(config: Config) -> tuple[Reach, Path | None]:
         places.append(config.listen)
     try:
         endpoints = [parse_endpoint(text) for text in places if text]
-    except BadEndpoint as error:
-        raise Usage(f"[tor] in config.toml: {error}") from error
+    except BadEndpointError as error:
+        raise UsageError(f"[tor] in config.toml: {error}") from error
     if not all(isinstance(endpoint, Path) for endpoint in endpoints):
         return Reach.LOOPBACK, None
     return Reach.NONE, Path(config.tor_control or config.tor_socks)
@@ -113,14 +113,18 @@ def require_systemd() -> None:
     """Raises Unavailable where no service can be installed, with what to do instead."""
     instead = "`lucid-node service install --print` writes the unit for a machine that has it"
     if not BOOTED.exists():
-        raise Unavailable(
+        raise UnavailableError(
             f"systemd does not run this machine, so `lucid-node run` has to be started another way; {instead}"
         )
     words = run("systemctl", "--version").split()
     if int(words[1]) < VERSION_MIN:
-        raise Unavailable(f"systemd is of version {words[1]}, and the unit needs {VERSION_MIN} or newer; {instead}")
+        raise UnavailableError(
+            f"systemd is of version {words[1]}, and the unit needs {VERSION_MIN} or newer; {instead}"
+        )
     if os.geteuid() != 0:
-        raise Unavailable("only root may install a service: type the same with sudo, and name the home with --home")
+        raise UnavailableError(
+            "only root may install a service: type the same with sudo, and name the home with --home"
+        )
 
 
 def install(service: Service, passphrase: bytes | None) -> None:
@@ -130,7 +134,7 @@ def install(service: Service, passphrase: bytes | None) -> None:
     """
     owner = pwd.getpwnam(service.user).pw_uid
     if service.home.stat().st_uid != owner:
-        raise Usage(
+        raise UsageError(
             f"{service.home} does not belong to {service.user}: `chown -R {service.user} {service.home}`, or another --user"
         )
     text = unit(service)
@@ -142,7 +146,7 @@ def install(service: Service, passphrase: bytes | None) -> None:
         durable.replace(UNIT.with_name(CLOCK), CLOCK_UNIT.encode(), 0o644)
         durable.replace(UNIT, text.encode(), 0o644)
     except OSError as error:
-        raise Unavailable(f"{error.filename} cannot be written: {error.strerror}") from error
+        raise UnavailableError(f"{error.filename} cannot be written: {error.strerror}") from error
     run("systemctl", "daemon-reload")
     run("systemctl", "enable", NAME)
     # It may wait long for its turn, and a restart takes up a unit that has changed.
@@ -174,7 +178,7 @@ def uninstall() -> bool:
 def state() -> dict[str, str]:
     """What systemd says of the service, by the names of systemctl(1); raises Unavailable where there is no systemd."""
     if not BOOTED.exists():
-        raise Unavailable(
+        raise UnavailableError(
             "systemd does not run this machine, so there is no service: `lucid-node status` asks the daemon"
         )
     said = run("systemctl", "show", NAME, "--property", ",".join(_FACTS))
@@ -184,9 +188,9 @@ def state() -> dict[str, str]:
 def run(*command: str, typed: bytes = b"") -> str:
     """What a program of systemd's prints; raises Unavailable with its own last words."""
     if shutil.which(command[0]) is None:
-        raise Unavailable(f"{command[0]} is not installed: apt-get install systemd")
+        raise UnavailableError(f"{command[0]} is not installed: apt-get install systemd")
     done = subprocess.run(command, input=typed, capture_output=True, check=False)
     if done.returncode:
         last = (done.stderr or done.stdout).decode(errors="replace").strip().splitlines()[-1:]
-        raise Unavailable(f"`{' '.join(command)}` failed: {' '.join(last) or done.returncode}")
+        raise UnavailableError(f"`{' '.join(command)}` failed: {' '.join(last) or done.returncode}")
     return done.stdout.decode()

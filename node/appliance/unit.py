@@ -14,7 +14,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
-from node.exits import Usage
+from node.exits import UsageError
 
 NAME: Final = "lucid-node.service"
 FIREWALL: Final = "lucid-firewall.service"
@@ -83,7 +83,7 @@ class Service:
 def quoted(text: str) -> str:
     """A word of a unit's line, whatever its characters; raises Usage for those that no line can hold."""
     if not text.isprintable():
-        raise Usage(f"{text!r} has a character in it that no systemd unit can name: use another path")
+        raise UsageError(f"{text!r} has a character in it that no systemd unit can name: use another path")
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{escaped}"'
 
@@ -92,7 +92,7 @@ def unit(service: Service) -> str:
     """The unit's text; raises Usage for a home that a service cannot have."""
     home = service.home
     if any(home.is_relative_to(folder) for folder in EMPTIED):
-        raise Usage(f"{home} is emptied from time to time, and a service sees one of its own there: move the home")
+        raise UsageError(f"{home} is emptied from time to time, and a service sees one of its own there: move the home")
     command = [*service.command, "run", "--home", str(home)]
     words = " ".join(map(quoted, command))
     if service.credential is not None:

@@ -4,12 +4,12 @@ import os
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.backup.account import account_of
-from node.backup.known import KnownCopies
-from node.backup.places import Absent, BackupPlace
-from node.backup.series import Changed, CopySeries, read_sealed
+from node.backup.cache import KnownCopies
+from node.backup.last_run import account_of
+from node.backup.repository import CopySeries, ObjectChangedError, read_sealed
 from node.config import Home
-from node.exits import Unavailable
+from node.exits import UnavailableError
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
 
@@ -46,7 +46,7 @@ class DestinationKey:
         """Return the ID in a destination's marker, or None if the marker is missing or damaged."""
         try:
             return self.get(place, self.marker).hex()
-        except (Absent, Changed):
+        except (ObjectNotFoundError, ObjectChangedError):
             return None
 
 
@@ -65,7 +65,7 @@ def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopie
         expects_backups = bool(cached) and not is_replaced
     if expects_backups and not any(series.copies(place) for series in CopySeries.all_of(secrets)):
         if not init:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{place.title} has none of the snapshots that this home stored there, so nothing was written: mount "
                 "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
             )

@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
-from node.backup.places import Absent, BackupPlace
-from node.backup.rows import RECORD, Pieces, rows_in
-from node.backup.series import Changed, CopySeries, HomeCopy
+from consensus.encoding import MalformedError
+from node.backup.contents import RECORD, Pieces, rows_in
+from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
 from node.store.rows import decode, encode
 
 ENTRY, END = b"I", b"J"
@@ -63,9 +63,9 @@ def _entry(key: bytes, value: bytes) -> tuple[bytes, bytes] | None:
     try:
         session = decode(key[len(RECORD) :])[1]
     except (ValueError, IndexError) as error:
-        raise Malformed("a session's row has no valid key") from error
+        raise MalformedError("a session's row has no valid key") from error
     if not isinstance(session, bytes):
-        raise Malformed("a session's row has no valid key")
+        raise MalformedError("a session's row has no valid key")
     return session, blake3(value).digest(8) if key.startswith(_MANIFESTS) else b""
 
 
@@ -120,7 +120,7 @@ class Coverage:
         for digest in copy.pieces:
             try:
                 result = self._result(series, series.object_of(digest))
-            except Changed:
+            except ObjectChangedError:
                 unreadable += 1
                 continue
             is_covered &= result.is_covered
@@ -147,5 +147,5 @@ def fetch_piece(series: CopySeries, place: BackupPlace, name: str) -> bytes:
     """Fetch a piece. Raises Changed if it is damaged or missing."""
     try:
         return series.get(place, name)
-    except Absent:
-        raise Changed(name, place.title, "is missing") from None
+    except ObjectNotFoundError:
+        raise ObjectChangedError(name, place.title, "is missing") from None

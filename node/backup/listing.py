@@ -12,12 +12,12 @@ from typing import Final
 from blake3 import blake3
 
 from consensus.ids import Millis
-from node.backup.account import DAY_MS
+from node.backup.cache import KnownCopies
 from node.backup.digests import DigestTable
-from node.backup.known import KnownCopies
-from node.backup.places import BackupPlace, FolderPlace
-from node.backup.series import CopySeries
+from node.backup.last_run import DAY_MS
+from node.backup.repository import CopySeries
 from node.backup.workers import as_finished
+from node.objectstore.backends import BackupPlace, FolderPlace
 
 CACHED_MS: Final = 7 * DAY_MS
 SMALL_OBJECTS: Final = 1000

@@ -23,12 +23,12 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
+from node.backup.cache import KnownCopies
 from node.backup.destination import DestinationKey
-from node.backup.known import KnownCopies
-from node.backup.places import Absent, BackupPlace, DeleteRefusedError
-from node.backup.series import Changed
+from node.backup.repository import ObjectChangedError
 from node.console import moment
-from node.exits import Ended, Unavailable
+from node.exits import CommandError, UnavailableError
+from node.objectstore.backends import BackupPlace, DeleteRefusedError, ObjectNotFoundError
 
 RENEW_S: Final = 300.0
 STALE_MS: Final = 1_800_000
@@ -38,11 +38,11 @@ ATTEMPTS: Final = 3
 _NAME: Final = re.compile(r"([0-9a-f]{16})-(?:(read|write)-(\d{1,9})|released)")
 
 
-class LockedError(Unavailable):
+class LockedError(UnavailableError):
     """Another process holds a lock on the destination."""
 
 
-class LockLostError(Unavailable):
+class LockLostError(UnavailableError):
     """Another machine removed this process's lock."""
 
 
@@ -149,9 +149,9 @@ class DestinationLocks:
             return None  # an earlier run in this home, whose own lock we hold now
         try:
             holder = LockHolder(**json.loads(self._key.get(self._place, lock.objects[-1])))
-        except Absent:  # renewed or released just now
+        except ObjectNotFoundError:  # renewed or released just now
             return "another process"
-        except (Changed, Unavailable, ValueError, TypeError):
+        except (ObjectChangedError, UnavailableError, ValueError, TypeError):
             return None if self._is_unchanged(lock) else "a process whose lock cannot be read"
         if holder.system and holder.system == _system() and not _is_running(holder.pid):
             return None
@@ -178,7 +178,7 @@ class DestinationLocks:
         stop = threading.Event()
         renewer = threading.Thread(target=self._renew_until, args=(stop,), daemon=True)
         try:
-            with suppress(*([Ended] if mode == "read" else [])):
+            with suppress(*([CommandError] if mode == "read" else [])):
                 self._put(0)
                 renewer.start()
             yield
@@ -186,12 +186,12 @@ class DestinationLocks:
             stop.set()
             if renewer.is_alive():
                 renewer.join()
-                with suppress(Ended):  # a lock that stays behind becomes stale
+                with suppress(CommandError):  # a lock that stays behind becomes stale
                     self._remove(StoredLock(self._id, mode == "write", (self._name(self._number),), is_released=False))
 
     def _renew_until(self, stop: threading.Event) -> None:
         while not stop.wait(RENEW_S):
-            with suppress(Ended):  # the next `confirm` reports a lock that was lost
+            with suppress(CommandError):  # the next `confirm` reports a lock that was lost
                 self.renew()
 
     def renew(self) -> None:

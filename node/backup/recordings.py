@@ -6,24 +6,25 @@ from typing import Final
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import Digest
 from consensus.records import unpack
 from node import mounts
+from node.backup.contents import Pieces, file_key
 from node.backup.digests import DigestTable
-from node.backup.places import Absent, BackupPlace
-from node.backup.rows import Pieces, file_key
-from node.backup.series import OVERHEAD, Changed, CopySeries
+from node.backup.repository import OVERHEAD, CopySeries, ObjectChangedError
 from node.backup.workers import as_finished
 from node.config import Home
 from node.console import counted
 from node.exits import reason
-from node.sessions.deletions.deleted import DELETIONS
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import HOLDS, Row
 from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
 from node.store.reading import Reader
-from node.store.tiers import ChunksAway
+from node.store.tiers import ChunksUnavailableError
 from pipeline.proofs.manifest import Chunk
 
 FAULTS_MAX: Final = 100
@@ -47,7 +48,7 @@ class FaultReport:
         return sorted(self._messages) + ([f"and {counted(rest, 'more fault')}"] if rest else [])
 
 
-class UnreadableError(Exception):
+class UnreadableError(LucidError):
     """No source has an intact copy of a chunk."""
 
 
@@ -84,7 +85,7 @@ class RecordingBackup:
                 assert isinstance(key[0], bytes)
                 try:
                     yield key[0], unpack(Row, value).chunk
-                except Malformed:
+                except MalformedError:
                     yield key[0], None
 
     def survey(self, sessions: Container[bytes], *, wanted: bool) -> None:
@@ -180,7 +181,7 @@ class RecordingBackup:
         if file in self._chunk_files or (self._reader and self._reader.get("files", (file,)) is not None):
             return False
         from node.sessions.open_home import is_recording  # both load trio, which most backups do without
-        from node.sessions.strays import describe
+        from node.sessions.orphans import describe
 
         stray = describe(self._files, file)
         if stray is None or stray.session is None or is_recording(self._home.journals(stray.session)):
@@ -217,9 +218,9 @@ def _intact(file: Digest, sources: Iterable[Callable[[], bytes]]) -> bytes:
             if blake3(data := read()).digest() == file:
                 return data
             why = "is damaged: `lucid-node scrub` names its file and how to repair it"
-        except (KeyError, Absent):
+        except (KeyError, ObjectNotFoundError):
             why = "is gone"
-        except (ChunksAway, Changed) as error:
+        except (ChunksUnavailableError, ObjectChangedError) as error:
             why = f"cannot be read: {error}"
         except OSError as error:
             why = f"cannot be read: {reason(error)}"

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
+from node.backup.cache import KnownCopies
 from node.backup.inventory import Coverage
-from node.backup.known import KnownCopies
-from node.backup.places import BackupPlace
-from node.backup.series import Changed, CopySeries, HomeCopy
+from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
 from node.backup.workers import in_order
 from node.console import counted, moment
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
+from node.objectstore.backends import BackupPlace
 
 COMPARED_MAX: Final = 100
 """A restore compares this many of the newest snapshots session by session, and an older one only if it has more sessions than
@@ -57,7 +57,7 @@ class SnapshotCatalog:
             owner = self.series_of(name)
             try:
                 copy = owner.read(place, name) if known is None else known.read(owner, name)
-            except Changed:
+            except ObjectChangedError:
                 self.damaged[name] = sizes[name]
             else:
                 self.readable[name] = StoredSnapshot(owner, name, copy)
@@ -75,7 +75,7 @@ class SnapshotCatalog:
         """Return the names of the snapshots with an ID. Raises Usage if there is none."""
         found = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
         if not found:
-            raise Usage(f"{self.place.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
+            raise UsageError(f"{self.place.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
         return found
 
     def unreferenced(self, series: CopySeries, pieces: Iterable[str]) -> set[str]:
@@ -109,7 +109,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
     if len(catalog.names()) > 1:
         coverage, others = _uncovered(catalog, snapshots[0])
         if others:
-            with suppress(Changed):
+            with suppress(ObjectChangedError):
                 fuller = others[0][0]
                 its_coverage, beyond = _uncovered(catalog, fuller)
                 if not beyond:
@@ -129,9 +129,9 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
     return choice
 
 
-def no_snapshot(catalog: SnapshotCatalog) -> Unavailable:
+def no_snapshot(catalog: SnapshotCatalog) -> UnavailableError:
     """Return the error for a destination without a readable snapshot."""
-    return Unavailable(
+    return UnavailableError(
         f"{catalog.place.title} has no {'intact ' if catalog.damaged else ''}snapshot that these keys open: check that "
         "its disk is mounted, and that exported keys are newer than the last `keys rotate`"
     )
@@ -152,7 +152,7 @@ def _lost_with_damaged(catalog: SnapshotCatalog, coverage: Coverage) -> list[str
     """Report damaged snapshots whose pieces show sessions that the chosen snapshot lacks."""
     for series in dict.fromkeys(map(catalog.series_of, catalog.damaged)):
         for piece in sorted(catalog.unreferenced(series, series.objects(catalog.place, "pieces"))):
-            with suppress(Changed):
+            with suppress(ObjectChangedError):
                 if not coverage.covers_piece(series, piece):
                     return [
                         "a damaged snapshot had more sessions: `lucid-node restore --all` asks the network for them"

@@ -14,11 +14,11 @@ from typing import Final
 
 from blake3 import blake3
 
-from node.backup.places import Absent, BackupPlace
-from node.backup.series import READ_ATTEMPTS, CopySeries
-from node.exits import Unavailable, Usage
+from node.backup.repository import READ_ATTEMPTS, CopySeries
+from node.exits import UnavailableError, UsageError
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
 from node.wallet.passphrases import passphrase_of
-from node.wallet.vault import Secrets, WrongPassphrase, close, needs_passphrase, open_vault
+from node.wallet.vault import Secrets, WrongPassphraseError, close, needs_passphrase, open_vault
 
 _NAME: Final = re.compile(r"keys/[0-9a-f]{32}(?:-[0-9a-f]{16})?")
 
@@ -41,7 +41,7 @@ def vault_names(place: BackupPlace, prefix: str = "") -> list[str]:
 def has_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
     """Return whether the destination holds exactly this vault."""
     for name in (series.vault, _variant(series, vault)):
-        with suppress(Absent):
+        with suppress(ObjectNotFoundError):
             if any(place.get(name) == vault for _ in range(READ_ATTEMPTS)):
                 return True
     return False
@@ -54,7 +54,7 @@ def store_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
     if not has_vault(series, place, vault):
         place.put(_variant(series, vault) if place.names(series.vault) else series.vault, vault)
         if not has_vault(series, place, vault):
-            raise Unavailable(f"{place.title} does not return the key vault that was just stored there")
+            raise UnavailableError(f"{place.title} does not return the key vault that was just stored there")
     return True
 
 
@@ -78,7 +78,7 @@ def opened(
     newest = [one for one in found if not any(_supersedes(other.secrets, one.secrets) for other in found)]
     if len({one.series.name for one in newest}) > 1:
         names = ", ".join(sorted({one.series.name[:8] for one in newest}))
-        raise Usage(
+        raise UsageError(
             f"{place.title} has backups of several homes that this passphrase opens: name one with --of, {names}"
         )
     return max(newest, key=lambda one: len(one.secrets.former))
@@ -87,13 +87,13 @@ def opened(
 def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[OpenedSeries]:
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
-    failure: Exception = Usage(
+    failure: Exception = UsageError(
         f"{place.title} has no backup that a passphrase opens: check that its disk is mounted, or name exported keys with --keys"
     )
     for name in vault_names(place, wanted):
         if (data := _fetch(place, name)) is None:
-            if not isinstance(failure, WrongPassphrase):
-                failure = Unavailable(
+            if not isinstance(failure, WrongPassphraseError):
+                failure = UnavailableError(
                     f"the key vault {name} at {place.title} is damaged: name exported keys with --keys"
                 )
             continue
@@ -101,7 +101,7 @@ def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[O
             # Once a passphrase has opened one vault, nobody is asked again.
             phrase = phrase or passphrase_of(data, option, f"the backup {name.removeprefix('keys/')[:8]}")
             secrets = open_vault(data, phrase)
-        except WrongPassphrase as error:
+        except WrongPassphraseError as error:
             failure = error
         else:
             yield OpenedSeries(CopySeries.of(secrets), secrets, data)
@@ -112,7 +112,7 @@ def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[O
 def _fetch(place: BackupPlace, name: str) -> bytes | None:
     """Fetch a vault, or return None if the object is not one that a backup can have stored."""
     for _ in range(READ_ATTEMPTS):
-        with suppress(Usage, Absent):
+        with suppress(UsageError, ObjectNotFoundError):
             if needs_passphrase(data := place.get(name)):
                 return data
     return None

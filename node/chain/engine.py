@@ -15,19 +15,19 @@ from typing import Any, Final
 
 from consensus.blocks.block import FIRST, PAYLOAD_BYTES_MAX
 from consensus.blocks.payload import GRANT_GWEI, PayloadTerms
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE, SessionEvent, split, told
 from consensus.rewards.facts import NOBODY
-from node.chain import holders
+from node.chain import token_holders
 from node.chain.contract_calls import Closed, Headed, Opened, Order, mint, said
 from node.chain.execution import index
-from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayload
+from node.chain.execution.evm import Attributes, Evm, Executed, Grant, InvalidPayloadError
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.spelling import decoded
-from node.chain.execution.verbs import terms_from, wide
+from node.chain.execution.rlp_limits import decoded
+from node.chain.execution.worker_protocol import terms_from, wide
 from node.chain.jsonrpc.methods import Ethereum
-from node.chain.jsonrpc.views import RpcFault
+from node.chain.jsonrpc.views import RpcError
 from node.chain.session_calls import session_calls, session_state
 from node.chain.session_events import events_of
 
@@ -57,8 +57,8 @@ def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
             fields = decoded(one[1:]) if kind else one
             to, _, data = fields[_TO[kind] : _TO[kind] + 3]
             found.append((to, data))
-    except (Malformed, IndexError, TypeError, KeyError, ValueError) as error:
-        raise InvalidPayload(f"a payload that spells no block: {type(error).__name__}") from error
+    except (MalformedError, IndexError, TypeError, KeyError, ValueError) as error:
+        raise InvalidPayloadError(f"a payload that spells no block: {type(error).__name__}") from error
     return found
 
 
@@ -66,8 +66,8 @@ def _split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
     """The session events and the block of a payload; raises InvalidPayload."""
     try:
         return split(payload)
-    except Malformed as error:
-        raise InvalidPayload(str(error)) from error
+    except MalformedError as error:
+        raise InvalidPayloadError(str(error)) from error
 
 
 def _begins(calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bool:
@@ -96,9 +96,9 @@ class Engine:
             "session_state": partial(session_state, evm),
             "session_calls": partial(session_calls, evm),
             "rpc": self._rpc,
-            "between": partial(holders.between, evm),
-            "named_in": partial(holders.named_in, evm),
-            "balances": lambda name, *asked: holders.balances(evm, self._name(name), *asked),
+            "between": partial(token_holders.between, evm),
+            "named_in": partial(token_holders.named_in, evm),
+            "balances": lambda name, *asked: token_holders.balances(evm, self._name(name), *asked),
         }
 
     def _name(self, name: bytes) -> Digest:
@@ -136,16 +136,18 @@ class Engine:
         asked, (events, block) = terms_from(terms), _split(payload)
         calls, wanted = calls_of(block), self._mint(asked)
         if not events and payload[:1] != self._kind(asked, calls, wanted):
-            raise InvalidPayload("a payload that says that something waited for it, or that nothing did, and is wrong")
+            raise InvalidPayloadError(
+                "a payload that says that something waited for it, or that nothing did, and is wrong"
+            )
         owes = wanted is not None and self._can_pay(asked, wanted)
         if owes and not _begins(calls, wanted):
-            raise InvalidPayload("a payload that does not begin with minting what its parent's block is worth")
+            raise InvalidPayloadError("a payload that does not begin with minting what its parent's block is worth")
 
         def judge(executed: Executed) -> None:
             if owes and not executed.receipts[0].ok:
-                raise InvalidPayload("a payload whose minting fails")
+                raise InvalidPayloadError("a payload whose minting fails")
             if events_of(executed) != events:
-                raise InvalidPayload("a payload that says something else of sessions than its contracts")
+                raise InvalidPayloadError("a payload that says something else of sessions than its contracts")
 
         says = attributes_of(asked, self._law)
         self._evm.execute(self._name(asked.parent), says, block, Digest(name), judge)
@@ -161,7 +163,7 @@ class Engine:
         self._ethereum.tags = {tag: self._name(name) for tag, name in tags.items()}
         try:
             return [0, json.dumps(self._ethereum.answer(method, json.loads(params))), None]
-        except RpcFault as fault:
+        except RpcError as fault:
             return [fault.code, fault.message, fault.data]
 
     def _follow(self, name: bytes) -> None:

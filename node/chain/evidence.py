@@ -12,8 +12,8 @@ from itertools import pairwise
 from typing import Annotated, ClassVar, Final, NamedTuple
 
 from consensus.blocks.block import BlockHeader, block_id
-from consensus.encoding import Malformed
-from consensus.history.proof import HEADER_ALONE, ChainProof, ChainVerdict, ProofWrong, TrustPoint, Verify, check
+from consensus.encoding import MalformedError
+from consensus.history.proof import HEADER_ALONE, ChainProof, ChainVerdict, InvalidProofError, TrustPoint, Verify, check
 from consensus.ids import Digest
 from consensus.records import Most, Size, unpack
 from node.chain.contract_calls import Closed, Headed, Opened, said
@@ -79,7 +79,7 @@ class AnchorVerdict(NamedTuple):
 def read_evidence(data: bytes) -> AnchorEvidence:
     """The evidence that data spells; raises Malformed. Nothing in it is looked at."""
     if len(data) > EVIDENCE_BYTES_MAX:
-        raise Malformed("evidence that is too long")
+        raise MalformedError("evidence that is too long")
     return unpack(AnchorEvidence, data)
 
 
@@ -90,7 +90,7 @@ def begun_at(evidence: AnchorEvidence, trust: TrustPoint) -> AnchorEvidence:
     """
     chain = evidence.chain
     if chain.finality is None or chain.finality.point.hour <= trust.hour:
-        raise ProofWrong("what it shows to be final is older than the checkpoint: check it from the genesis on")
+        raise InvalidProofError("what it shows to be final is older than the checkpoint: check it from the genesis on")
     later = [one for one in chain.hand_overs if one.finality.point.hour > trust.hour]
     from_there = replace(chain, trust_hour=trust.hour, trust_block=trust.block, hand_overs=tuple(later))
     return replace(evidence, chain=from_there)
@@ -129,7 +129,7 @@ def judge(
                 case _:
                     pass  # another session's, in the same transaction
     if opened is None:
-        raise Malformed("the anchors do not open this session")
+        raise MalformedError("the anchors do not open this session")
     return _verdict(verdict, trust, opened, dict(sorted(headed.items())), closed)
 
 
@@ -139,11 +139,11 @@ def _told(
     """Where an anchor is and what it says."""
     header = headers.get(anchor.block)
     if header is None:
-        raise Malformed("an anchor in a block that the proof does not lead through")
+        raise MalformedError("an anchor in a block that the proof does not lead through")
     fields = header_fields(anchor.header, header.payload)
     time_s = int.from_bytes(fields[TIMESTAMP], "big")
     if time_s != law.time_of(header.slot):
-        raise Malformed("an anchor in a payload of another time than its slot's")
+        raise MalformedError("an anchor in a payload of another time than its slot's")
     receipt = shown(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
     told = [found for log in receipt.logs if receipt.ok and (found := said(log)) is not None]
     return AnchoredAt(header.slot, anchor.block, time_s), told
@@ -156,20 +156,20 @@ def _check_opened(one: Opened, opening: Opening) -> None:
         opening.ephemeral,
         opening.policy,
     ):
-        raise Malformed("the chain opened this session with another owner, key or policy")
+        raise MalformedError("the chain opened this session with another owner, key or policy")
 
 
 def _check_headed(one: Headed, heads: Sequence[Signed], opening: Opening) -> None:
     if one.number >= len(heads) or identity(unpack(Head, heads[one.number].body), opening.network) != one.head:
-        raise Malformed(f"the chain has another head {one.number} than the records")
+        raise MalformedError(f"the chain has another head {one.number} than the records")
 
 
 def _check_closed(one: Closed, manifest: Manifest | None, opening: Opening) -> None:
     if manifest is None:
-        raise Malformed("the chain closed this session, and its records do not")
+        raise MalformedError("the chain closed this session, and its records do not")
     name = identity(manifest, opening.network)
     if (one.manifest, one.root, one.chunks, one.heads) != (name, manifest.root, manifest.chunk_count, manifest.heads):
-        raise Malformed("the chain closed this session with another manifest")
+        raise MalformedError("the chain closed this session with another manifest")
 
 
 def _verdict(

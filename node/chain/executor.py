@@ -12,21 +12,22 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from consensus.blocks.payload import PayloadTerms
+from consensus.errors import LucidError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import calldata
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.index import TransactionReceipt, read_receipts
 from node.chain.execution.transactions import Transaction, read
-from node.chain.execution.verbs import number_of, of_terms
 from node.chain.execution.view import Called
+from node.chain.execution.worker_protocol import number_of, of_terms
 from node.chain.outbox_rows import CLOSE
-from node.questions import Questions, VerbFault
+from node.worker_rpc import Questions, VerbFault
 
 FULL_S: Final = 5.0
 """How often a full disk is tried again."""
 
 
-class PayloadRefused(Exception):
+class PayloadRefusedError(LucidError):
     """The payload breaks a rule, which the sentence names."""
 
 
@@ -109,7 +110,7 @@ class Executor(Questions):
             case VerbFault.NONE:
                 return result
             case VerbFault.INVALID:
-                raise PayloadRefused(result)
+                raise PayloadRefusedError(result)
             case VerbFault.UNKNOWN:
                 raise KeyError(result)
             case _:

@@ -15,9 +15,9 @@ from eth_abi.abi import decode
 from consensus.ids import Address, Digest, keccak256
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import PLACES, artefact
-from node.chain.execution.verbs import number_of
 from node.chain.execution.view import Called
-from node.exits import Unavailable
+from node.chain.execution.worker_protocol import number_of
+from node.exits import UnavailableError
 
 VOTING: Final = 2_160
 DELAY: Final = 1_440
@@ -151,7 +151,7 @@ async def proposals(chain: LogSource, height: int) -> list[Proposal]:
     }
     code, found, *_ = await chain.rpc("eth_getLogs", json.dumps([wanted]))
     if code:
-        raise Unavailable(f"the chain does not tell its proposals: {found}")
+        raise UnavailableError(f"the chain does not tell its proposals: {found}")
     return [
         read_proposal([bytes.fromhex(word[2:]) for word in log["topics"]], bytes.fromhex(log["data"][2:]))
         for log in json.loads(found)

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Mapping
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import Address
 from node.chain.execution.genesis import GAS_LIMIT
 from node.chain.execution.transactions import Transaction
@@ -28,7 +29,7 @@ BLOCK_BYTES: Final = 250_000
 """Of transactions: a payload has 400,000 bytes (consensus/blocks/block), and its session events are half as long as they are at the most."""
 
 
-class Known(Exception):
+class DuplicateTransactionError(LucidError):
     """A transaction that is here already."""
 
 
@@ -76,23 +77,25 @@ class Mempool:
     def take(self, one: Transaction, data: bytes) -> None:
         """One more. Raises Known for one that is here, Malformed for one that cannot be kept, with the reason."""
         if one.hash in self._hashes:
-            raise Known
+            raise DuplicateTransactionError
         nonce, wei = self._accounts.get(one.sender, (0, 0))
         if one.sender in self._accounts:
             if one.nonce < nonce:
-                raise Malformed(f"nonce too low: next nonce {nonce}, tx nonce {one.nonce}")
+                raise MalformedError(f"nonce too low: next nonce {nonce}, tx nonce {one.nonce}")
             if one.nonce > nonce + AHEAD_MOST:
-                raise Malformed(f"nonce too high: next nonce {nonce}, tx nonce {one.nonce}, which is too far ahead")
+                raise MalformedError(
+                    f"nonce too high: next nonce {nonce}, tx nonce {one.nonce}, which is too far ahead"
+                )
             if one.cost > wei:
-                raise Malformed(f"insufficient funds for gas * price + value: balance {wei}, tx cost {one.cost}")
+                raise MalformedError(f"insufficient funds for gas * price + value: balance {wei}, tx cost {one.cost}")
         mine = self._waiting.setdefault(one.sender, {})
         before = mine.get(one.nonce)
         if before is not None and not _is_better(one, before[0]):
-            raise Malformed(f"replacement transaction underpriced: to replace it give {BUMP_PERCENT} % more")
+            raise MalformedError(f"replacement transaction underpriced: to replace it give {BUMP_PERCENT} % more")
         if before is None and len(mine) >= ACCOUNT_MOST:
             last = max(mine)
             if one.nonce > last:
-                raise Malformed(f"account limit exceeded: {ACCOUNT_MOST} transactions of it wait already")
+                raise MalformedError(f"account limit exceeded: {ACCOUNT_MOST} transactions of it wait already")
             self._drop(one.sender, last)
         if before is not None:
             self._drop(one.sender, one.nonce)

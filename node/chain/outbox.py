@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Protocol
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, Millis
 from consensus.records import pack
 from node.chain.contract_calls import Order, pay
@@ -26,7 +26,7 @@ from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import FEE_WEI, TIP_WEI, Transaction, hash_of, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.final_calls import FinalCall, FinalCalls, is_of_session
-from node.chain.mempool import Known
+from node.chain.mempool import DuplicateTransactionError
 from node.chain.outbox_rows import EARLIER_MAX, OUTBOX, WantedCall, read_wanted
 from node.log import EventLog
 from node.secp256k1 import address_of
@@ -334,9 +334,9 @@ class Outbox:
         if not self._chain.waits(hash_of(signed)):
             try:
                 await self._chain.submit(signed)
-            except Known:
+            except DuplicateTransactionError:
                 pass
-            except Malformed as error:
+            except MalformedError as error:
                 self._log.debug("call.waits", key="/".join(map(_word, key)), reason=str(error))
                 return False
         return True

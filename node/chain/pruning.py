@@ -12,14 +12,14 @@ from typing import Final, NamedTuple
 
 import rlp
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, keccak256
 from node.chain.execution import index
 from node.chain.execution.accounts import STATE_ROOT, rows_below
 from node.chain.execution.evm import Evm
 from node.chain.execution.receipts import header_fields
-from node.chain.execution.spelling import decoded
-from node.chain.holders import GIVEN, named_in
+from node.chain.execution.rlp_limits import decoded
+from node.chain.token_holders import GIVEN, named_in
 from node.store.chainrows import LmdbRows
 
 SLICE_S: Final = 0.02
@@ -89,7 +89,7 @@ class Pruning:
             self._finish()
         except (
             OSError,
-            Malformed,
+            MalformedError,
             KeyError,
         ):  # a full disk, or damage: everything stays, and the next HOUR tries again
             self._rows.drop_successor()

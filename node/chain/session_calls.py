@@ -15,10 +15,10 @@ from node.chain.contract_calls import Closed, Headed, Opened, calldata, said, to
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import read_receipts, receipts_key
-from node.chain.execution.spelling import decoded
-from node.chain.execution.verbs import number_of
-from node.chain.holders import between
+from node.chain.execution.rlp_limits import decoded
+from node.chain.execution.worker_protocol import number_of
 from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
+from node.chain.token_holders import between
 
 PAGE_BLOCKS: Final = 2_000
 """Looked through at once, so that blocks that come meanwhile wait for a moment alone."""

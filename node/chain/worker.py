@@ -12,11 +12,11 @@ from select import select
 from typing import Any
 
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, InvalidPayload
+from node.chain.execution.evm import Evm, InvalidPayloadError
 from node.chain.execution.genesis import ChainLaw
 from node.chain.pruning import Pruning
-from node.questions import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 from node.store.chainrows import open_rows
+from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, read
 
 
 def answer(engine: Engine, question: list[Any]) -> list[Any]:
@@ -24,7 +24,7 @@ def answer(engine: Engine, question: list[Any]) -> list[Any]:
     number, verb, *arguments = question
     try:
         return [number, VerbFault.NONE, engine.verbs[verb](*arguments)]
-    except InvalidPayload as error:
+    except InvalidPayloadError as error:
         return [number, VerbFault.INVALID, str(error)]
     except KeyError as error:
         return [number, VerbFault.UNKNOWN, str(error)]

@@ -12,14 +12,14 @@ from consensus.records import pack
 from node.commands.recover import now
 from node.config import Home
 from node.console import Console, moment
-from node.exits import DONE, Refuted, Usage
-from node.hosting.agreements import CHECK_INTERVAL_S, Agreements, GuestAgreement, SignedAgreement
-from node.hosting.invitation import Invitation
-from node.hosting.passage import Asked, passage, where
-from node.hosting.reentry import ASK_ANOTHER, agree, come_again
-from node.hosting.viewer import Agree
+from node.exits import DONE, CheckFailedError, UsageError
+from node.sharing.invitation import Invitation
+from node.sharing.reconnect import ASK_ANOTHER, agree, come_again
+from node.sharing.reconnect_grants import CHECK_INTERVAL_S, Agreements, GuestAgreement, SignedAgreement
+from node.sharing.tunnel import Asked, passage, where
+from node.sharing.viewer import Agree
 from node.wallet.passphrases import passphrase_from_others
-from node.wallet.phrase import new_phrase, pair
+from node.wallet.reconnect_phrase import new_phrase, pair
 from pipeline.proofs.manifest import Role
 
 
@@ -76,7 +76,7 @@ def _chosen(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement:
     found = [one for one, other in zip(kept, others, strict=True) if other.startswith(wanted)]
     if len(found) != 1:
         many = f"{len(found)} agreements are" if found else "no agreement is"
-        raise Usage(f"{many} with {text or 'somebody'}: name one by its number, as `lucid-node again` lists them")
+        raise UsageError(f"{many} with {text or 'somebody'}: name one by its number, as `lucid-node again` lists them")
     return found[0]
 
 
@@ -122,7 +122,9 @@ def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreem
     phrase = passphrase_from_others(args.passphrase_file, f"your agreement with {of.host.hex()[:12]}")
     both = pair(kept.key, phrase.decode(errors="replace"))
     if both.public != of.entry:
-        raise Refuted("this is not the phrase that you wrote down when you agreed to come again; nothing was sent")
+        raise CheckFailedError(
+            "this is not the phrase that you wrote down when you agreed to come again; nothing was sent"
+        )
 
     async def come() -> Invitation:
         async with passage(ask, {"node": of.host.hex(), "session": bytes(32).hex(), "again": True}) as door:

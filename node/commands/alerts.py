@@ -9,14 +9,14 @@ from typing import Final
 from consensus.ids import Millis
 from node.alerts import Alert, KeptAlert, Severity, kept
 from node.alerts.channels import AlertChannel, channels_of, facts
-from node.alerts.watched import watched
-from node.carrier import onions_by
+from node.alerts.state import watched
 from node.config import Home
 from node.console import Console, moment
-from node.control.metrics import alerting_rules
-from node.control.status import status_of
-from node.exits import DONE, UNAVAILABLE, Ended, Usage
+from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
+from node.health.metrics import alerting_rules
+from node.health.status import status_of
 from node.net.leaks import forbid_leaks
+from node.transport_setup import onions_by
 
 SHOWN: Final = 10
 
@@ -52,14 +52,14 @@ def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
     forbid_leaks()
     channels, came = _channels(home), dict[str, dict[str, object]]()
     if not channels:
-        raise Usage(f"there is no channel: name a file or a webhook under [alerts] in {home.settings}")
+        raise UsageError(f"there is no channel: name a file or a webhook under [alerts] in {home.settings}")
     says = "a test: this is where the node tells you what is wrong with it"
     alert = Alert("Test", says, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
     node = status_of(home).get("node") or ""
     for name, channel in channels.items():
         try:
             said, is_taken = channel.send([alert], node), True
-        except Ended as error:
+        except CommandError as error:
             said, is_taken = str(error), False
         came[name] = {"taken": is_taken, "says": said}
         console.say(f"{name}: {'taken by ' if is_taken else 'NOT TAKEN, '}{said}")

@@ -9,20 +9,20 @@ from pathlib import Path
 
 from consensus.ids import Millis
 from node.alerts import Alert, Severity, told
+from node.backup.cache import KnownCopies
+from node.backup.create import accounted, alone, wish_of
 from node.backup.destination import DestinationKey
-from node.backup.forgetting import forget
-from node.backup.known import KnownCopies
+from node.backup.forget import forget
 from node.backup.locks import DestinationLocks
-from node.backup.making import accounted, alone, wish_of
-from node.backup.places import BackupPlace, FolderPlace, place_at, warnings_of
-from node.backup.series import Changed, CopySeries
+from node.backup.repository import CopySeries, ObjectChangedError
 from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
 from node.backup.vaults import OpenedSeries, opened, vault_names
 from node.config import Home
 from node.console import Console, counted, moment, size
-from node.exits import DONE, NO, Unavailable, Usage
-from node.input import contents
+from node.exits import DONE, NO, UnavailableError, UsageError
+from node.input_files import contents
 from node.net.endpoints import Endpoint
+from node.objectstore.backends import BackupPlace, FolderPlace, place_at, warnings_of
 from node.settings import Config
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, close
@@ -54,7 +54,7 @@ def _at_place(command: Command) -> Callable[[argparse.Namespace, Home, Console],
 
 
 def _socks(home: Home, config: Config, console: Console, until: ExitStack) -> Endpoint:
-    from node.carrier import outside_meanwhile
+    from node.transport_setup import outside_meanwhile
 
     line = console.progress("tor")
     try:
@@ -124,7 +124,7 @@ def copies(args: argparse.Namespace, home: Home, console: Console, place: Backup
 @_at_place
 def restoring(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
     """`lucid-node backup restore`: exit 1 if the new home lacks recordings or sessions that it should have."""
-    from node.backup.restoring import restore
+    from node.backup.restore import restore
 
     del home
     found, target = _opened(args, place), Home(Path(args.folder).absolute())
@@ -159,12 +159,12 @@ def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) ->
     title = catalog.place.title
     if args.snapshot is not None:
         if (name := catalog.named(args.snapshot)[-1]) in catalog.damaged:
-            raise Changed(name, title)
+            raise ObjectChangedError(name, title)
         return RestoreChoice(catalog.readable[name])
     if args.at is not None:
         if earlier := [snapshot for snapshot in catalog.readable.values() if snapshot.copy.at < args.at]:
             return RestoreChoice(earlier[-1])
-        raise Unavailable(
+        raise UnavailableError(
             f"{title} has no snapshot from before that date: `lucid-node backup list` shows what there is"
         )
     choice = choose(catalog)
@@ -179,7 +179,7 @@ def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) ->
 @_at_place
 def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
     """`lucid-node backup drill`: exit 1 where the backup would not bring everything back."""
-    from node.backup.drilling import BackupTrial
+    from node.backup.restore_test import BackupTrial
 
     home.check()
     held = unlock(home, args.passphrase_file)
@@ -207,9 +207,9 @@ def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupP
 def forgetting(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
     """`lucid-node backup forget`: exit 1 if something was kept because it may hold the only record of a session."""
     if args.before is None and not args.snapshot and not args.force:
-        raise Usage("name the snapshots to remove with --before DATE or --snapshot ID")
+        raise UsageError("name the snapshots to remove with --before DATE or --snapshot ID")
     if args.append_only:
-        raise Usage(
+        raise UsageError(
             "append-only mode removes nothing: add --no-append-only, and --keys-file with credentials that may delete"
         )
     home.check()

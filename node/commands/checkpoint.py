@@ -8,10 +8,10 @@ import trio
 
 from consensus.blocks.block import FIRST
 from consensus.blocks.checkpoint import Constitution
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import Offered, accept, sections, spell, split
-from consensus.history.proof import ProofWrong
+from consensus.history.proof import InvalidProofError
 from consensus.history.succession import HAND_OVERS
 from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
@@ -19,16 +19,16 @@ from node.chain.execution.evm import ChainRows, MemoryRows
 from node.chain.execution.index import HEAD
 from node.config import Home
 from node.console import Console, shell_word, size
-from node.exits import DONE, Refuted, Unavailable, Usage
-from node.input import contents
-from node.output import output
+from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
+from node.input_files import contents
+from node.network_spec.consensus_rules import law_of
+from node.network_spec.membership import joined, load
+from node.network_spec.network_file import NetworkTerms
+from node.output_files import output
 from node.sessions.read_home import reading
-from node.sessions.storing import engine
-from node.store import Busy, Delete, Put
+from node.sessions.store_location import engine
+from node.store import Delete, Put, StoreBusyError
 from node.store.chainrows import open_rows, read_rows
-from node.terms.consensus_rules import law_of
-from node.terms.joined import joined, load
-from node.terms.network_file import NetworkTerms
 
 FILE_BYTES_MAX = 2 << 30
 ACCOUNTS_BYTES = 1 << 20
@@ -42,7 +42,7 @@ def save(args: argparse.Namespace, home: Home, console: Console) -> int:
     with reading(home) as reader:
         parts = sections(lambda table, key: reader.get(table, (key,)))
     if parts is None:
-        raise Unavailable(
+        raise UnavailableError(
             "this node has no checkpoint that it can show to be final yet: it has one after some HOURs, and again an HOUR "
             "or two after each sixth; `lucid-node status` tells the final HOUR"
         )
@@ -70,10 +70,10 @@ def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
     offered, taken = _read(law_of(_terms(home)), Path(args.file))
     try:
         done = trio.run(_keep, home, offered)
-    except Busy:
-        raise Unavailable(f"a node runs in {home.path}: stop it first") from None
+    except StoreBusyError:
+        raise UnavailableError(f"a node runs in {home.path}: stop it first") from None
     except OSError as error:
-        raise Unavailable(f"{home.store} cannot be written: {error.strerror or error}") from error
+        raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
     console.say(f"The node of {home.path} {done}.")
     return _show(offered, console, Path(args.file), taken)
 
@@ -92,7 +92,7 @@ async def _keep(home: Home, offered: Offered) -> str:
                 return begins
             if lacks_steps:
                 return f"stays where it is, and knows again who voted after whom up to HOUR {offered.point.hour}"
-            raise Refuted(
+            raise CheckFailedError(
                 f"this home knows the chain beyond HOUR {offered.point.hour} already: nothing was changed; a younger file is of "
                 "use to it"
             )
@@ -132,7 +132,7 @@ def _accounts(home: Home, offered: Offered) -> Iterator[bytes]:
         with read_rows(home.chain) as rows:
             header = rows.get(name)
             if header is None:
-                raise Unavailable("this node's accounts do not reach its checkpoint yet: ask again in an HOUR")
+                raise UnavailableError("this node's accounts do not reach its checkpoint yet: ask again in an HOUR")
             yield header
             section, taken = list[bytes](), 0
             for value in values(header, name, rows.get):
@@ -142,15 +142,15 @@ def _accounts(home: Home, offered: Offered) -> Iterator[bytes]:
                     yield encode([*section])
                     section, taken = [], 0
             yield encode([*section])
-    except (OSError, Malformed) as error:
-        raise Unavailable(f"the accounts in {home.chain} cannot be read: {error}") from error
+    except (OSError, MalformedError) as error:
+        raise UnavailableError(f"the accounts in {home.chain} cannot be read: {error}") from error
 
 
 def _values(sections: Sequence[bytes]) -> Iterator[bytes]:
     for section in sections:
         found = decode(section)
         if not isinstance(found, list) or not all(isinstance(one, bytes) for one in found):
-            raise Malformed("a section that spells no accounts")
+            raise MalformedError("a section that spells no accounts")
         yield from found  # type: ignore[misc]
 
 
@@ -158,10 +158,10 @@ def _check_accounts(offered: Offered, rows: ChainRows) -> int:
     """Put the accounts into rows; raises Malformed for others than those of the checkpoint's payload."""
     if offered.state.payload == FIRST:
         if offered.rest:
-            raise Malformed("more sections than there are")
+            raise MalformedError("more sections than there are")
         return 0
     if not offered.rest:
-        raise Malformed("a checkpoint file without accounts")
+        raise MalformedError("a checkpoint file without accounts")
     header, *sections = offered.rest
     return adopt(rows, header, offered.state.payload, _values(sections))
 
@@ -170,19 +170,19 @@ def _terms(home: Home) -> NetworkTerms:
     home.check()
     terms = joined(home)
     if terms is None:
-        raise Usage(f"{home.path} has joined no network: `lucid-node network join FILE` does it")
+        raise UsageError(f"{home.path} has joined no network: `lucid-node network join FILE` does it")
     return terms
 
 
 def _read(law: Constitution, file: Path) -> tuple[Offered, int]:
     try:
         data = contents(file, FILE_BYTES_MAX, "checkpoint")
-    except Usage as error:
-        raise Refuted(str(error)) from error
+    except UsageError as error:
+        raise CheckFailedError(str(error)) from error
     try:
         parts = split(data)
-    except Malformed as error:
-        raise Refuted(f"{file} is no checkpoint that can be trusted ({error}): get it again") from error
+    except MalformedError as error:
+        raise CheckFailedError(f"{file} is no checkpoint that can be trusted ({error}): get it again") from error
     return _checked(law, parts, str(file)), len(data)
 
 
@@ -191,8 +191,8 @@ def _checked(law: Constitution, parts: Sequence[bytes], what: str, *, is_whole: 
         offered = accept(law, parts, verify_as_is)
         if is_whole:
             _check_accounts(offered, MemoryRows())
-    except (Malformed, ProofWrong) as error:
-        raise Refuted(f"{what} is no checkpoint of this network that can be trusted: {error}") from error
+    except (MalformedError, InvalidProofError) as error:
+        raise CheckFailedError(f"{what} is no checkpoint of this network that can be trusted: {error}") from error
     return offered
 
 

@@ -11,7 +11,7 @@ import shtab
 
 from node.config import Home
 from node.console import Console
-from node.exits import DONE, Unavailable, Usage
+from node.exits import DONE, UnavailableError, UsageError
 from pipeline import durable
 
 PLACES: Final = {
@@ -39,7 +39,7 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
         console.result({shell: str(place) for shell, place in places.items()})
         return DONE
     if args.shell is None:
-        raise Usage(f"name a shell, {', '.join(PLACES)}, or --install for all of them")
+        raise UsageError(f"name a shell, {', '.join(PLACES)}, or --install for all of them")
     text = script(args.parser, args.shell)
     console.say(text.rstrip("\n"))
     console.result({"shell": args.shell, "script": text})
@@ -54,7 +54,7 @@ def install(parser: argparse.ArgumentParser, share: Path | None = None) -> dict[
             place.parent.mkdir(parents=True, exist_ok=True)
             durable.replace(place, script(parser, shell).encode(), 0o644)
         except OSError as error:
-            raise Unavailable(f"{place} cannot be written: {error.strerror}") from error
+            raise UnavailableError(f"{place} cannot be written: {error.strerror}") from error
     return places
 
 
@@ -65,7 +65,7 @@ def remove(share: Path | None = None) -> list[Path]:
         try:
             place.unlink()
         except OSError as error:
-            raise Unavailable(f"{place} cannot be removed: {error.strerror}") from error
+            raise UnavailableError(f"{place} cannot be removed: {error.strerror}") from error
         for folder in list(place.parents)[:2]:
             with suppress(OSError):  # others have theirs there
                 folder.rmdir()

@@ -11,31 +11,31 @@ import trio
 from node.commands.again import agreeing, agreement_to_use, invited, wait_until_ended
 from node.config import Home, display
 from node.console import Console
-from node.control.client import NoDaemon, answers, ask, start_hint
-from node.exits import DONE, Refuted, Unavailable, Usage
-from node.hosting.agreements import GuestAgreement
-from node.hosting.invitation import TEXT_CHARACTERS_MAX, Invitation, read
-from node.hosting.rdp_visit import RdpVisit
-from node.hosting.viewer import Visit, visit
-from node.input import contents
-from node.parsing import decoded
+from node.control.client import NoDaemonError, answers, ask, start_hint
+from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
+from node.input_files import contents
+from node.sharing.invitation import TEXT_CHARACTERS_MAX, Invitation, read
+from node.sharing.rdp_guest import RdpVisit
+from node.sharing.reconnect_grants import GuestAgreement
+from node.sharing.viewer import Visit, visit
+from node.value_parsers import decoded
 from pipeline.session import cause
 
 
 def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node connect INVITATION`: exit 1 when the desktop's owner lets nobody in, or ends the visit."""
     if (args.invitation is None) is (args.again is None):
-        raise Usage("name an invitation, or come by an agreement with --again: `lucid-node again` lists them")
+        raise UsageError("name an invitation, or come by an agreement with --again: `lucid-node again` lists them")
     given = None if args.invitation is None else _given(args.invitation)
     home.check()
     if not answers(home.path):
-        raise Unavailable(f"the way leads through this home's node, and it does not run: {start_hint(home)}")
+        raise UnavailableError(f"the way leads through this home's node, and it does not run: {start_hint(home)}")
 
     def asked(call: str, facts: dict[str, Any], fd: int | None) -> dict[str, Any]:
         try:
             return ask(home.path, call, facts, fd=fd)
-        except NoDaemon as error:
-            raise Unavailable(str(error)) from error
+        except NoDaemonError as error:
+            raise UnavailableError(str(error)) from error
 
     kept = None if given else agreement_to_use(args, home)
     invitation = given or invited(args, home, asked, kept)
@@ -66,7 +66,7 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     try:
         trio.run(stay)
-    except* (Refuted, Unavailable) as group:
+    except* (CheckFailedError, UnavailableError) as group:
         raise cause(group) from None
     return DONE
 

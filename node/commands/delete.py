@@ -6,14 +6,14 @@ from typing import Any
 
 from node.config import Home
 from node.console import Console, counted, moment, size
-from node.control.ask_or_do import ask_or_do
-from node.exits import DONE, NO, Usage
+from node.exits import DONE, NO, UsageError
+from node.sessions.local_fallback import ask_or_do
 
 
 def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node delete`: exit 1 for a session on legal hold, and when the answer is no."""
     if bool(args.session) is args.unknown:
-        raise Usage("name the sessions to delete, or `--unknown`: `lucid-node sessions` lists them")
+        raise UsageError("name the sessions to delete, or `--unknown`: `lucid-node sessions` lists them")
     if args.unknown:
         return _delete_unknown(args, home, console)
     plans = ask_or_do(home, "deletion_plan", {"sessions": args.session}, args.passphrase_file)["sessions"]

@@ -11,8 +11,8 @@ import trio
 from consensus.replicas.placement import REPLICAS
 from node.config import Home
 from node.console import Console, shell_word
-from node.exits import DONE, Ended, Unavailable, Usage
-from node.terms.network_file import Carrier
+from node.exits import DONE, CommandError, UnavailableError, UsageError
+from node.network_spec.network_file import Carrier
 from node.testbed.devnet import LOOK_S, Devnet, devnet
 from node.testbed.loss_drill import drill
 from pipeline.session import cause
@@ -27,16 +27,18 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
             folder = Path(args.dir).absolute()
         try:
             return trio.run(_run, args, folder, console)
-        except* (Ended, OSError) as group:
+        except* (CommandError, OSError) as group:
             failure = cause(group)
-    if isinstance(failure, Ended):
+    if isinstance(failure, CommandError):
         raise failure
-    raise Unavailable(str(failure)) from failure
+    raise UnavailableError(str(failure)) from failure
 
 
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
     if args.drill and args.nodes <= REPLICAS:
-        raise Usage(f"a drill needs {REPLICAS + 1} nodes at least: {REPLICAS} hold what the one records that is lost")
+        raise UsageError(
+            f"a drill needs {REPLICAS + 1} nodes at least: {REPLICAS} hold what the one records that is lost"
+        )
     is_unfinished = args.once or args.drill  # otherwise a signal is the normal way to end
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope)
@@ -53,7 +55,7 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
         nursery.cancel_scope.cancel()
     console.say("All nodes are stopped.")
     if is_unfinished:
-        raise Unavailable("interrupted")
+        raise UnavailableError("interrupted")
     return DONE
 
 

@@ -4,13 +4,13 @@ import argparse
 from dataclasses import asdict
 from functools import partial
 
-from node.appliance import machine
-from node.appliance.findings import Check
+from node.alerts.findings import Check
 from node.config import Home
 from node.console import Console, moment
-from node.control.examination import examined, of_machine
 from node.exits import DONE, NO
-from node.sessions.drill import last
+from node.health import check_system
+from node.health.doctor import examined, of_machine
+from node.sessions.key_restore_test import last
 
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -41,4 +41,4 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _checks(screen: str | None) -> dict[str, Check]:
-    return {**of_machine(), "video encoder": machine.encoder, "display": partial(machine.screen, screen)}
+    return {**of_machine(), "video encoder": check_system.encoder, "display": partial(check_system.screen, screen)}

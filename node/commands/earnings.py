@@ -8,13 +8,13 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
+from node.accounts.monthly_earnings import month_of, months, rewards_of
 from node.commands.keys import put
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
-from node.control.months import month_of, months, rewards_of
-from node.exits import DONE, Ended
-from node.payroll.month import usdt
+from node.exits import DONE, CommandError
+from node.payouts.payroll import usdt
 
 COLUMNS = ("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid")
 PAID_COLUMNS = ("payroll", "usdt_due", "usdt_fees", "usdt_paid", "tron_transaction", "rolls_on")
@@ -48,7 +48,7 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str
     progress = console.progress("Payouts")
     try:
         found = ask(home.path, "payouts", progress=lambda said: progress.tell(said["doing"]))
-    except Ended as error:
+    except CommandError as error:
         return [], str(error)
     finally:
         progress.end()

@@ -7,14 +7,14 @@ from functools import partial
 
 from node.config import Home
 from node.console import Console, shell_word, size
-from node.control.repairing import repair_session
-from node.exits import DONE, Refuted, Unavailable, Usage
-from node.output import output
-from node.sessions.deletions.deleted import DELETIONS
+from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
+from node.output_files import output
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, check_records
 from node.sessions.proof_page import PAGE, page_with
 from node.sessions.read_home import closed_session, reading, which
+from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from pipeline.proofs.archive import ADDED
 from pipeline.proofs.manifest import Opening
@@ -23,7 +23,7 @@ from pipeline.proofs.manifest import Opening
 def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node export`: a proof bundle."""
     if args.in_page and not args.out.lower().endswith((".html", ".htm")):
-        raise Usage(f"browsers know a page by its name: write --out {args.out}.html")
+        raise UsageError(f"browsers know a page by its name: write --out {args.out}.html")
     with reading(home) as reader:
         kept = closed_session(reader, which(reader, args.session))
         anchors, missing = anchors_of(home, kept.opening.session, reader)
@@ -31,11 +31,13 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     manifest = kept.manifest
     assert manifest is not None
     if args.anchored and anchors is None:
-        raise Unavailable(f"session {manifest.session.hex()} has no anchors to export: {missing}")
+        raise UnavailableError(f"session {manifest.session.hex()} has no anchors to export: {missing}")
     is_playable = args.playable or bool(args.to)
     with_chunks = args.with_chunks or is_playable
     if with_chunks and deletion is not None:
-        raise Refuted("the chunks of this session were deleted: what is left is exported without --with-chunks")
+        raise CheckFailedError(
+            "the chunks of this session were deleted: what is left is exported without --with-chunks"
+        )
     check_records(home, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
     added = {name: data for name, data in zip(ADDED, (anchors, deletion, handover), strict=True) if data is not None}
@@ -98,15 +100,15 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
     from pipeline.proofs.handover import RECIPIENTS_MAX, Handover, sign_handover
 
     if not (args.to or args.playable_passphrase_file or sys.stdin.isatty()):
-        raise Usage(
+        raise UsageError(
             "a bundle that can be played needs a passphrase of its own (--playable-passphrase-file FILE) or the key of whoever shall play it (--to KEY)"
         )
     secrets = unlock(home, args.passphrase_file)
     if secrets.identity.public != opening.identity:
-        raise Unavailable(f"{opening.identity.hex()} recorded this session, and only that home can hand it on")
+        raise UnavailableError(f"{opening.identity.hex()} recorded this session, and only that home can hand it on")
     secret = secrets.session_secret(opening.key_generation, opening.session)
     if len({*(args.to or ())}) > RECIPIENTS_MAX:
-        raise Usage(f"a bundle can be made for {RECIPIENTS_MAX} recipients at most: export it several times")
+        raise UsageError(f"a bundle can be made for {RECIPIENTS_MAX} recipients at most: export it several times")
     if args.to:
         recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(args.to))
     else:
@@ -114,10 +116,10 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
         if needs_passphrase(vault := vault_bytes(home)):
             try:
                 open_vault(vault, phrase)
-            except Unavailable:
+            except UnavailableError:
                 pass
             else:
-                raise Usage(
+                raise UsageError(
                     "this passphrase opens your own key vault: choose another one to hand on; nothing was written"
                 )
         recipients = (to_passphrase(opening.session, secret, phrase),)

@@ -7,9 +7,9 @@ from typing import Any, Final
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
-from node.exits import DONE, Usage
-from node.parsing import account
+from node.exits import DONE, UsageError
 from node.tron.addresses import parse
+from node.value_parsers import account
 
 _MEANS: Final = {
     "slotTimeoutMs": "how long a slot's leader is waited for, in ms",
@@ -49,7 +49,7 @@ def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
             change, remark = {"parameter": parameter, "value": int(value)}, _UNREAD
         case _:
-            raise Usage("a proposal is PARAMETER N with a whole number, or signers ACCOUNT ACCOUNT ACCOUNT")
+            raise UsageError("a proposal is PARAMETER N with a whole number, or signers ACCOUNT ACCOUNT ACCOUNT")
     return _taking_part(args, home, console, {"do": "propose", "description": args.why, **change}, remark)
 
 
@@ -58,7 +58,7 @@ def _account(text: str) -> str:
     try:
         return parse(text).hex() if text.startswith("T") else account(text)
     except argparse.ArgumentTypeError as error:
-        raise Usage(str(error)) from None
+        raise UsageError(str(error)) from None
 
 
 def vote(args: argparse.Namespace, home: Home, console: Console) -> int:

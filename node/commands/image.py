@@ -12,17 +12,17 @@ from pathlib import Path
 from typing import Final
 
 import consensus
+from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, hashed
 from node.appliance.oci import image
 from node.appliance.partitions import copy_into
-from node.appliance.seed import SSID_BYTES_MAX, Seed, hashed
-from node.appliance.updates import debian
 from node.config import Home
 from node.console import Console, size
-from node.exits import DONE, Unavailable, Usage, reason
-from node.input import contents
-from node.output import output
-from node.parsing import decoded, line
-from node.terms.joined import load
+from node.exits import DONE, UnavailableError, UsageError, reason
+from node.input_files import contents
+from node.network_spec.membership import load
+from node.output_files import output
+from node.updates import debian
+from node.value_parsers import decoded, line
 from node.wallet.passphrases import other
 from pipeline import durable
 
@@ -39,7 +39,7 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
     about = _package(args.package)
     wifi = _wifi(args.wifi) if args.wifi is not None else None
     if bool(args.releases) != bool(args.root):
-        raise Usage("--releases and --root go together: where releases are, and whose signatures count for them")
+        raise UsageError("--releases and --root go together: where releases are, and whose signatures count for them")
     made = Seed(
         package=f"lucid-node_{about['Architecture']}.deb",  # a later seed replaces it
         network=contents(args.network, FILE_BYTES_MAX, "network file"),
@@ -108,18 +108,18 @@ def _put(place: Path, files: Mapping[str, str], package: Path, name: str) -> Non
         for other_name, text in files.items():
             durable.replace(place / other_name, text.encode(), 0o644)
     except OSError as error:
-        raise Unavailable(f"{error.filename or place} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"{error.filename or place} cannot be written: {reason(error)}") from error
 
 
 def _package(name: str) -> dict[str, str]:
     """What a Debian package says of itself; raises Usage for one that is not the program."""
     if shutil.which("dpkg-deb") is None:
-        raise Unavailable("dpkg-deb is not here, which looks into the package: type this on Debian or Ubuntu")
+        raise UnavailableError("dpkg-deb is not here, which looks into the package: type this on Debian or Ubuntu")
     command = ["dpkg-deb", "-f", name, "Package", "Version", "Architecture"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     found = dict(row.partition(": ")[::2] for row in done.stdout.splitlines())
     if done.returncode or found.get("Package") != "lucid-node":
-        raise Usage(
+        raise UsageError(
             f"{name} is no Debian package of lucid-node: `./lucid release publish DIR --debian OUT --key FILE` writes one"
         )
     return found
@@ -128,13 +128,13 @@ def _package(name: str) -> dict[str, str]:
 def _wifi(text: str) -> str:
     name = line(text)
     if not name or not name.isprintable() or len(name.encode()) > SSID_BYTES_MAX:
-        raise Usage(f"{text!r} is no name of a Wi-Fi: those have 1 to {SSID_BYTES_MAX} bytes")
+        raise UsageError(f"{text!r} is no name of a Wi-Fi: those have 1 to {SSID_BYTES_MAX} bytes")
     return name
 
 
 def _country(text: str) -> str:
     if not re.fullmatch("[A-Za-z]{2}", found := line(text)):
-        raise Usage(f"{text!r} is no country: write its two letters, as DE or US")
+        raise UsageError(f"{text!r} is no country: write its two letters, as DE or US")
     return found.upper()
 
 
@@ -143,12 +143,14 @@ def _time_zone(text: str) -> str:
     for name in zoneinfo.available_timezones():
         if name.lower() == wanted:
             return name
-    raise Usage(f"{text!r} is no time zone: write one as Europe/Berlin (`timedatectl list-timezones` has them all)")
+    raise UsageError(
+        f"{text!r} is no time zone: write one as Europe/Berlin (`timedatectl list-timezones` has them all)"
+    )
 
 
 def _host_name(text: str) -> str:
     if not re.fullmatch("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", found := line(text).lower()):
-        raise Usage(f"{text!r} is no name for a machine: letters a to z, digits and dashes")
+        raise UsageError(f"{text!r} is no name for a machine: letters a to z, digits and dashes")
     return found
 
 
@@ -157,10 +159,10 @@ def _keys(name: str) -> list[str]:
     try:
         rows = [line(row) for row in decoded(contents(name, FILE_BYTES_MAX, "SSH key")).splitlines()]
     except ValueError as error:
-        raise Usage(f"{name} is no SSH key: {error}") from error
+        raise UsageError(f"{name} is no SSH key: {error}") from error
     if any("PRIVATE KEY" in row for row in rows):
-        raise Usage(f"{name} is the private half, which stays with you: name {name}.pub")
+        raise UsageError(f"{name} is the private half, which stays with you: name {name}.pub")
     found = [row for row in rows if row and not row.startswith("#")]
     if not found or not all(_KEY.fullmatch(row) for row in found):
-        raise Usage(f"{name} has no public SSH key: `ssh-keygen` makes one, in ~/.ssh/id_ed25519.pub")
+        raise UsageError(f"{name} has no public SSH key: `ssh-keygen` makes one, in ~/.ssh/id_ed25519.pub")
     return found

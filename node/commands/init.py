@@ -8,8 +8,8 @@ from node.commands.network import check_file, room_to_offer
 from node.config import Home
 from node.console import Console
 from node.exits import DONE
+from node.network_spec.membership import carrier_of, keep
 from node.settings import PAGE
-from node.terms.joined import carrier_of, keep
 from node.wallet.passphrases import new_passphrase
 from node.wallet.vault import Secrets, close
 

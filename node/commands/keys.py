@@ -12,11 +12,11 @@ from node.appliance import recovery
 from node.config import Home, passphrase_file
 from node.console import Console, counted, shell_word
 from node.control.client import answers
-from node.exits import DONE, NO, Unavailable, Usage, reason
-from node.input import contents
-from node.output import output
-from node.sessions.exports import era_keys, export, tried
+from node.exits import DONE, NO, UnavailableError, UsageError, reason
+from node.input_files import contents
+from node.output_files import output
 from node.sessions.index.catalog_rows import needs_other_keys
+from node.sessions.key_export import era_keys, export, tried
 from node.sessions.missing_keys import ROTATION_REFUSED, lacks_keys
 from node.sessions.read_home import reading
 from node.sessions.records import load, sessions
@@ -81,7 +81,7 @@ def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:
         )
         return new_passphrase(vault_file, "the exported keys")
     if not sys.stdin.isatty():
-        raise Usage(
+        raise UsageError(
             f"the passphrase in {vault_file} exists only on this machine, so the export would be lost with it: choose another "
             f"with --export-passphrase-file, or {recovery.remedy()}"
         )
@@ -92,13 +92,13 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Make a home from exported keys, or with --update add them to its vault."""
     data = contents(args.file, EXPORT_BYTES_MAX, "export of keys")
     if not is_vault(data):
-        raise Usage(
+        raise UsageError(
             f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` wrote"
         )
     if args.update:
         return _update_keys(args, home, console, data)
     if home.vault.exists():
-        raise Usage(
+        raise UsageError(
             f"{home.path} is a node's home already: add --update to take a newer export of its keys, or choose another "
             "home with --home; nothing was changed"
         )
@@ -114,7 +114,7 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     try:
         write(home.eras, secrets.identity, replace(brought, has_signed=True))
     except OSError as error:
-        raise Unavailable(f"{home.eras} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"{home.eras} cannot be written: {reason(error)}") from error
     put(home.vault, sealed)
     console.say(f"Imported the keys into {home.path}.")
     if exported.eras is None and present is None:
@@ -129,7 +129,7 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: bytes) -> int:
     home.check()
     if answers(home.path):
-        raise Unavailable(f"the node of {home.path} is running: stop it, then import the keys")
+        raise UnavailableError(f"the node of {home.path} is running: stop it, then import the keys")
     exported = open_data(data, args.passphrase_file, args.file)
     option = args.vault_passphrase_file or args.passphrase_file
     phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm)
@@ -149,9 +149,9 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Add a master key under which sessions are recorded from now on."""
     home.check()
     if answers(home.path):
-        raise Unavailable(f"the node of {home.path} runs, and it holds the keys as they are: stop it, then rotate")
+        raise UnavailableError(f"the node of {home.path} runs, and it holds the keys as they are: stop it, then rotate")
     if not args.account and not args.force and lacks_keys(home):
-        raise Unavailable(ROTATION_REFUSED)
+        raise UnavailableError(ROTATION_REFUSED)
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
     secrets = rotate(home.vault, phrase, account=args.account)
     if args.account:
@@ -184,12 +184,12 @@ def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
         return DONE
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
     if phrase is None:
-        raise Usage(
+        raise UsageError(
             "this vault has no passphrase, so anybody can open it: run `lucid-node keys export --out FILE`, then `lucid-node keys import FILE --home NEW_HOME` with a passphrase"
         )
     seal(home.tpm, phrase)
     if unseal(home.tpm) != phrase:
-        raise Unavailable(
+        raise UnavailableError(
             "the TPM gives back something else than it was given: the passphrase goes on opening the vault"
         )
     console.say("The vault opens by itself on this machine, as long as the machine starts as it did today.")

@@ -5,8 +5,8 @@ from typing import Any
 
 from node.config import Home
 from node.console import Console, counted
-from node.control.ask_or_do import ask_or_do
 from node.exits import DONE
+from node.sessions.local_fallback import ask_or_do
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:

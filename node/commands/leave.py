@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from node.config import Home
 from node.console import Console, counted, moment, size
-from node.control.client import Frozen, NoDaemon, Starting, ask
+from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
 from node.exits import DONE, NO
 
 LOOK_S: Final = 2.0
@@ -48,7 +48,11 @@ def _awaited(facts: dict[str, Any], home: Home, console: Console) -> dict[str, A
             time.sleep(LOOK_S)
             try:
                 facts, heard = ask(home.path, "leave"), time.monotonic()
-            except (NoDaemon, Frozen, Starting):  # it may begin anew, as after an update, and then goes on with this
+            except (
+                NoDaemonError,
+                DaemonUnresponsiveError,
+                DaemonStartingError,
+            ):  # it may begin anew, as after an update, and then goes on with this
                 if time.monotonic() - heard > ABSENT_S:
                     raise
                 continue

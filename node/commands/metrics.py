@@ -2,12 +2,12 @@
 
 import argparse
 
-from node.alerts.watched import watched
+from node.alerts.state import watched
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
-from node.control.metrics import exposition
 from node.exits import DONE
+from node.health.metrics import exposition
 
 
 def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:

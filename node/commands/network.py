@@ -8,17 +8,16 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.records import pack
-from node.appliance.machine import free_bytes
 from node.config import Home
 from node.console import Console, moment, shell_word
-from node.exits import DONE, Usage
-from node.output import output
-from node.terms.joined import carrier_of, joined, keep, load
-from node.terms.network_file import (
+from node.exits import DONE, UsageError
+from node.health.check_system import free_bytes
+from node.network_spec.membership import carrier_of, joined, keep, load
+from node.network_spec.network_file import (
     ADMISSION_BITS,
     TIMINGS,
     BootstrapNode,
@@ -34,6 +33,7 @@ from node.terms.network_file import (
     seal_terms,
     write_file,
 )
+from node.output_files import output
 from node.tron.addresses import written
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
@@ -58,7 +58,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
         admission_bits=ADMISSION_BITS[mode] if args.admission_bits is None else args.admission_bits,
         carrier=Carrier[args.transport.upper()],
     )
-    from node.carrier import own_address  # they load the network, which the other commands here do without
+    from node.transport_setup import own_address  # they load the network, which the other commands here do without
     from node.wallet.eras import founded
 
     if home.eras.exists() and not home.network.exists():
@@ -85,8 +85,8 @@ def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, conso
         try:
             signed = seal_terms(terms, unlock(home, args.passphrase_file).identity)
             open_terms(signed)
-        except Malformed as error:
-            raise Usage(f"this network cannot be: {error}") from error
+        except MalformedError as error:
+            raise UsageError(f"this network cannot be: {error}") from error
         file.write(write_file(signed, _comments(terms)).encode())
     name = shell_word(out)
     console.say(
@@ -104,7 +104,7 @@ def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
     names = [field.name for field in fields(Timing)]
     for name, _ in changes:
         if name not in names:
-            raise Usage(f"{name} is no parameter; the parameters are {', '.join(names)}")
+            raise UsageError(f"{name} is no parameter; the parameters are {', '.join(names)}")
     return replace(usual, **dict(changes))
 
 
@@ -118,7 +118,7 @@ def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...
         except ValueError:
             node = NodeId(b"")
         if len(node) != 32:
-            raise Usage(f"{text} does not begin with a node's id of 64 hex digits: write NODE@MULTIADDR")
+            raise UsageError(f"{text} does not begin with a node's id of 64 hex digits: write NODE@MULTIADDR")
         found[node] = (*found.get(node, ()), address)
     return tuple(BootstrapNode(node, addresses) for node, addresses in found.items())
 
@@ -154,7 +154,7 @@ def room_to_offer(chosen: int | None, home: Home, console: Console, besides: str
         return usual
     answer = input(f"Gigabytes of disk for {besides}the chunks of others [{usual}]: ").strip()
     if not answer.isascii() or not (answer or "0").isdigit() or len(answer) > 6:
-        raise Usage(f"{answer} is no number of gigabytes; nothing was changed")
+        raise UsageError(f"{answer} is no number of gigabytes; nothing was changed")
     return int(answer or usual)
 
 
@@ -164,15 +164,21 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
     signed, terms = load(Path(args.file))
     held = joined(home)
     if held is None:
-        raise Usage(f"{home.path} has joined no network: `lucid-node network join {shell_word(args.file)}` does it")
+        raise UsageError(
+            f"{home.path} has joined no network: `lucid-node network join {shell_word(args.file)}` does it"
+        )
     if terms.network != held.network:
-        raise Usage(f"{args.file} is of another network, {terms.network.hex()[:12]}: a home belongs to one for ever")
+        raise UsageError(
+            f"{args.file} is of another network, {terms.network.hex()[:12]}: a home belongs to one for ever"
+        )
     if terms == held:
         console.say("This file is the one that the home has already.")
     elif not newer(terms, held):
-        raise Usage(f"{args.file} is no newer than what the home has (sequence {held.sequence}): nothing was changed")
+        raise UsageError(
+            f"{args.file} is no newer than what the home has (sequence {held.sequence}): nothing was changed"
+        )
     elif (payouts := payouts_of(held)) is not None and payouts_of(terms) != payouts:
-        raise Usage(
+        raise UsageError(
             f"{args.file} names other payouts than this network has: what rolled on would be lost, and payments could be made "
             "twice. Nothing was changed; ask its author to revise the newest file"
         )

@@ -4,15 +4,15 @@ import argparse
 import time
 from typing import Any, Final
 
-from node.carrier import onion_keys, onion_since
 from node.config import Home
 from node.console import Console, counted, moment
 from node.control.client import ask
-from node.exits import DONE, Usage
-from node.terms.joined import carrier_of, joined
-from node.terms.network_file import Carrier
+from node.exits import DONE, UsageError
+from node.network_spec.membership import carrier_of, joined
+from node.network_spec.network_file import Carrier
 from node.tor.onion import SUFFIX, onion_of
 from node.tor.transport import PORT
+from node.transport_setup import onion_keys, onion_since
 
 DAY_MS: Final = 86_400_000
 
@@ -50,9 +50,9 @@ def _check(home: Home) -> None:
     """Refuse a home that has no onion of its own; raises Usage, Unavailable."""
     home.check()
     if (terms := joined(home)) is not None and carrier_of(home, terms) is Carrier.LOOPBACK:
-        raise Usage("this node is met over loopback, as devnets are, and has no onion")
+        raise UsageError("this node is met over loopback, as devnets are, and has no onion")
     if home.config().tor_mode == "external":
-        raise Usage('tor.mode is "external": the onion is that of your own tor, and config.toml names it')
+        raise UsageError('tor.mode is "external": the onion is that of your own tor, and config.toml names it')
 
 
 def _facts(home: Home) -> dict[str, Any]:

@@ -10,22 +10,22 @@ from pathlib import Path
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.records import pack, unpack
 from node.commands.network import text_of
 from node.config import Home
 from node.console import Console, moment
-from node.control.ask_or_do import ask_or_do
-from node.exits import DONE, NO, Unavailable, Usage
-from node.input import contents
-from node.output import output
-from node.parsing import decoded
+from node.exits import DONE, NO, UnavailableError, UsageError
+from node.input_files import contents
+from node.network_spec.membership import load
+from node.network_spec.network_file import NetworkTerms, open_terms
+from node.output_files import output
 from node.sessions.index.annotations import Annotations
+from node.sessions.local_fallback import ask_or_do
 from node.sessions.open_home import opened
 from node.store.index import NAME_MAX
-from node.terms.joined import load
-from node.terms.network_file import NetworkTerms, open_terms
+from node.value_parsers import decoded
 from node.wallet import pairing
 from node.wallet.pairing import LIFE_MS, TEXT_CHARACTERS_MAX, Offer
 from node.wallet.passphrases import from_file, unlock
@@ -105,7 +105,7 @@ class TakenOffer:
         try:
             trio.run(say)
         except OSError as error:
-            raise Unavailable(f"{home.store} cannot be written: {error.strerror or error}") from error
+            raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
 
     def end(self, console: Console) -> None:
         """Remove the offer's file: it was for one device."""
@@ -123,16 +123,16 @@ def take(args: argparse.Namespace) -> TakenOffer:
     file = None if pairing.is_text(args.pair) else Path(args.pair)
     try:
         text = args.pair if file is None else decoded(contents(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
-    except Unavailable as error:
-        raise Unavailable(f"{error}; an offer is used once") from error
+    except UnavailableError as error:
+        raise UnavailableError(f"{error}; an offer is used once") from error
     except ValueError:
-        raise Usage(
+        raise UsageError(
             f"{args.pair} is no offer to pair a device: make one with `lucid-node pair offer --out FILE`"
         ) from None
     name, sealed = _name(args.name), pairing.read(text)
     found = pairing.unseal(sealed, _code(args.code_file), _now())
     if found.network and args.network:
-        raise Usage("the offer names the network: leave --network out; nothing was changed")
+        raise UsageError("the offer names the network: leave --network out; nothing was changed")
     return TakenOffer(file, sealed.offer, found, name, _network(found.network))
 
 
@@ -142,8 +142,8 @@ def _network(record: bytes) -> tuple[str, NetworkTerms] | None:
     try:
         signed = unpack(Signed, record)
         terms = open_terms(signed)
-    except Malformed as error:
-        raise Usage(f"the offer's network is none that can be trusted ({error}); nothing was changed") from error
+    except MalformedError as error:
+        raise UsageError(f"the offer's network is none that can be trusted ({error}); nothing was changed") from error
     return text_of(signed, terms), terms
 
 
@@ -152,13 +152,13 @@ def _code(file: str | None) -> str:
         return from_file(file).decode("utf-8", "replace")
     if sys.stdin.isatty():
         return getpass.getpass("Code of the offer: ")
-    raise Usage("the offer needs its code: put it in a file and name that with --code-file")
+    raise UsageError("the offer needs its code: put it in a file and name that with --code-file")
 
 
 def _name(chosen: str | None) -> str:
     name: str = os.uname().nodename[:NAME_MAX] if chosen is None else chosen
     if not (0 < len(name) <= NAME_MAX and name.isprintable()):
-        raise Usage(f"a device's name has 1 to {NAME_MAX} characters that can be printed")
+        raise UsageError(f"a device's name has 1 to {NAME_MAX} characters that can be printed")
     return name
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis
 from consensus.records import pack, unpack
 from consensus.rewards.revenue import USDT
@@ -17,11 +17,12 @@ from node.commands.network import write_terms
 from node.config import Home
 from node.console import Console, moment, shell_word
 from node.control.client import ask, in_memory
-from node.exits import DONE, NO, Ended, Refuted, Usage
-from node.input import contents
-from node.parsing import decoded
-from node.payroll.attesting import people, vouched
-from node.payroll.batch import (
+from node.exits import DONE, NO, CheckFailedError, CommandError, UsageError
+from node.input_files import contents
+from node.network_spec.membership import joined, network_of
+from node.network_spec.network_file import PayingTerms, payouts_of
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch import (
     BATCH_BYTES_MAX,
     Approval,
     BatchFile,
@@ -35,13 +36,12 @@ from node.payroll.batch import (
     transactions,
     wish,
 )
-from node.payroll.inbox import waiting
+from node.payouts.inbox import waiting
+from node.payouts.kyc import people, vouched
 from node.secp256k1 import sign_digest
-from node.terms.joined import joined, network_of
-from node.terms.network_file import PayingTerms, payouts_of
-from node.terms.payouts import Payouts
 from node.tron.addresses import parse, written
 from node.tron.transactions import txid
+from node.value_parsers import decoded
 from node.wallet.passphrases import unlock
 from node.wallet.signers import sign_all, signer
 from pipeline import durable
@@ -55,9 +55,9 @@ def found(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     terms = joined(home)
     if terms is None or terms.genesis.author != unlock(home, args.passphrase_file).identity.public:
-        raise Refuted("the author of a network's file founds its payouts, and this home is not his")
+        raise CheckFailedError("the author of a network's file founds its payouts, and this home is not his")
     if payouts_of(terms) is not None:
-        raise Refuted("this network pays already: `lucid-node network show FILE` says by which accounts")
+        raise CheckFailedError("this network pays already: `lucid-node network show FILE` says by which accounts")
     asked = {
         "usdt": args.usdt,
         "signers": args.signer,
@@ -111,12 +111,12 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     try:
         seen = people(decoded(contents(args.approved, APPROVED_BYTES_MAX, "list of people")), args.approved)
     except ValueError as error:
-        raise Usage(f"{args.approved} is no list of people: {error}") from error
+        raise UsageError(f"{args.approved} is no list of people: {error}") from error
     expires_s = int(time.time()) + args.days * 86_400
     secrets = unlock(home, args.passphrase_file)
     key = secrets.accounts.get(payouts.compliance)  # also that of an account which was replaced: routers know no other
     if key is None:
-        raise Refuted(
+        raise CheckFailedError(
             f"the account of this home is {written(secrets.address)}, and the compliance key {written(payouts.compliance)}"
         )
     made = vouched(file, payouts, seen, key, expires_s)
@@ -156,7 +156,9 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     signing = [Address(bytes.fromhex(one)) for one in found["signers"]]
     with signer(home, args.by, args.passphrase_file, signing) as key:
         if key.address not in signing:
-            raise Refuted(f"{written(key.address)} is none of the three signers: {', '.join(map(written, signing))}")
+            raise CheckFailedError(
+                f"{written(key.address)} is none of the three signers: {', '.join(map(written, signing))}"
+            )
         progress = console.progress("Signing", "", len(orders))
         signatures = sign_all(key, [one.raw for one in orders], progress.update)
         progress.end()
@@ -185,8 +187,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     try:
         whole = merged([_opened(one, home)[0] for one in args.file or [_next(None, home)]])
-    except Malformed as error:
-        raise Usage(str(error)) from error
+    except MalformedError as error:
+        raise UsageError(str(error)) from error
     progress = console.progress("Sending", "")
     with in_memory(pack(whole)) as fd:
         tell = lambda said: progress.tell(f"{said['done']} of {said['of']} transactions are over")  # noqa: E731
@@ -238,17 +240,17 @@ def _opened(name: str, home: Home) -> tuple[BatchFile, Payouts]:
     terms = joined(home)
     payouts = None if terms is None else payouts_of(terms)
     if terms is None or payouts is None:
-        raise Usage(
+        raise UsageError(
             f"the network of {home.path} pays nothing out: `lucid-node payout found --help` shows how its author sets that up"
         )
     try:
         file = read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))
-    except Malformed as error:
-        raise Usage(
+    except MalformedError as error:
+        raise UsageError(
             f"{name} is no batch of payments, or was changed on its way ({error}): have it sent again as it is, as in a ZIP archive"
         ) from error
     if file.network != terms.network:
-        raise Usage(f"{name} is of another network than this home")
+        raise UsageError(f"{name} is of another network than this home")
     return file, payouts
 
 
@@ -259,7 +261,7 @@ def _next(name: str | None, home: Home) -> str:
         return name
     found = waiting(home.inbox)
     if not found:
-        raise Usage(
+        raise UsageError(
             "no payments wait here: name their FILE, or have whoever prepared them pass them: `lucid-node payout pass FILE`"
         )
     return str(found[0].place)
@@ -269,7 +271,7 @@ def _settle(name: str | None, file: BatchFile, home: Home, console: Console) -> 
     """Put a batch where it came from: into the file that was named, or to everybody who signs; its file."""
     if name is None:
         return str(_passed(file, home, console)["file"])
-    with suppress(Malformed, Ended):  # another signer may have signed the same file meanwhile
+    with suppress(MalformedError, CommandError):  # another signer may have signed the same file meanwhile
         file = merged([file, read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))])
     durable.replace(Path(name), pack(file), 0o600)
     return name

@@ -7,15 +7,15 @@ from io import StringIO
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT
 from node.commands.keys import put
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask, in_memory
-from node.exits import DONE, NO, Usage
-from node.input import contents
-from node.payroll.month import PAYROLL_BYTES_MAX, Payroll, PayrollRow, name_of, read_payroll, usdt
+from node.exits import DONE, NO, UsageError
+from node.input_files import contents
+from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, name_of, read_payroll, usdt
 from node.tron.addresses import written
 
 COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on")
@@ -55,8 +55,8 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
     data = contents(args.file, PAYROLL_BYTES_MAX, "payroll")
     try:
         listed = read_payroll(data)
-    except Malformed as error:
-        raise Usage(f"{args.file} is no payroll ({error}): `lucid-node payroll export` writes one") from error
+    except MalformedError as error:
+        raise UsageError(f"{args.file} is no payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
     with in_memory(data) as fd:
         found = ask(home.path, "check_payroll", fd=fd, progress=lambda said: progress.tell(said["doing"]))

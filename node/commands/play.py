@@ -12,23 +12,23 @@ from typing import BinaryIO, Final
 from node.commands.restore import bring
 from node.config import Home
 from node.console import Console, clock, moment, size
-from node.control.repairing import repair_session
-from node.exits import DONE, Refuted, Unavailable, Usage
-from node.input import mapped
-from node.output import output
-from node.sessions.deletions.deleted import deletion_of
+from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
+from node.input_files import mapped
+from node.output_files import output
+from node.sessions.deletions.queries import deletion_of
 from node.sessions.playback import Recording
 from node.sessions.read_home import closed_session, reading, which
+from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.sessions.verification import side_by_side
 from node.wallet.passphrases import passphrase_from_others, unlock
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.bundle import Verdict, verify_bundle
 from pipeline.proofs.manifest import Chunk
-from pipeline.sealing.restore import Damaged
+from pipeline.sealing.restore import DamagedChunkError
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
-from pipeline.video.fmp4 import MalformedVideo
+from pipeline.video.fmp4 import MalformedVideoError
 
 LONG_MS: Final = 600_000
 """A recording that lasts longer is no joy to seek in without an index."""
@@ -49,7 +49,7 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
     stream = Stream[args.stream.upper()]
     span = _span(args)
     if stream not in streams:
-        raise Unavailable(f"this session has no {args.stream} stream")
+        raise UnavailableError(f"this session has no {args.stream} stream")
     with_sound = stream is Stream.VIDEO and not args.raw
     joined = [one for one in streams if one is stream or (with_sound and one is not Stream.AUDIT)]
     progress, written, read = console.progress("played"), 0, 0
@@ -70,14 +70,16 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
             progress.total = sum(c.size for c in recording.chunks if c.stream in joined) * (2 if is_indexed else 1)
             for part in watching.movie(joined, span).parts if is_indexed else watching.plain(stream):
                 written += out.write(part)
-        except MalformedVideo as error:
+        except MalformedVideoError as error:
             if span is not None:
-                raise Refuted(f"this clip cannot be cut from the recording: {error}") from error
-            raise Refuted(
+                raise CheckFailedError(f"this clip cannot be cut from the recording: {error}") from error
+            raise CheckFailedError(
                 f"no MP4 with an index can be made of this recording: {error}; --raw writes it as it was recorded"
             ) from error
-        except Damaged as error:
-            raise Refuted(f"{error}; nothing was written (`lucid-node verify` tells all that is wrong)") from error
+        except DamagedChunkError as error:
+            raise CheckFailedError(
+                f"{error}; nothing was written (`lucid-node verify` tells all that is wrong)"
+            ) from error
     progress.end()
     console.say(f"Played session {session.hex()} into {args.out}, {size(written)}.")
     lasted = 0 if recording.ended is None else recording.ended - recording.opening.started
@@ -99,7 +101,9 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
         kept = closed_session(reader, which(reader, name))
         deletion = deletion_of(reader, kept.opening.session)
     if deletion is not None:
-        raise Refuted(f"this session was deleted at {moment(deletion.at)}: {deletion.reason or 'no reason was given'}")
+        raise CheckFailedError(
+            f"this session was deleted at {moment(deletion.at)}: {deletion.reason or 'no reason was given'}"
+        )
     opening, manifest, files = kept.opening, kept.manifest, chunks_of(home)
     assert manifest is not None
     secret = unlock(home, passphrase_file).session_secret(opening.key_generation, opening.session)
@@ -116,11 +120,11 @@ def _bundled(name: str, home: Home, passphrase_file: str | None, stack: contextl
     verdict = verify_bundle(view, side_by_side)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
         first = verdict.faults[0]
-        raise Refuted(
+        raise CheckFailedError(
             f"{name} is not as it was sealed: {first.chunk or first.part}: {first.reason}; nothing was written"
         )
     if not verdict.with_chunks:
-        raise Unavailable(f"{name} holds no recording: its owner makes one to play with `export --playable`")
+        raise UnavailableError(f"{name} holds no recording: its owner makes one to play with `export --playable`")
     held = {entry.name: entry.data for entry in entries(view)}
     return Recording(
         verdict.opening,
@@ -144,7 +148,9 @@ def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None
     closed = f"{name} opens with the keys of its owner alone: `export --playable` makes one for others"
     if not home.vault.exists():
         names = " or ".join(recipient.key.hex() for recipient in handover.recipients) if handover else ""
-        raise Unavailable(f"{name} opens with the keys of {names}: name that home with --home" if names else closed)
+        raise UnavailableError(
+            f"{name} opens with the keys of {names}: name that home with --home" if names else closed
+        )
     secrets = unlock(home, passphrase_file)
     if handover is not None and secrets.identity.public != opening.identity:
         return open_with_identity(handover, secrets.identity)
@@ -153,7 +159,7 @@ def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None
         SessionKeys(opening.network, opening.session, secret).chunk(first.stream, first.index).committed
         != first.commitment
     ):
-        raise Refuted(closed)
+        raise CheckFailedError(closed)
     return secret
 
 
@@ -164,7 +170,7 @@ def _written(name: str, expected: int) -> Iterator[BinaryIO]:
         with output(name, expected) as out:
             yield out
     elif sys.stdout.isatty():
-        raise Usage("a recording is no text for a terminal: send it to a program, or name a file with --out")
+        raise UsageError("a recording is no text for a terminal: send it to a program, or name a file with --out")
     else:
         with open(
             sys.stdout.fileno(), "wb", closefd=False
@@ -177,8 +183,10 @@ def _span(args: argparse.Namespace) -> tuple[int, int] | None:
     if args.since is None and args.until is None:
         return None
     if args.raw or args.stream == "audit":
-        raise Usage("--from and --to choose a part of the picture or the sound: leave --raw and --stream audit out")
+        raise UsageError(
+            "--from and --to choose a part of the picture or the sound: leave --raw and --stream audit out"
+        )
     since, until = round(1000 * (args.since or 0)), round(1000 * (args.until or 1e9))
     if since >= until:
-        raise Usage("--from has to be before --to: both count from the beginning of the video")
+        raise UsageError("--from has to be before --to: both count from the beginning of the video")
     return since, until

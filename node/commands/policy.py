@@ -6,10 +6,10 @@ from dataclasses import replace
 from consensus.ids import NodeId
 from node.config import Home
 from node.console import Console, clock
-from node.exits import DONE, Usage
-from node.hosting.policy import FREE, in_words
-from node.hosting.policy_file import parsed_entries, read_policy
-from node.terms.joined import network_of
+from node.exits import DONE, UsageError
+from node.network_spec.membership import network_of
+from node.sharing.policy import FREE, in_words
+from node.sharing.policy_file import parsed_entries, read_policy
 from pipeline.proofs.policy import ENTRIES_MAX, Policy, policy_digest
 
 
@@ -42,11 +42,11 @@ def chosen(args: argparse.Namespace, console: Console | None = None) -> Policy |
     _print_warnings(args.policy, warnings, console or Console())
     guests = tuple(sorted({NodeId(bytes.fromhex(one)) for one in args.guests or ()}))
     if len(guests) > ENTRIES_MAX:
-        raise Usage(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
+        raise UsageError(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
     if policy.guests and (others := [one.hex() for one in guests if one not in policy.guests]):
-        raise Usage(f"{args.policy} does not let {', '.join(others)} come: add them there, or leave --for away")
+        raise UsageError(f"{args.policy} does not let {', '.join(others)} come: add them there, or leave --for away")
     if beyond := [right for right in args.allow or () if right not in policy.rights]:
-        raise Usage(f"{args.policy} never allows {', '.join(beyond)}: leave it out of --allow")
+        raise UsageError(f"{args.policy} never allows {', '.join(beyond)}: leave it out of --allow")
     return replace(policy, guests=guests or policy.guests, visit_s=_visit_seconds(args, policy))
 
 
@@ -55,9 +55,11 @@ def _visit_seconds(args: argparse.Namespace, policy: Policy) -> int:
         return policy.visit_s
     seconds: int = round(args.visit_lasts)
     if not seconds:  # zero would be signed as "no limit"
-        raise Usage("--visit-lasts is less than a second: give a longer time, such as 30m")
+        raise UsageError("--visit-lasts is less than a second: give a longer time, such as 30m")
     if 0 < policy.visit_s < seconds:
-        raise Usage(f"{args.policy} ends a visit after {clock(policy.visit_s)}: shorten --visit-lasts, or leave it out")
+        raise UsageError(
+            f"{args.policy} ends a visit after {clock(policy.visit_s)}: shorten --visit-lasts, or leave it out"
+        )
     return seconds
 
 

@@ -14,16 +14,16 @@ from node.commands.recover import guarded, keep_retention, tell_closed, tell_res
 from node.commands.recover import now as wall_clock
 from node.config import Home, display
 from node.console import Console, clock, counted, size
-from node.control.ledger import HomeLedger
-from node.exits import DONE, Unavailable, Usage
+from node.exits import DONE, UnavailableError, UsageError
 from node.sessions.open_home import close_interrupted, opened, reclaim
-from node.sessions.pausing import PAUSE, RESUME, ask
+from node.sessions.pause_control import PAUSE, RESUME, ask
+from node.sessions.record_to_home import Beside, record
 from node.sessions.recorder import DesktopOptions, Figures, Recorder, Subject
-from node.sessions.recording import Beside, record
+from node.sessions.recorder_api import HomeLedger
 from node.settings import Config
-from node.stopping import is_ignored, terminal_signals, wait_disconnected
-from node.store import Busy
-from node.store.moving import ClusterAway
+from node.shutdown import is_ignored, terminal_signals, wait_disconnected
+from node.store import StoreBusyError
+from node.store.migrate import ClusterUnavailableError
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Manifest, Opening
@@ -42,7 +42,7 @@ def _refuse_screen_options(args: argparse.Namespace) -> None:
     given = [f"--{name}" for name in ("monitor", "window", "fps", "encoder", "audit") if getattr(args, name)]
     given += ["--sound"] if args.sound not in {None, "off"} else []
     if given:
-        raise Usage(
+        raise UsageError(
             f"--input records bytes as they are, so options for a screen do not apply: remove {', '.join(given)}"
         )
 
@@ -53,7 +53,7 @@ async def record_with(args: argparse.Namespace, home: Home, console: Console, be
     config = home.config()
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
     # A daemon has the home, and closes itself what was interrupted; or the records are away, and those of this session wait.
-    with suppress(Busy, ClusterAway):
+    with suppress(StoreBusyError, ClusterUnavailableError):
         async with opened(home, config, secrets) as desk:
             await close_interrupted(desk, wall_clock, partial(tell_closed, console))
             tell_restored(console, desk, *await reclaim(desk))
@@ -96,7 +96,9 @@ async def _record_into(
             )
             nursery.cancel_scope.cancel()
         if manifest is None:
-            raise Unavailable("stopped at once: `lucid-node recover` closes this session with what its journals hold")
+            raise UnavailableError(
+                "stopped at once: `lucid-node recover` closes this session with what its journals hold"
+            )
         return _report(manifest, recorder, secrets, console)
 
 
@@ -105,7 +107,7 @@ async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config)
         return await recorder.file(args.input)
     name = args.display or display()
     if name is None:
-        raise Usage("there is no display to record: name one with --display :N, or a file with --input FILE")
+        raise UsageError("there is no display to record: name one with --display :N, or a file with --input FILE")
     options = DesktopOptions(
         fps=args.fps or config.fps,
         encoder=args.encoder or config.encoder,
@@ -161,7 +163,7 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
             "last_change": figures.changed,
         }
     )
-    return DONE if manifest.complete else Unavailable.code
+    return DONE if manifest.complete else UnavailableError.code
 
 
 def _pictures(figures: Figures) -> str:

@@ -8,28 +8,28 @@ from itertools import filterfalse
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.config import Home
 from node.console import Console, counted
-from node.exits import DONE, NO, Unavailable, Usage
-from node.sessions.deletions.deleted import unknown_kept
+from node.exits import DONE, NO, UnavailableError, UsageError
 from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.queries import unknown_kept
 from node.sessions.deletions.retention import Applied, Retention
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome, close_interrupted, opened, reclaim
-from node.sessions.strays import Stray, told
-from node.store import Busy, Conflict
-from node.store.damage import MEND
+from node.sessions.orphans import Stray, told
+from node.store import CommitConflictError, StoreBusyError
+from node.store.integrity import MEND
 from node.store.lmdb import set_damaged_aside
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Manifest
 from pipeline.proofs.policy import is_of_policy
-from pipeline.session import NotClosed, cause
-from pipeline.sources.capture import NoEncoder
-from pipeline.sources.desktop import NoDisplay
-from pipeline.sources.sound import NoSound
-from pipeline.stores import NoRoom
+from pipeline.session import SessionNotClosedError, cause
+from pipeline.sources.capture import NoEncoderError
+from pipeline.sources.desktop import NoDisplayError
+from pipeline.sources.sound import NoSoundError
+from pipeline.stores import NoSpaceError
 
 
 def now() -> Millis:
@@ -122,25 +122,25 @@ def guarded(main: Callable[[], Awaitable[int]]) -> int:
     try:
         return trio.run(main)
     except* (
-        Busy,
-        Conflict,
-        NoRoom,
-        NotClosed,
-        NoDisplay,
-        NoEncoder,
-        NoSound,
-        Unavailable,
-        Usage,
-        Malformed,
+        StoreBusyError,
+        CommitConflictError,
+        NoSpaceError,
+        SessionNotClosedError,
+        NoDisplayError,
+        NoEncoderError,
+        NoSoundError,
+        UnavailableError,
+        UsageError,
+        MalformedError,
         OSError,
     ) as group:
         failure = cause(group)
     match failure:
-        case Usage() | Unavailable() | OSError():
+        case UsageError() | UnavailableError() | OSError():
             raise failure
-        case Malformed() | Conflict():
-            raise Unavailable(f"the home's records are damaged ({failure}): {MEND}") from failure
-        case NotClosed() | NoRoom():
-            raise Unavailable(f"{failure}; free some space, then `lucid-node recover`") from failure
+        case MalformedError() | CommitConflictError():
+            raise UnavailableError(f"the home's records are damaged ({failure}): {MEND}") from failure
+        case SessionNotClosedError() | NoSpaceError():
+            raise UnavailableError(f"{failure}; free some space, then `lucid-node recover`") from failure
         case _:
-            raise Unavailable(str(failure)) from failure
+            raise UnavailableError(str(failure)) from failure

@@ -8,14 +8,14 @@ from typing import Any, Final
 
 import consensus
 from consensus.ids import Millis
-from node.appliance.updates import building, debian
-from node.appliance.updates.publishing import KEYS, ReleaseFolder, public, signer
-from node.appliance.updates.releases import Release, RolloutStage, platform_of
+from node.appliance.release_info import Release, RolloutStage, platform_of
 from node.config import Home
 from node.console import Console, moment, shell_word
-from node.exits import DONE, Unavailable, Usage, reason
-from node.input import contents
-from node.parsing import key as read_key
+from node.exits import DONE, UnavailableError, UsageError, reason
+from node.input_files import contents
+from node.updates import build, debian
+from node.updates.tuf_repository import KEYS, ReleaseFolder, public, signer
+from node.value_parsers import key as read_key
 from node.wallet.passphrases import new_passphrase, open_data
 from node.wallet.vault import Secrets, close
 from pipeline import durable
@@ -40,7 +40,7 @@ def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
         for name, secrets in made.items():
             durable.create(keys / f"{name}.key", close(secrets, phrase))
     except OSError as error:
-        raise Unavailable(f"{error.filename} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
     folder.sign([signer(one.identity_seed) for one in made.values()])
     console.say(f"{folder.path} is ready for releases, and {keys} has the {len(made)} keys that sign them.")
     console.say(
@@ -57,7 +57,7 @@ def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
     try:
         durable.create(Path(args.file), close(secrets, phrase))
     except OSError as error:
-        raise Unavailable(f"{args.file} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
     console.say(f"{args.file} is a new key. Its public half, for `lucid-node release replace-key DIR OLD NEW`:")
     console.say(f"  {secrets.identity.public.hex()}")
     console.result({"file": args.file, "public": secrets.identity.public})
@@ -67,14 +67,16 @@ def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
 def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """`lucid-node release publish`: the release that this checkout is."""
     checkout, folder = Path(consensus.__file__ or "").parent.parent, ReleaseFolder(Path(args.folder))
-    version = building.version_of(checkout)
+    version = build.version_of(checkout)
     before = folder.releases()
     if any(one.version == version for one in before) or folder.had(version):
-        raise Usage(f"{folder.path} has or had {version}, which nodes may run: give pyproject.toml a higher version")
+        raise UsageError(
+            f"{folder.path} has or had {version}, which nodes may run: give pyproject.toml a higher version"
+        )
     signers = _signers(args)
     kept = checkout / ".run" / "wheels"
     kept.mkdir(parents=True, exist_ok=True)
-    own = building.own_wheel(checkout, kept)
+    own = build.own_wheel(checkout, kept)
     houses, packages = dict[str, list[Path]](), list[Path]()
     for python in args.python or ["3.11"]:
         for machine in args.platform or ["x86_64", "aarch64"]:
@@ -82,7 +84,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
             console.say(f"Wheels for {where} …")
             progress = console.progress("wheels")
             try:
-                found = building.wheelhouse(
+                found = build.wheelhouse(
                     checkout / "requirements.lock",
                     python,
                     machine,
@@ -98,7 +100,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     stages = tuple(RolloutStage(hours, percent) for hours, percent in args.stages or STAGES)
     now = Millis(time.time_ns() // 1_000_000)
     number = max(now, *(1 + one.number for one in before), 0)  # higher than those that were withdrawn, too
-    made = Release(version, number, now, stages, building.listed(houses))
+    made = Release(version, number, now, stages, build.listed(houses))
     folder.list_releases(lambda known: (made, *known), {file for files in houses.values() for file in files})
     folder.sign(signers)
     return _tell(folder, console, debian=[str(file) for file in packages])
@@ -108,7 +110,7 @@ def sign(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """`lucid-node release sign`."""
     folder = ReleaseFolder(Path(args.folder))
     if not args.key:
-        raise Usage("name the key to sign with: --key FILE")
+        raise UsageError("name the key to sign with: --key FILE")
     folder.sign(_signers(args))
     return _tell(folder, console)
 
@@ -130,7 +132,7 @@ def withdraw(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """`lucid-node release withdraw`."""
     folder = ReleaseFolder(Path(args.folder))
     if all(one.version != args.version for one in folder.releases()):
-        raise Usage(f"{folder.path} has no release {args.version}: `lucid-node release show DIR` lists them")
+        raise UsageError(f"{folder.path} has no release {args.version}: `lucid-node release show DIR` lists them")
     folder.list_releases(lambda known: tuple(one for one in known if one.version != args.version))
     folder.sign(_signers(args))
     return _tell(folder, console)
@@ -142,7 +144,7 @@ def replace_key(args: argparse.Namespace, _home: Home, console: Console) -> int:
     try:
         new = bytes.fromhex(read_key(args.new))
     except argparse.ArgumentTypeError as error:
-        raise Usage(str(error)) from error
+        raise UsageError(str(error)) from error
     roles = folder.replace_key(args.old.strip().lower(), public(new))
     folder.sign(_signers(args))
     console.say(f"The key signs {', '.join(roles)} once enough of the others have agreed.")

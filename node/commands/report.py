@@ -4,11 +4,11 @@ import argparse
 import time
 
 from consensus.ids import Millis
-from node.alerts.report import report as written
+from node.alerts.weekly_report import report as written
 from node.config import Home
 from node.console import Console, counted
-from node.control.reporting import week_of
 from node.exits import DONE
+from node.health.report_data import week_of
 
 
 def report(args: argparse.Namespace, home: Home, console: Console) -> int:

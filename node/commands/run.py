@@ -13,37 +13,37 @@ import trio
 
 from consensus.ids import NodeId
 from node.alerts.channels import channels_of
-from node.alerts.sending import AlertSending
+from node.alerts.delivery import AlertSending
 from node.appliance.notify import beat, extend, extended, tell
-from node.backup.daily import DailyBackup
-from node.carrier import Carried, carrier, onions_by
+from node.backup.api import BackupCalls
+from node.backup.scheduler import DailyBackup
 from node.commands.web import invite
 from node.config import Home
 from node.console import Console
-from node.control.backups import BackupCalls
-from node.control.looking import NodeLooking
-from node.control.safekeeping import Safekeeping
-from node.daemon import Daemon, build
-from node.exits import DONE, UNAVAILABLE, Ended, Unavailable, Usage
+from node.daemon.wiring import Daemon, build
+from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError, UsageError
+from node.health.monitor import NodeLooking
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog, ListenerLog
 from node.net.addresses import AddressBook
 from node.net.leaks import forbid_leaks
 from node.net.multiaddrs import binary, written_out
+from node.network_spec.membership import joined
+from node.network_spec.network_file import NetworkTerms
 from node.overlay.machine import Received
-from node.sessions.chunk_moving import ChunkMoving
+from node.sessions.key_api import Safekeeping
+from node.sessions.offload import ChunkMoving
 from node.sessions.open_home import OpenHome, opened, reclaim
 from node.settings import Config
-from node.store import Busy
-from node.supervision import Supervision
-from node.terms.joined import joined
-from node.terms.network_file import NetworkTerms
+from node.store import StoreBusyError
+from node.supervisor import Supervision
+from node.transport_setup import Carried, carrier, onions_by
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from node.web.accounts import Accounts
 from node.web.process import PageProcess
 from pipeline.session import cause
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 
 REFUSED_MAX = 1000
 LOOK_S = 0.5
@@ -57,13 +57,13 @@ def run(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node run`: until SIGTERM or SIGINT."""
     try:
         return trio.run(_run, args, home, console)
-    except* (Busy, NoRoom, Ended, OSError) as group:
+    except* (StoreBusyError, NoSpaceError, CommandError, OSError) as group:
         failure = cause(group)
-    if isinstance(failure, (Ended, OSError)):
+    if isinstance(failure, (CommandError, OSError)):
         raise failure
-    if isinstance(failure, Busy):
-        raise Unavailable(f"{failure}: a home has one daemon") from failure
-    raise Unavailable(str(failure)) from failure
+    if isinstance(failure, StoreBusyError):
+        raise UnavailableError(f"{failure}: a home has one daemon") from failure
+    raise UnavailableError(str(failure)) from failure
 
 
 async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -71,17 +71,17 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     forbid_leaks()
     config, terms = home.config(), joined(home)
     if config.rpc_reader and (not config.rpc or config.tor_mode == "external"):
-        raise Usage(
+        raise UsageError(
             "network.rpc_reader has the JSON-RPC published as an onion: that takes network.rpc as well, and a tor whose "
             'control port the daemon may touch, which tor.mode "external" is not'
         )
     if config.web_reader and (not config.web_listen or config.tor_mode == "external"):
-        raise Usage(
+        raise UsageError(
             "web.reader has the node's page published as an onion: that takes web.listen as well, and a tor whose control port "
             'the daemon may touch, which tor.mode "external" is not'
         )
     if terms is None and not (console.is_live and config.web_listen):
-        raise Usage(
+        raise UsageError(
             f"{home.path} has joined no network: `lucid-node network join FILE`, with a file that its author gave"
         )
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
@@ -245,7 +245,7 @@ async def _stop(work: trio.CancelScope, everything: trio.CancelScope, log: Event
         async for _ in signals:
             if work.cancel_called:
                 os._exit(UNAVAILABLE)
-            log.info("node.stopping")
+            log.info("node.shutdown")
             tell("STOPPING=1")
             work.cancel()
             everything.deadline = trio.current_time() + GRACE_S

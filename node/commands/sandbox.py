@@ -9,7 +9,7 @@ import trio
 
 from node.config import Home
 from node.console import Console
-from node.exits import DONE, Unavailable, reason
+from node.exits import DONE, UnavailableError, reason
 from node.sandbox.blocks import FAUCET_ADDRESS
 from node.sandbox.server import served
 from node.tron.addresses import written
@@ -22,7 +22,7 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
         try:
             return trio.run(_run, args, folder, console)
         except OSError as error:
-            raise Unavailable(f"{folder}: {reason(error)}") from error
+            raise UnavailableError(f"{folder}: {reason(error)}") from error
 
 
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:

@@ -5,14 +5,14 @@ import argparse
 from consensus.ids import Digest
 from node.config import Home
 from node.console import Console, counted, size
-from node.control.repairing import FROM_BACKUP
 from node.exits import DONE, NO, UNAVAILABLE
-from node.sessions.deletions.deleted import unknown_kept
+from node.sessions.deletions.queries import unknown_kept
 from node.sessions.read_home import is_outdated, reading, records_of
 from node.sessions.records import sessions
+from node.sessions.repair_client import FROM_BACKUP
 from node.sessions.tiers import chunks_of
-from node.store.damage import MEND
 from node.store.files import Damage
+from node.store.integrity import MEND
 
 
 def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -3,14 +3,14 @@
 import argparse
 
 from node.appliance import firewall, service
+from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, unit
-from node.appliance.updates import units
-from node.appliance.updates.versions import Versions
 from node.commands import completion
 from node.config import Home
 from node.console import Console
-from node.exits import DONE, NO, Unavailable, Usage
-from node.terms.joined import joined
+from node.exits import DONE, NO, UnavailableError, UsageError
+from node.network_spec.membership import joined
+from node.updates import systemd_units
 from node.wallet.passphrases import passphrase_of, vault_bytes
 from node.wallet.vault import needs_passphrase, open_vault
 
@@ -26,7 +26,7 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
     service.require_systemd()
     home.check()
     if joined(home) is None:
-        raise Usage(f"{home.path} has joined no network: `lucid-node network join FILE` comes first")
+        raise UsageError(f"{home.path} has joined no network: `lucid-node network join FILE` comes first")
     data = vault_bytes(home)
     phrase = passphrase_of(data, args.passphrase_file, str(home.vault), home.tpm)
     if phrase is not None:
@@ -50,7 +50,7 @@ def _is_closed(home: Home) -> bool:
     """Whether the vault needs a passphrase; one that is not there yet, or is not ours to read, will."""
     try:
         return needs_passphrase(vault_bytes(home))
-    except Unavailable:
+    except UnavailableError:
         return True
 
 
@@ -83,7 +83,7 @@ def uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
     kept = service.served_home() or home.path
     there = service.uninstall()
     firewall.uninstall()
-    units.uninstall()
+    systemd_units.uninstall()
     console.say(f"The service is gone; {kept} was not touched." if there else "There was no service.")
     if (versions := Versions.ours()).running:
         console.say(

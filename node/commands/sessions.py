@@ -14,10 +14,10 @@ from itertools import chain
 from consensus.ids import Millis, SessionId
 from node.config import Home, passphrase_file
 from node.console import Console, counted, moment, size
-from node.control.client import PATIENCE_S, Frozen, NoDaemon, ask
-from node.control.lookups import annotations_of
-from node.exits import DONE, Ended, Unavailable, Usage
+from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
+from node.exits import DONE, CommandError, UnavailableError, UsageError
 from node.sessions.index.entry_view import INDEX
+from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, folded, listed
 from node.sessions.read_home import reading
 from node.store.reading import Reader, has_store
@@ -60,7 +60,7 @@ def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int
 def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
     """By the options of `sessions`; whoever reads a terminal gets a page. Raises Usage."""
     if args.last is not None and args.all:
-        raise Usage("--all and --last N are opposites: give one of them")
+        raise UsageError("--all and --last N are opposites: give one of them")
     spans = [span for span in (args.on, (args.since, args.until)) if span is not None]
     ends = [end for _, end in spans if end is not None]
     return Selection(
@@ -92,10 +92,12 @@ def _said(
     """What the owner's devices say of some sessions or all; None where it cannot be read. Raises Unavailable if it has to be."""
     try:
         return annotations_of(home, sessions)
-    except (NoDaemon, Frozen):
+    except (NoDaemonError, DaemonUnresponsiveError):
         said = _read_index(args, home, reader, sessions)
     if said is None and wanted.reads_words:
-        raise Unavailable("labels and notes are sealed: --passphrase-file FILE opens them, and so does a running node")
+        raise UnavailableError(
+            "labels and notes are sealed: --passphrase-file FILE opens them, and so does a running node"
+        )
     return said
 
 
@@ -128,7 +130,7 @@ def _anchors(home: Home, rows: Sequence[Mapping[str, typing.Any]]) -> Mapping[st
     some = {"sessions": [row["session"] for row in rows]} if len(rows) <= ASKED_MAX else {}
     try:
         found: Mapping[str, typing.Any] = ask(home.path, "anchors", some, patience_s=PATIENCE_S / 2)["sessions"]
-    except (NoDaemon, Ended, TimeoutError):  # or one of an earlier release
+    except (NoDaemonError, CommandError, TimeoutError):  # or one of an earlier release
         return {}
     return found
 
@@ -145,8 +147,8 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node sessions --chain`: what anybody opened on the network's chain."""
     try:
         answer = ask(home.path, "chain_sessions", {"hours": args.hours})
-    except NoDaemon as error:
-        raise Unavailable(f"{error}: the chain is asked of a running node") from error
+    except NoDaemonError as error:
+        raise UnavailableError(f"{error}: the chain is asked of a running node") from error
     rows = answer["sessions"]
     if rows:
         console.say(f"{'session':<14}{'owner':<14}{'state':<11}{'opened':<34}{'last seen':<34}closed")

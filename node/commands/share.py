@@ -22,30 +22,30 @@ from node.config import Home, display, downloads
 from node.console import Console, clock
 from node.control.client import answers, ask, short_name, start_hint
 from node.control.server import Control, Request
-from node.exits import Ended, Unavailable, Usage
-from node.hosting.agreements import Agreements, GuestAgreement
-from node.hosting.clipboard import Clipboard
-from node.hosting.desk import SharedDesktop
-from node.hosting.files import Permission, SharedFiles
-from node.hosting.fresh import fresh_desktop
-from node.hosting.hands import Hands
-from node.hosting.invitation import Invitation
-from node.hosting.messages import AGAIN, GUESTS, GUESTS_MAX, OWNER, Said
-from node.hosting.newest import stay
-from node.hosting.orders import DeskOrders, sent
-from node.hosting.owner_view import OwnerView
-from node.hosting.policy import FREE, refused_file
-from node.hosting.rdp import RdpServer, rdp_server
-from node.hosting.reentry import Door
-from node.hosting.rights import DOWNLOAD, UPLOAD
-from node.hosting.terminal import OwnerTerminal, event_sentence
-from node.hosting.wayland_clipboard import clipboard_of
-from node.hosting.wayland_hands import hands_of
+from node.exits import CommandError, UnavailableError, UsageError
 from node.log import EventLog
 from node.net.multiaddrs import binary
 from node.net.serving import Serving
-from node.overlay.kademlia.meeting_place import LOOK_MS
+from node.overlay.kademlia.rendezvous import LOOK_MS
 from node.sessions.recorder import Recorder
+from node.sharing.desktop import SharedDesktop
+from node.sharing.host_commands import DeskOrders, sent
+from node.sharing.invitation import Invitation
+from node.sharing.owner_view import OwnerView
+from node.sharing.permissions import DOWNLOAD, UPLOAD
+from node.sharing.policy import FREE, refused_file
+from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, Said
+from node.sharing.rdp_host import RdpServer, rdp_server
+from node.sharing.reconnect import Door
+from node.sharing.reconnect_grants import Agreements, GuestAgreement
+from node.sharing.shared_folder import Permission, SharedFiles
+from node.sharing.takeover import stay
+from node.sharing.terminal import OwnerTerminal, event_sentence
+from node.sharing.virtual_desktop import fresh_desktop
+from node.sharing.wayland_clipboard import clipboard_of
+from node.sharing.wayland_input import hands_of
+from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_input import Hands
 from pipeline.proofs.manifest import Opening, Role
 from pipeline.proofs.policy import spelled_policy
 from pipeline.sealing.participants import keep
@@ -65,12 +65,12 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     args.policy = chosen(args, console)
     _check_options(args)
     if not answers(home.path):
-        raise Unavailable(f"guests come by way of this home's node, and it does not run: {start_hint(home)}")
+        raise UnavailableError(f"guests come by way of this home's node, and it does not run: {start_hint(home)}")
     if args.fresh is not None or args.rdp:
         return guarded(partial(_share_fresh, args, home, console))
     args.display = args.display or display()
     if args.display is None:
-        raise Usage("there is no display to share: name one with --display :N")
+        raise UsageError("there is no display to share: name one with --display :N")
     return guarded(partial(record_with, args, home, console, partial(_host, args, home, console)))
 
 
@@ -78,19 +78,21 @@ def _check_options(args: argparse.Namespace) -> None:
     """Refuse options and settings that cannot all be obeyed."""
     policy = args.policy or FREE
     if args.rdp and args.display:
-        raise Usage("RDP clients come to a desktop of their own: leave --display out")
+        raise UsageError("RDP clients come to a desktop of their own: leave --display out")
     if args.rdp and args.fresh:
-        raise Usage("the RDP client sets the desktop's size: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT")
+        raise UsageError(
+            "the RDP client sets the desktop's size: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT"
+        )
     if args.rdp and args.monitor:
-        raise Usage("an RDP client sees the whole desktop: leave --monitor out")
+        raise UsageError("an RDP client sees the whole desktop: leave --monitor out")
     if args.rdp and (policy.covered or policy.applications or policy.zones):
-        raise Usage(
+        raise UsageError(
             "an RDP client gets a picture of its own, in which nothing is covered: take [screen] out of the policy"
         )
     if args.files and not {UPLOAD, DOWNLOAD} & {*policy.rights}:
-        raise Usage("the policy allows no file transfers: leave --files out")
+        raise UsageError("the policy allows no file transfers: leave --files out")
     if policy.ends and not args.audit:
-        raise Usage(
+        raise UsageError(
             'others = "end" in the policy needs the audit trail: set audit = true under [record] in config.toml'
         )
 
@@ -231,7 +233,7 @@ async def _signed(home: Home, agreement: GuestAgreement) -> bytes:
 async def _be_found(home: Home, opening: Opening) -> None:
     """Have the daemon say in the DHT where this session is met, also once it has moved or begun anew."""
     while True:
-        with suppress(Ended):  # there is none at the moment, and the recording goes on
+        with suppress(CommandError):  # there is none at the moment, and the recording goes on
             await trio.to_thread.run_sync(
                 ask, home.path, "meet", {"session": opening.session.hex()}, abandon_on_cancel=True
             )

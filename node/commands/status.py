@@ -4,13 +4,13 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from node.appliance.findings import TWICE
+from node.alerts.findings import TWICE
 from node.config import Home
 from node.console import Console, counted, moment, size
-from node.control.status import status_of
 from node.exits import DONE, UNAVAILABLE
+from node.health.status import status_of
 from node.sessions.missing_keys import KEYS_MISSING
-from node.store.successor import is_worth_it
+from node.store.compaction import is_worth_it
 
 LOW_BYTES: Final = 1_000_000_000
 LEDGER: Final = {

@@ -10,11 +10,11 @@ from node.commands.recover import guarded
 from node.config import Home
 from node.console import Console, Progress, counted
 from node.control.client import answers
-from node.exits import DONE, NO, Usage
-from node.sessions import storing
+from node.exits import DONE, NO, UsageError
+from node.sessions import store_location
 from node.sessions.read_home import reading
 from node.sessions.tiers import chunks_of
-from node.store.damage import MEND, is_behind
+from node.store.integrity import MEND, is_behind
 from node.store.reading import has_store
 
 
@@ -22,7 +22,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node store status`: exit 1 while a move is unfinished, or the cluster does not answer or lacks this home's records."""
     del args
     home.check()
-    config, move = home.config(), storing.begun(home)
+    config, move = home.config(), store_location.begun(home)
     rows, is_outdated, elsewhere = 0, False, sum(1 for _ in chunks_of(home).noted())
     if has_store(home.store) or home.redo.exists():
         with reading(home) as reader:
@@ -42,7 +42,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
             "or logs `chunks.not_removed` with the reason."
         )
     try:
-        trouble = trio.run(storing.problem, home)
+        trouble = trio.run(store_location.problem, home)
         if not trouble and is_outdated:
             trouble = f"{home.store} is older than {home.redo}: {MEND}"
         if trouble:
@@ -51,7 +51,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
         trouble = error.strerror or str(error)
         console.say(f"{trouble}. What was recorded can be read meanwhile, and new records wait.")
     if move is not None:
-        console.say(f"A move {'from' if move.is_back else 'to'} {move.url} is not over: {storing.ENDS}.")
+        console.say(f"A move {'from' if move.is_back else 'to'} {move.url} is not over: {store_location.ENDS}.")
     moving = None if move is None else {"url": move.url, "back": move.is_back}
     console.result(
         {
@@ -69,13 +69,13 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
 def move(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node store move`."""
     home.check()
-    begun = storing.begun(home)
+    begun = store_location.begun(home)
     is_back = args.back or (not args.to and begun is not None and begun.is_back)
     url = args.to or (begun.url if begun is not None else home.config().store_at)
     if not is_back and not url:
-        raise Usage("where to? --to names a cluster, --back brings the records into this home")
+        raise UsageError("where to? --to names a cluster, --back brings the records into this home")
     if args.from_copy and not is_back:
-        raise Usage("--from-copy goes with --back")
+        raise UsageError("--from-copy goes with --back")
     password_file = args.password_file or (
         begun.password_file if begun is not None else home.config().store_password_file
     )
@@ -83,7 +83,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
 
     async def main() -> int:
         if is_back:
-            was = await storing.move_back(home, partial(_show, progress), from_copy=args.from_copy)
+            was = await store_location.move_back(home, partial(_show, progress), from_copy=args.from_copy)
             progress.end()
             console.say(f"The records are in {home.path} alone.")
             if args.from_copy:
@@ -92,7 +92,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
                 console.say(f"Those in MongoDB stay until `lucid-node store drop {shlex.quote(was)}`.")
             console.result({"at": "", "was": was})
             return DONE
-        brought = await storing.move_to(home, url, password_file, partial(_show, progress))
+        brought = await store_location.move_to(home, url, password_file, partial(_show, progress))
         progress.end()
         console.say(
             f"The records are in MongoDB, all of them compared; {counted(brought, 'row was', 'rows were')} brought now."
@@ -117,12 +117,12 @@ def adopting(args: argparse.Namespace, home: Home, console: Console) -> int:
     config = home.config()
     url = args.url or config.store_at
     if not url:
-        raise Usage("which records? Name the cluster, as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME")
+        raise UsageError("which records? Name the cluster, as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME")
 
     async def main() -> int:
         password_file, progress = args.password_file or config.store_password_file, console.progress("compared")
         try:
-            aside = await storing.adopt(home, url, password_file, partial(_show, progress))
+            aside = await store_location.adopt(home, url, password_file, partial(_show, progress))
         finally:
             progress.end()
         console.say(f"This machine goes on with the records at {url}. No other one can write them any more.")
@@ -139,7 +139,9 @@ def dropping(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
 
     async def main() -> int:
-        await storing.drop(home, args.url, args.password_file or home.config().store_password_file, force=args.force)
+        await store_location.drop(
+            home, args.url, args.password_file or home.config().store_password_file, force=args.force
+        )
         console.say(f"There are no records at {args.url} any more.")
         console.result({"dropped": args.url})
         return DONE
@@ -150,7 +152,7 @@ def dropping(args: argparse.Namespace, home: Home, console: Console) -> int:
 def cluster(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node store cluster`."""
     del home
-    orders = trio.run(partial(storing.spread, args.url, args.password_file or "", apply=args.apply))
+    orders = trio.run(partial(store_location.spread, args.url, args.password_file or "", apply=args.apply))
     for order in orders:
         console.say(order)
     console.result({"orders": orders, "applied": args.apply})

@@ -4,7 +4,7 @@ import argparse
 
 from node.config import Home
 from node.console import Console, counted
-from node.exits import DONE, Usage
+from node.exits import DONE, UsageError
 from node.sessions.tier_marker import TierRegistration
 from node.sessions.tiers import chunks_of
 from node.wallet.passphrases import unlock
@@ -14,7 +14,9 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node store claim-chunks`."""
     home.check()
     if not (destination := home.config().store_chunks_to):
-        raise Usage(f"this home keeps all recordings on its own disk: set store.chunks_to in {home.settings} first")
+        raise UsageError(
+            f"this home keeps all recordings on its own disk: set store.chunks_to in {home.settings} first"
+        )
     registration = TierRegistration(home, unlock(home, args.passphrase_file).identity_seed, chunks_of(home))
     replaced = registration.claim(accept_empty=args.empty)
     console.say(f"This home is now the only one that uses its recordings at {destination}.")

@@ -10,23 +10,23 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consensus.ids import Millis
 from node.appliance import service
+from node.appliance.installed_versions import UpdateState, Versions
 from node.appliance.unit import EMPTIED, unit
-from node.appliance.updates import units
-from node.appliance.updates.switching import ProgramAlone
-from node.appliance.updates.telling import told
-from node.appliance.updates.versions import UpdateState, Versions
-from node.appliance.updates.wishes import UpdateWish, wish, wished
-from node.carrier import onions_by
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
-from node.control.judging import WELL_S, ServedNode
-from node.exits import DONE, NO, Ended, Unavailable, Usage
-from node.input import contents
+from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
+from node.input_files import contents
+from node.transport_setup import onions_by
+from node.updates import systemd_units
+from node.updates.health_check import WELL_S, ServedNode
+from node.updates.preferences import UpdateWish, wish, wished
+from node.updates.rollback import ProgramAlone
+from node.updates.status import told
 from pipeline import durable
 
 if TYPE_CHECKING:
-    from node.appliance.updates.updating import Updating
+    from node.updates.updater import Updating
 
 LOOK_S: Final = 1.0
 BEGINS_S: Final = 30.0
@@ -44,7 +44,9 @@ def check(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node update check`: asks for the releases that there are now."""
     home, versions = _served(home), _followed()
     if not os.access(versions.path, os.W_OK):
-        raise Unavailable("the releases are root's to look at: type the same with sudo, or `lucid-node update status`")
+        raise UnavailableError(
+            "the releases are root's to look at: type the same with sudo, or `lucid-node update status`"
+        )
     with versions.held():
         _updating(home, versions).look(_now())
     _tell(told(home, versions), console)
@@ -81,14 +83,16 @@ def run(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node update follow`: the newest release beside this program, the service with it, and what keeps it up to date."""
-    from node.appliance.updates.fetching import checked_source
-    from node.appliance.updates.updating import Updating
+    from node.updates.tuf_client import checked_source
+    from node.updates.updater import Updating
 
     home = _served(home)
     home.check()
     source = checked_source(args.source)
     if service.BOOTED.exists() and any(Path(source).is_relative_to(folder) for folder in EMPTIED):
-        raise Usage(f"{source} is emptied from time to time, and a service sees another one there: name another folder")
+        raise UsageError(
+            f"{source} is emptied from time to time, and a service sees another one there: name another folder"
+        )
     root = contents(args.root, ROOT_BYTES_MAX, "root of releases")
     versions = Versions(Path(args.into).absolute()) if args.into else Versions.ours()
     before = versions.running
@@ -104,7 +108,7 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
             progress.end()
     program = versions.current / "bin" / "lucid-node"
     if service.BOOTED.exists() and os.geteuid() == 0:
-        units.install(units.units(versions, home, _socks(home, source), args.well))
+        systemd_units.install(systemd_units.units(versions, home, _socks(home, source), args.well))
         if service.UNIT.exists():
             made = service.described(home, None, closed=service.SEALED.exists(), versions=versions)
             if versions.running != before or service.UNIT.read_text() != unit(made):  # the node begins anew by it
@@ -125,13 +129,15 @@ def _wanted(home: Home, console: Console, wanted: UpdateWish) -> int:
     wish(home, wanted)
     if os.access(versions.path, os.W_OK):
         return _run(home, versions, console)
-    if not (units.UNITS / f"{units.NAME}.path").exists():
-        raise Unavailable("only root may switch versions here: type the same with sudo")
+    if not (systemd_units.UNITS / f"{systemd_units.NAME}.path").exists():
+        raise UnavailableError("only root may switch versions here: type the same with sudo")
     console.say("Ctrl-C ends this command alone: the update goes on, and `lucid-node update status` shows it.")
     end = time.monotonic() + BEGINS_S
     while (state := versions.state()).looked < wanted.now:
         if time.monotonic() > end:
-            raise Unavailable("lucid-update.service did not begin: `systemctl status lucid-update.path` tells more")
+            raise UnavailableError(
+                "lucid-update.service did not begin: `systemctl status lucid-update.path` tells more"
+            )
         time.sleep(LOOK_S)
     while state.trial is not None or not (state.asked >= wanted.now or state.waits or state.trouble):
         time.sleep(LOOK_S)
@@ -157,7 +163,7 @@ def _told(home: Home, versions: Versions, console: Console) -> int:
 
 
 def _updating(home: Home, versions: Versions, well_s: float = WELL_S) -> "Updating":
-    from node.appliance.updates.updating import Updating
+    from node.updates.updater import Updating
 
     served = service.BOOTED.exists() and os.geteuid() == 0 and service.state().get("UnitFileState") == "enabled"
     judged = ServedNode(home, versions, well_s) if served else ProgramAlone(versions)
@@ -173,7 +179,7 @@ def _served(home: Home) -> Home:
 def _followed() -> Versions:
     versions = Versions.ours()
     if not versions.running:
-        raise Usage(
+        raise UsageError(
             "this machine follows no releases: `sudo lucid-node update follow SOURCE --root FILE` begins with it; what came "
             "by apt or from a checkout is updated there"
         )
@@ -187,7 +193,7 @@ def _socks(home: Home, source: str) -> Any:
 def _node(home: Home) -> bytes:
     try:
         return bytes.fromhex(ask(home.path, "status")["node"])
-    except (Ended, OSError):
+    except (CommandError, OSError):
         return b""
 
 

@@ -9,14 +9,14 @@ from consensus.ids import SessionId
 from node.commands.restore import bring
 from node.config import Home
 from node.console import Console, counted, moment, size
-from node.exits import DONE, NO, Unavailable, Usage
-from node.hosting.policy import in_words
-from node.hosting.receipts import guests_sights
-from node.input import mapped, opened
+from node.exits import DONE, NO, UnavailableError, UsageError
+from node.input_files import mapped, opened
+from node.network_spec.membership import load
 from node.sessions.onchain.verdict import Anchored
 from node.sessions.read_home import reading, which
 from node.sessions.verification import Verified, verified
-from node.terms.joined import load
+from node.sharing.policy import in_words
+from node.sharing.view_receipts import guests_sights
 from pipeline.proofs.policy import is_of_policy
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from consensus.ids import NodeId
     from node.chain.evidence import AnchoredAt
-    from node.hosting.receipts import Sight
+    from node.sharing.view_receipts import Sight
 
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -88,11 +88,11 @@ def _seen(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[No
 def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionId:
     """The session that is meant, once it was seen that it is no file."""
     if Path(args.what).is_dir():
-        raise Usage(f"{args.what} is a folder: name a session or a bundle file")
+        raise UsageError(f"{args.what} is a folder: name a session or a bundle file")
     if Path(args.what).exists():
-        raise Unavailable(f"{args.what} is a pipe or a device: put the bundle into a file first")
+        raise UnavailableError(f"{args.what} is a pipe or a device: put the bundle into a file first")
     if "/" in args.what or "." in args.what:
-        raise Unavailable(f"{args.what} is not there: name a bundle file, or a session of this home")
+        raise UnavailableError(f"{args.what} is not there: name a bundle file, or a session of this home")
     if args.from_network:
         bring(args.what, home, console)
     with reading(home) as reader:

@@ -8,7 +8,7 @@ from typing import Final
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
-from node.exits import DONE, Ended, Usage
+from node.exits import DONE, CommandError, UsageError
 from node.wallet.passphrases import new_passphrase
 from node.web.accounts import LINK_S, Accounts, Scope, otpauth
 
@@ -20,9 +20,9 @@ def link(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     config = home.config()
     if not config.web_listen:
-        raise Usage(NOWHERE.format(home.settings))
+        raise UsageError(NOWHERE.format(home.settings))
     served = None
-    with suppress(Ended):  # a link that is made before the node starts is good, too
+    with suppress(CommandError):  # a link that is made before the node starts is good, too
         served = ask(home.path, "status").get("web")
     invite(home, served["address"] if served else _address(config.web_listen), console, args.role)
     return DONE
@@ -51,7 +51,9 @@ def add_account(args: argparse.Namespace, home: Home, console: Console) -> int:
     """`lucid-node web account add`: with a passphrase, and codes from an app."""
     known = _accounts(home)
     if args.account_passphrase_file is None and not sys.stdin.isatty():
-        raise Usage("an account needs a passphrase: put one in a file, and name that with --account-passphrase-file")
+        raise UsageError(
+            "an account needs a passphrase: put one in a file, and name that with --account-passphrase-file"
+        )
     phrase = new_passphrase(args.account_passphrase_file, f"the account {args.name}", for_others=True)
     secret = known.add(args.name, args.role, phrase)
     url = otpauth(args.name, secret)

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.config import Home
-from node.exits import CODES, Ended, Unavailable
+from node.exits import CODES, CommandError, UnavailableError
 
 PATH_BYTES_MAX: Final = 107
 """Of a unix socket's path, on Linux."""
@@ -29,15 +29,15 @@ PATIENCE_S: Final = 10.0
 itself, half for another one."""
 
 
-class NoDaemon(Unavailable):
+class NoDaemonError(UnavailableError):
     """No daemon serves this home."""
 
 
-class Frozen(Unavailable):
+class DaemonUnresponsiveError(UnavailableError):
     """A daemon has the home, and answers nobody."""
 
 
-class Starting(Unavailable):
+class DaemonStartingError(UnavailableError):
     """The daemon has the home, and does not take part in the network yet."""
 
 
@@ -74,10 +74,12 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
             sock.connect(path)
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
         sock.close()
-        raise NoDaemon(f"no daemon runs for {home}: {start_hint(Home(home))}") from None
+        raise NoDaemonError(f"no daemon runs for {home}: {start_hint(Home(home))}") from None
     except PermissionError as error:
         sock.close()
-        raise Unavailable(f"{Home(home).control} belongs to another user: run this command as that user") from error
+        raise UnavailableError(
+            f"{Home(home).control} belongs to another user: run this command as that user"
+        ) from error
     except BlockingIOError as error:
         sock.close()
         raise TimeoutError("the daemon takes no more connections") from error
@@ -88,7 +90,7 @@ def answers(home: Path) -> bool:
     """Whether a daemon serves this home."""
     try:
         connect(home, PATIENCE_S).close()
-    except NoDaemon:
+    except NoDaemonError:
         return False
     except TimeoutError:
         return True
@@ -110,7 +112,7 @@ def ask(
     fd: int | None = None,
     patience_s: float | None = None,
 ) -> dict[str, Any]:
-    """What the daemon answers; raises NoDaemon, Frozen, and the `Ended` that the call ended with.
+    """What the daemon answers; raises NoDaemon, Frozen, and the `CommandError` that the call ended with.
 
     With `patience_s` TimeoutError after so many seconds of silence, whatever the daemon does meanwhile.
     """
@@ -132,13 +134,13 @@ def ask(
                     result: dict[str, Any] = said["result"]
                     return result
                 if "error" in said:
-                    raise Starting(said["error"]) if said.get("starting") else _ended(said)
+                    raise DaemonStartingError(said["error"]) if said.get("starting") else _ended(said)
                 progress(said["progress"])
         except TimeoutError as error:
             if patience_s is not None:
                 raise
             raise _frozen(home, served_by(sock)) from error
-    raise Unavailable("the daemon went away before it answered: see its log, and `lucid-node status`")
+    raise UnavailableError("the daemon went away before it answered: see its log, and `lucid-node status`")
 
 
 @contextmanager
@@ -151,12 +153,12 @@ def in_memory(data: bytes) -> Iterator[int]:
 
 
 def _ended(said: Mapping[str, Any]) -> Exception:
-    return CODES.get(said["code"], Unavailable)(said["error"])
+    return CODES.get(said["code"], UnavailableError)(said["error"])
 
 
-def _frozen(home: Path, pid: int) -> Frozen:
+def _frozen(home: Path, pid: int) -> DaemonUnresponsiveError:
     mend = f"`kill -KILL {pid or '$(head -c10 ' + str(Home(home).store / 'owner') + ')'}`"
-    return Frozen(f"the daemon of {home} is frozen, it answers nobody: {mend}, and start it again")
+    return DaemonUnresponsiveError(f"the daemon of {home} is frozen, it answers nobody: {mend}, and start it again")
 
 
 def _send(sock: socket.socket, request: bytes, fd: int | None) -> None:
@@ -190,7 +192,7 @@ def _lines(sock: socket.socket, is_awake: Callable[[], bool]) -> Iterator[bytes]
 
 def _is_awake(home: Path, within_s: float) -> bool:
     """Whether the daemon answers somebody else: to a call that there is not, every release says so at once."""
-    with suppress(NoDaemon, Ended):  # one that has just ended is told by our own connection
+    with suppress(NoDaemonError, CommandError):  # one that has just ended is told by our own connection
         try:
             ask(home, "", patience_s=within_s)
         except TimeoutError:
@@ -202,3 +204,7 @@ def start_hint(home: Home) -> str:
     """Return the steps that start the daemon, which needs a network."""
     start = "start it with `lucid-node run`"
     return start if home.network.exists() else f"join a network with `lucid-node network join FILE`, then {start}"
+
+
+# Names of earlier releases.
+NoDaemon = NoDaemonError

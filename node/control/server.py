@@ -17,8 +17,8 @@ from typing import Any, Final
 import trio
 
 from node.config import Home
-from node.control.client import Starting, short_name
-from node.exits import Ended, Unavailable, Usage
+from node.control.client import DaemonStartingError, short_name
+from node.exits import CommandError, UnavailableError, UsageError
 from node.log import EventLog
 from node.net.serving import Serving
 
@@ -43,13 +43,13 @@ class Request:
         """A text among the arguments; raises Usage."""
         value = self.args.get(name, default)
         if not isinstance(value, str):
-            raise Usage(f"the argument {name} is a text")
+            raise UsageError(f"the argument {name} is a text")
         return value
 
     def take_fd(self) -> int:
         """The file that was handed over, whose closing is now the caller's; raises Usage."""
         if self.fd is None:
-            raise Usage("this call needs an open file, and none was handed over")
+            raise UsageError("this call needs an open file, and none was handed over")
         fd, self.fd = self.fd, None
         return fd
 
@@ -126,8 +126,8 @@ class Control:
                 return
             try:
                 call, request = self._parse(line, fd, progress)
-            except Ended as error:
-                starting = {"starting": True} if isinstance(error, Starting) else {}
+            except CommandError as error:
+                starting = {"starting": True} if isinstance(error, DaemonStartingError) else {}
                 await _send(connection, _line({"error": str(error), "code": error.code, **starting}))
                 return
             fd = None
@@ -157,14 +157,17 @@ class Control:
         """The line that answers; also what cannot be spelled as JSON is a failure of the call."""
         try:
             return _line({"result": await call(request)})
-        except Ended as error:
+        except CommandError as error:
             return _line({"error": str(error), "code": error.code})
         except trio.ClosedResourceError:
-            stopping = Unavailable("the daemon is stopping: ask again when it runs")
+            stopping = UnavailableError("the daemon is stopping: ask again when it runs")
             return _line({"error": str(stopping), "code": stopping.code})
         except Exception as error:
             return _line(
-                {"error": self.serving.failed(getattr(call, "__name__", "a call"), error), "code": Unavailable.code}
+                {
+                    "error": self.serving.failed(getattr(call, "__name__", "a call"), error),
+                    "code": UnavailableError.code,
+                }
             )
         finally:
             if request.fd is not None:
@@ -174,18 +177,20 @@ class Control:
         self, line: bytes, fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
     ) -> tuple[Call, Request]:
         if len(line) > REQUEST_BYTES_MAX:
-            raise Usage(f"a request to the daemon is limited to {REQUEST_BYTES_MAX >> 20} MiB: split it into several")
+            raise UsageError(
+                f"a request to the daemon is limited to {REQUEST_BYTES_MAX >> 20} MiB: split it into several"
+            )
         try:
             asked = json.loads(line)
         except ValueError:
-            raise Usage("a request is one line of JSON") from None
+            raise UsageError("a request is one line of JSON") from None
         if not isinstance(asked, dict) or not isinstance(args := asked.get("args", {}), dict):
-            raise Usage("a request names a call and its args")
+            raise UsageError("a request names a call and its args")
         call = self.calls.get(str(asked.get("call")))
         if call is None:
-            raise Usage(f"this daemon has no call {str(asked.get('call'))[:40]!r}: is it as new as the command?")
+            raise UsageError(f"this daemon has no call {str(asked.get('call'))[:40]!r}: is it as new as the command?")
         if self.starting and asked["call"] not in self._early:
-            raise Starting(STARTING)
+            raise DaemonStartingError(STARTING)
         return call, Request(args, fd, progress)
 
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.libp2p.multistream import NotSpoken, Proposed, proposal
-from node.net.swarm import Unreachable, Unwilling
+from node.libp2p.multistream import Proposed, UnsupportedProtocolError, proposal
+from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 if TYPE_CHECKING:
     from node.libp2p.yamux import Yamux, YamuxStream
@@ -60,9 +60,9 @@ class BulkStream:
         while self._proposed is not None and not self._broken:
             await self._change()
         if self.refusal is not None:
-            raise Unwilling(self.refusal)
+            raise PeerRejectedError(self.refusal)
         if self._broken:
-            raise Unreachable("the stream broke before the peer took it")
+            raise PeerUnreachableError("the stream broke before the peer took it")
 
     async def read(self, most: int) -> bytes:
         """1 to most bytes; b"" at the end. Raises Unreachable when the stream is gone."""
@@ -73,7 +73,7 @@ class BulkStream:
             if self._ended:
                 return b""
             if self._broken:
-                raise Unreachable("the stream was broken off")
+                raise PeerUnreachableError("the stream was broken off")
             await self._change()
         data = bytes(self._held[:most])
         del self._held[:most]
@@ -93,7 +93,7 @@ class BulkStream:
 
     def _ensure_writable(self) -> None:
         if not self._stream.writable:
-            raise Unreachable("the stream was broken off, or nothing more may be written to it")
+            raise PeerUnreachableError("the stream was broken off, or nothing more may be written to it")
 
     async def close_writing(self) -> None:
         """Say that no more comes; reading goes on."""
@@ -127,10 +127,10 @@ class BulkStream:
         if self._proposed is not None:
             try:
                 rest = self._proposed.feed(data)
-            except NotSpoken as refused:
+            except UnsupportedProtocolError as refused:
                 self._refused(f"the peer does not speak {refused}")
                 return
-            except Malformed:
+            except MalformedError:
                 self._refused("the peer speaks no multistream-select")
                 return
             self._stream.consumed(len(data) - len(rest or b""))

@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from node.libp2p.framing import Frames, prefixed
-from node.libp2p.multistream import NotSpoken, Proposed, proposal
+from node.libp2p.multistream import Proposed, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Yamux, YamuxStream
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
 from node.overlay.machine import Channel, Event, Failed, Received, Send
@@ -208,7 +208,7 @@ class _Telling(Mute):
             try:
                 if self._proposed.feed(data) is not None:
                     self._proposed = None
-            except (NotSpoken, Malformed):
+            except (UnsupportedProtocolError, MalformedError):
                 self.stream.reset()
 
     def ended(self) -> None:
@@ -236,7 +236,7 @@ class Hearing(Mute):
                 if not self.stream.open:
                     break  # dropped by who took the frame before
                 tell(Received(peer, channel, frame))
-        except Malformed:
+        except MalformedError:
             self.stream.reset()
 
 
@@ -284,7 +284,7 @@ class _Asking(Mute):
                 self._proposed, data = None, rest
             self._frames.feed(data)
             answer = self._frames.pop()
-        except (NotSpoken, Malformed):
+        except (UnsupportedProtocolError, MalformedError):
             self._give_up()
             return
         if answer is not None:
@@ -362,7 +362,7 @@ class Asked(Mute):
         self._held = 0
         try:
             request = self._frames.pop()
-        except Malformed:
+        except MalformedError:
             self.stream.reset()
             return
         if request is not None:

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
-from node.libp2p.multistream import Accepting, NotSpoken, Proposed, proposal
+from node.libp2p.multistream import Accepting, Proposed, UnsupportedProtocolError, proposal
 from node.libp2p.yamux import Allowance, Yamux, YamuxStream
 from node.net.limits import SwarmLimits
-from node.net.swarm import Unreachable, Unwilling
+from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 if TYPE_CHECKING:
     from node.libp2p.secure import Secured
@@ -90,17 +90,17 @@ async def agree_on_yamux(stream: SealedStream, *, dialled: bool) -> bytes:
             answer, rest = accepting.feed(await _some(stream))
             if answer:
                 await stream.send(answer)
-    except (NotSpoken, Malformed) as error:
-        raise Unwilling(f"no node of ours: {error}") from error
+    except (UnsupportedProtocolError, MalformedError) as error:
+        raise PeerRejectedError(f"no node of ours: {error}") from error
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-        raise Unreachable("the connection broke within its handshake") from error
+        raise PeerUnreachableError("the connection broke within its handshake") from error
     return rest
 
 
 async def _some(stream: SealedStream) -> bytes:
     data = await stream.receive()
     if not data:
-        raise Unreachable("the connection ended within its handshake")
+        raise PeerUnreachableError("the connection ended within its handshake")
     return data
 
 
@@ -179,7 +179,7 @@ class Connection:
                 self.heard = trio.current_time()
                 if not self.closed:
                     mux.receive(data)
-        except (Malformed, trio.BrokenResourceError, trio.ClosedResourceError):
+        except (MalformedError, trio.BrokenResourceError, trio.ClosedResourceError):
             pass  # whatever it was, this connection is over
         both.cancel()
 

@@ -14,7 +14,7 @@ import trio
 from consensus.ids import NodeId
 from node.libp2p.connection import SealedStream, agree_on_yamux
 from node.net.limits import SwarmLimits
-from node.net.swarm import Locate, Transport, Unreachable, Unwilling
+from node.net.swarm import Locate, PeerRejectedError, PeerUnreachableError, Transport
 from node.overlay.machine import Send
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ class Waiting:
     def __init__(self, limits: SwarmLimits) -> None:
         self.scope = trio.CancelScope()
         self.decided = trio.Event()
-        self.failure: Unreachable | Unwilling | None = None
+        self.failure: PeerUnreachableError | PeerRejectedError | None = None
         self.frames: deque[Send] = deque()
         self._bytes = 0
         self._limits = limits
@@ -83,16 +83,18 @@ class Dialler:
 
     async def dial(self, peer: NodeId) -> tuple[SealedStream, bytes]:
         """A stream to the peer and what came on it already; raises Unreachable and Unwilling, each with its reason."""
-        failure: Unreachable | Unwilling = Unreachable("no address of the peer is known that can be dialled")
+        failure: PeerUnreachableError | PeerRejectedError = PeerUnreachableError(
+            "no address of the peer is known that can be dialled"
+        )
         async with self._turns:
             for address in self.addresses(peer):
                 try:
                     with trio.fail_after(self._limits.dial_ms / 1000):
                         return await self._reach(address, peer)
-                except (Unreachable, Unwilling) as error:
+                except (PeerUnreachableError, PeerRejectedError) as error:
                     failure = error
                 except trio.TooSlowError:
-                    failure = Unreachable("the peer did not answer in time")
+                    failure = PeerUnreachableError("the peer did not answer in time")
         raise failure
 
     async def _reach(self, address: bytes, peer: NodeId) -> tuple[SealedStream, bytes]:

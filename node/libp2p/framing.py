@@ -5,7 +5,7 @@ Source: multiformats/unsigned-varint; libp2p/specs: pubsub/README.md ("The RPC")
 
 from collections.abc import Iterator
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 
 
 def prefixed(frame: bytes) -> bytes:
@@ -51,11 +51,11 @@ class Frames:
             if byte < 0x80:
                 break
             if start == 5:
-                raise Malformed("a frame's length of over 32 bits")
+                raise MalformedError("a frame's length of over 32 bits")
         else:
             return None
         if length > self._most:
-            raise Malformed(f"a frame of {length} bytes, {self._most} at most")
+            raise MalformedError(f"a frame of {length} bytes, {self._most} at most")
         if len(held) < start + length:
             return None
         frame = bytes(held[start : start + length])

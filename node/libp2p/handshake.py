@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from noise.connection import Keypair, NoiseConnection
 from noise.exceptions import NoiseValueError
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair, verify_as_is
 from node.overlay.protobufs import message_classes
@@ -60,14 +60,14 @@ class Handshake:
         try:
             return bytes(self._state.write_message(proof))
         except ValueError as error:
-            raise Malformed("a Noise key of low order") from error
+            raise MalformedError("a Noise key of low order") from error
 
     def read(self, message: bytes) -> None:
         """Take the peer's next message; raises Malformed for one that proves nobody, after which nothing more is of use."""
         try:
             payload = bytes(self._state.read_message(message))
         except (InvalidTag, NoiseValueError, ValueError) as error:
-            raise Malformed("no message of a Noise handshake") from error
+            raise MalformedError("no message of a Noise handshake") from error
         if not self._next_is_first():
             self.peer = _proven(payload, self._messages.rs.public_bytes)
 
@@ -80,7 +80,7 @@ class Handshake:
             try:
                 return cast("bytes", decrypt(None, message))
             except InvalidTag:
-                raise Malformed("a Noise message that was tampered with") from None
+                raise MalformedError("a Noise message that was tampered with") from None
 
         return lambda plain: cast("bytes", encrypt(None, plain)), unseal
 
@@ -98,8 +98,8 @@ def _proven(payload: bytes, noise_public: bytes) -> NodeId:
     try:
         proof = _PROOF.FromString(payload)
     except DecodeError as error:
-        raise Malformed("not protobuf") from error
+        raise MalformedError("not protobuf") from error
     head, node = proof.key[: len(_KEY_HEAD)], NodeId(proof.key[len(_KEY_HEAD) :])
     if head != _KEY_HEAD or not verify_as_is(node, proof.signature, _SIGNED_PREFIX + noise_public):
-        raise Malformed("a Noise key that no Ed25519 key has signed")
+        raise MalformedError("a Noise key that no Ed25519 key has signed")
     return node

@@ -20,7 +20,7 @@ from node.libp2p.dialling import Backoff, Waiting
 from node.libp2p.pipes import MemoryStream, stream_pair
 from node.net.event_queue import Teller
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
-from node.net.swarm import Deliver, Locate, PeerStream, Unreachable, Unwilling
+from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
@@ -183,14 +183,14 @@ class MemorySwarm:
         """A stream to a peer, dialled if need be; raises Unreachable and Unwilling."""
         await trio.lowlevel.checkpoint()
         if self._nursery is None:
-            raise Unreachable("the swarm does not run")
+            raise PeerUnreachableError("the swarm does not run")
         if peer not in self.links:
             dial = self._dial(peer, self._locate(peer))
             if dial is None:
-                raise Unreachable("the peer could not be reached a moment ago, or too many are being dialled")
+                raise PeerUnreachableError("the peer could not be reached a moment ago, or too many are being dialled")
             await dial.decided.wait()
             if peer not in self.links:
-                raise dial.failure or Unreachable("the connection was lost at once")
+                raise dial.failure or PeerUnreachableError("the connection was lost at once")
         end = self.links[peer]
         return end.other.swarm.serve(end.other, protocol)
 
@@ -222,21 +222,23 @@ class MemorySwarm:
         if peer not in self.links:
             try:
                 self._join(self._find(peer), peer)
-            except (Unreachable, Unwilling) as failure:
+            except (PeerUnreachableError, PeerRejectedError) as failure:
                 dial.failure = failure
                 self._backoff.failed(peer, trio.current_time(), self._locate(peer))
         self._decide(peer)
 
     def _find(self, peer: NodeId) -> "MemorySwarm":
-        failure: Unreachable | Unwilling = Unreachable("no address of the peer is known that can be dialled")
+        failure: PeerUnreachableError | PeerRejectedError = PeerUnreachableError(
+            "no address of the peer is known that can be dialled"
+        )
         for address in list(self._locate(peer))[: self.limits.addresses]:
             found = self._meeting.at(address)
             if found is None:
-                failure = Unreachable("nobody answers there")
+                failure = PeerUnreachableError("nobody answers there")
             elif found.me != peer:
-                failure = Unwilling("another node than the one that was looked for")
+                failure = PeerRejectedError("another node than the one that was looked for")
             elif len(found.links) >= found.limits.connections:
-                failure = Unreachable("the connection ended within its handshake")
+                failure = PeerUnreachableError("the connection ended within its handshake")
             else:
                 return found
         raise failure
@@ -376,10 +378,10 @@ class MemorySwarm:
     def serve(self, end: _End, protocol: str) -> MemoryStream:
         """Have a stream of the peer's handled; the peer's end of it. Raises Unwilling and Unreachable."""
         if protocol not in self._handlers:
-            raise Unwilling(f"the peer does not speak {protocol}")
+            raise PeerRejectedError(f"the peer does not speak {protocol}")
         handler, most = self._handlers[protocol]
         if self._nursery is None or end.silent or end.serving.get(protocol, 0) >= most:
-            raise Unreachable("the stream broke before the peer took it")
+            raise PeerUnreachableError("the stream broke before the peer took it")
         theirs, ours = stream_pair(self.me, end.peer, (end.other.count, end.count))
         for of, stream in ((end, ours), (end.other, theirs)):
             of.streams = [stream, *(other for other in of.streams if not other.over)]
@@ -390,7 +392,7 @@ class MemorySwarm:
     async def _serve(self, end: _End, protocol: str, handler: Handler, stream: MemoryStream) -> None:
         try:
             await handler(stream)
-        except Unreachable:
+        except PeerUnreachableError:
             pass  # the stream is gone, and with it whatever the handler was about
         finally:
             end.serving[protocol] -= 1

@@ -8,7 +8,8 @@ Lines and proposals are bounded. Source: multiformats/multistream-select; libp2p
 from collections.abc import Container
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from node.libp2p.framing import Frames, prefixed
 
 LINE_BYTES_MAX: Final = 256
@@ -19,7 +20,7 @@ HEAD: Final = prefixed(b"/multistream/1.0.0\n")
 REFUSED: Final = prefixed(b"na\n")
 
 
-class NotSpoken(Exception):
+class UnsupportedProtocolError(LucidError):
     """The other end does not speak the protocol that was named."""
 
 
@@ -43,9 +44,9 @@ class Proposed:
             if line is None:
                 return None
             if line == b"na\n":
-                raise NotSpoken(self._expected[-1].decode().rstrip())
+                raise UnsupportedProtocolError(self._expected[-1].decode().rstrip())
             if line != self._expected.pop(0):
-                raise Malformed("another protocol than the one that was named")
+                raise MalformedError("another protocol than the one that was named")
         return self._lines.rest()
 
 
@@ -66,13 +67,13 @@ class Accepting:
         while self.chosen is None and (line := self._lines.pop()) is not None:
             if not self._greeted:
                 if line != b"/multistream/1.0.0\n":
-                    raise Malformed("a stream that does not begin with multistream-select")
+                    raise MalformedError("a stream that does not begin with multistream-select")
                 self._greeted = True
                 answer += HEAD
                 continue
             self._proposals += 1
             if self._proposals > PROPOSALS_MAX:
-                raise Malformed(f"over {PROPOSALS_MAX} proposals on a stream")
+                raise MalformedError(f"over {PROPOSALS_MAX} proposals on a stream")
             name = line[:-1].decode("ascii", "replace") if line.endswith(b"\n") else ""
             if name in self._offered:
                 self.chosen = name

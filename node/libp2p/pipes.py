@@ -6,7 +6,7 @@ from typing import Final
 import trio
 
 from consensus.ids import NodeId
-from node.net.swarm import Unreachable
+from node.net.swarm import PeerUnreachableError
 
 HELD_BYTES: Final = 256 * 1024
 """That a reader may be behind before the writer waits."""
@@ -53,7 +53,7 @@ class MemoryStream:
         pipe = self._in
         while not pipe.held:
             if pipe.broken or pipe.unread:
-                raise Unreachable("the stream was broken off")
+                raise PeerUnreachableError("the stream was broken off")
             if pipe.finished:
                 return b""
             await pipe.change()
@@ -68,7 +68,7 @@ class MemoryStream:
         pipe, at = self._out, 0
         while at < len(data) or not data:
             if pipe.broken or pipe.finished or pipe.unread:
-                raise Unreachable("the stream was broken off")
+                raise PeerUnreachableError("the stream was broken off")
             if not data:
                 return
             if room := HELD_BYTES - len(pipe.held):

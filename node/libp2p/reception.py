@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from node.libp2p.channels import Mute
 from node.libp2p.multistream import Accepting
 from node.libp2p.yamux import Listener, YamuxStream
@@ -40,7 +40,7 @@ class Reception(Mute):
         stream = self.stream
         try:
             answer, rest = self._accepting.feed(data)
-        except Malformed:
+        except MalformedError:
             stream.reset()
             return
         stream.write(answer)

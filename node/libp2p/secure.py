@@ -9,12 +9,12 @@ from typing import Final, NamedTuple
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.handshake import Cipher, Handshake
-from node.libp2p.multistream import Accepting, NotSpoken, Proposed, proposal
-from node.net.swarm import Unreachable, Unwilling
+from node.libp2p.multistream import Accepting, Proposed, UnsupportedProtocolError, proposal
+from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 NOISE: Final = "/noise"
 READ_BYTES: Final = 4096
@@ -50,12 +50,12 @@ class Identity:
             message, held = await _message(stream, held)
             handshake.read(message)
             if handshake.peer != expected:
-                raise Unwilling("another node than the one that was looked for")
+                raise PeerRejectedError("another node than the one that was looked for")
             await stream.send_all(_sized(handshake.write()))
-        except (NotSpoken, Malformed) as error:
-            raise Unwilling(f"no node of ours: {error}") from error
+        except (UnsupportedProtocolError, MalformedError) as error:
+            raise PeerRejectedError(f"no node of ours: {error}") from error
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise Unreachable("the connection broke within its handshake") from error
+            raise PeerUnreachableError("the connection broke within its handshake") from error
         return Secured(expected, *handshake.ciphers(), held)
 
     async def secure_inbound(self, stream: trio.abc.Stream) -> Secured:
@@ -68,10 +68,10 @@ class Identity:
             await stream.send_all(_sized(handshake.write()))
             message, held = await _message(stream, held)
             handshake.read(message)
-        except Malformed as error:
-            raise Unreachable(f"no handshake: {error}") from error
+        except MalformedError as error:
+            raise PeerUnreachableError(f"no handshake: {error}") from error
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise Unreachable("the connection broke within its handshake") from error
+            raise PeerUnreachableError("the connection broke within its handshake") from error
         assert handshake.peer is not None
         return Secured(handshake.peer, *handshake.ciphers(), held)
 
@@ -83,7 +83,7 @@ def _sized(message: bytes) -> bytes:
 async def _more(stream: trio.abc.Stream) -> bytes:
     data = bytes(await stream.receive_some(READ_BYTES))
     if not data:
-        raise Unreachable("the connection ended within its handshake")
+        raise PeerUnreachableError("the connection ended within its handshake")
     return data
 
 

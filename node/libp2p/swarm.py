@@ -30,7 +30,7 @@ from node.libp2p.secure import Identity
 from node.libp2p.yamux import Allowance, Listener, YamuxStream
 from node.net.event_queue import Teller
 from node.net.limits import SwarmLimits
-from node.net.swarm import Deliver, Locate, PeerStream, Transport, Unreachable, Unwilling
+from node.net.swarm import Deliver, Locate, PeerRejectedError, PeerStream, PeerUnreachableError, Transport
 from node.overlay.machine import Failed, PeerLost, PeerUp, Send
 
 Handler = Callable[[PeerStream], Awaitable[None]]
@@ -115,7 +115,7 @@ class Libp2pSwarm:
                 await bulk.agreed()
         except trio.TooSlowError:
             bulk.stuck()
-            raise Unreachable("the peer did not say in time whether it takes the stream") from None
+            raise PeerUnreachableError("the peer did not say in time whether it takes the stream") from None
         except BaseException:
             bulk.stuck()
             raise
@@ -143,16 +143,16 @@ class Libp2pSwarm:
 
     async def _linked(self, peer: NodeId) -> _Link:
         if self._nursery is None:
-            raise Unreachable("the swarm does not run")
+            raise PeerUnreachableError("the swarm does not run")
         await trio.lowlevel.checkpoint()
         if peer not in self._links:
             with self._teller:
                 dial = self._dial(peer, self._dialler.addresses(peer))
             if dial is None:
-                raise Unreachable("the peer could not be reached a moment ago, or too many are being dialled")
+                raise PeerUnreachableError("the peer could not be reached a moment ago, or too many are being dialled")
             await dial.decided.wait()
             if peer not in self._links:
-                raise dial.failure or Unreachable("the connection was lost at once")
+                raise dial.failure or PeerUnreachableError("the connection was lost at once")
         return self._links[peer]
 
     def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> Waiting | None:
@@ -176,7 +176,7 @@ class Libp2pSwarm:
         with dial.scope:
             try:
                 reached = await self._dialler.dial(peer)
-            except (Unreachable, Unwilling) as failure:
+            except (PeerUnreachableError, PeerRejectedError) as failure:
                 dial.failure = failure
                 self._backoff.failed(peer, trio.current_time(), tried)
         if reached is not None and peer not in self._links:
@@ -214,7 +214,7 @@ class Libp2pSwarm:
         try:
             with scope:
                 proven = await self._prove(stream)
-        except (Unreachable, Unwilling):
+        except (PeerUnreachableError, PeerRejectedError):
             pass
         finally:
             self._proving.pop(scope, None)
@@ -305,7 +305,7 @@ class Libp2pSwarm:
     async def _serve(self, link: _Link, name: str, handler: Handler, bulk: BulkStream) -> None:
         try:
             await handler(bulk)
-        except Unreachable:
+        except PeerUnreachableError:
             pass  # the stream is gone, and with it whatever the handler was about
         finally:
             link.serving[name] -= 1

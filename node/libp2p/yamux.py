@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 
 DATA, WINDOW, PING, GO_AWAY = range(4)
 SYN, ACK, FIN, RST = 1, 2, 4, 8
@@ -168,14 +168,14 @@ class YamuxStream:
         """Count bytes that came; raises Malformed for more than the window."""
         self._received -= count
         if self._received < 0:
-            raise Malformed("a stream that sends more than its window")
+            raise MalformedError("a stream that sends more than its window")
 
     def granted(self, count: int) -> None:
         """The peer can take more; raises Malformed for a window that yamux cannot have."""
         self._window += count
         self.grants += 1
         if self._window >= 1 << 32:
-            raise Malformed("a window of over 32 bits")
+            raise MalformedError("a window of over 32 bits")
         if self.queued:
             self._session.ready(self)
 
@@ -384,11 +384,11 @@ class Yamux:
                 at += HEAD_BYTES
             self._frame(*head)
             if len(self._control) > CONTROL_BYTES_MAX:
-                raise Malformed("a peer that asks and does not read")
+                raise MalformedError("a peer that asks and does not read")
 
     def _frame(self, version: int, kind: int, flags: int, number: int, value: int) -> None:
         if version:
-            raise Malformed(f"yamux of version {version}")
+            raise MalformedError(f"yamux of version {version}")
         if kind == PING:
             if flags & SYN:
                 self.control(PING, ACK, 0, value)
@@ -400,7 +400,7 @@ class Yamux:
             self.gone_away = True
             return
         if kind > GO_AWAY:
-            raise Malformed(f"no yamux frame has type {kind}")
+            raise MalformedError(f"no yamux frame has type {kind}")
         if flags & SYN:
             self._syn(number)
         stream = self._streams.get(number)
@@ -414,7 +414,7 @@ class Yamux:
 
     def _syn(self, number: int) -> None:
         if not number or number % 2 == self._next % 2 or number in self._streams:
-            raise Malformed("a stream opened under a number that is not the peer's to take")
+            raise MalformedError("a stream opened under a number that is not the peer's to take")
         if self._theirs >= self._streams_max:
             self.control(WINDOW, RST, number, 0)
             return

@@ -9,6 +9,8 @@ from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
+
 Endpoint = Path | tuple[str, int]
 """The path of a unix socket, or a literal loopback address with a port; a name would have to be looked up."""
 
@@ -16,7 +18,7 @@ PATH_BYTES_MAX: Final = 107
 """What fits into Linux' sun_path with its final NUL."""
 
 
-class BadEndpoint(ValueError):
+class BadEndpointError(LucidError, ValueError):
     """The place is no unix socket's path or loopback address; the message says why and what would be."""
 
 
@@ -24,7 +26,7 @@ def checked(endpoint: Endpoint) -> Endpoint:
     """The endpoint as it is; raises BadEndpoint unless it is local and can be connected to."""
     if isinstance(endpoint, Path):
         if len(bytes(endpoint)) > PATH_BYTES_MAX:
-            raise BadEndpoint(
+            raise BadEndpointError(
                 f"{endpoint} is over {PATH_BYTES_MAX} bytes long, too long for a socket: use a shorter folder"
             )
         return endpoint
@@ -34,7 +36,9 @@ def checked(endpoint: Endpoint) -> Endpoint:
     except ValueError:
         local = False
     if not local or not 0 < port < 65536:
-        raise BadEndpoint(f"{host}:{port} is no port of loopback: write 127.0.0.1 and a port of 1 to 65535, or a path")
+        raise BadEndpointError(
+            f"{host}:{port} is no port of loopback: write 127.0.0.1 and a port of 1 to 65535, or a path"
+        )
     return endpoint
 
 
@@ -44,7 +48,7 @@ def parse_endpoint(text: str) -> Endpoint:
         return checked(Path(text.removeprefix("unix:")))
     host, _, port = text.rpartition(":")
     if not port.isascii() or not port.isdecimal():
-        raise BadEndpoint(f"{text!r} is neither unix:/PATH nor ADDRESS:PORT")
+        raise BadEndpointError(f"{text!r} is neither unix:/PATH nor ADDRESS:PORT")
     return checked((host.removeprefix("[").removesuffix("]"), int(port)))
 
 

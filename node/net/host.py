@@ -22,6 +22,7 @@ from typing import Any, Final
 
 import trio
 
+from consensus.errors import LucidError
 from consensus.ids import Millis
 from node.net.clock import SteadyClock
 from node.net.staged_rows import StagedRows
@@ -58,7 +59,7 @@ BACKLOG: Final = 2048
 Hear = Callable[[Any], None]
 
 
-class Overrun(Exception):
+class WriteBacklogError(LucidError):
     """The disk is so slow that what waits for it does not fit into memory any more."""
 
 
@@ -184,7 +185,9 @@ class Host:
                     self._queue.append(action)
         if self._busy:
             if len(self._queue) > WAITING_MAX:
-                raise Overrun("more waits for the disk than may wait: it is too slow; check it, or what else loads it")
+                raise WriteBacklogError(
+                    "more waits for the disk than may wait: it is too slow; check it, or what else loads it"
+                )
         elif self._unsaved:
             self._queued.set()
         else:

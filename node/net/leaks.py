@@ -15,13 +15,15 @@ import sys
 from collections.abc import Collection
 from typing import Any, Final
 
+from consensus.errors import LucidError
+
 _TO_ADDRESS: Final = {"socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg"}
 _LOOK_UP: Final = {"socket.getaddrinfo", "socket.gethostbyname", "socket.gethostbyaddr", "socket.getnameinfo"}
 
 _installed: list[bool] = []
 
 
-class Leak(RuntimeError):
+class NetworkLeakError(LucidError, RuntimeError):
     """Something in this process wanted to reach the network without tor; the message says what and where to."""
 
 
@@ -39,7 +41,9 @@ def _hook(
     if event in _to:
         _check_address(event, *arguments)
     elif event in _look_up and not _is_here(arguments[0]):
-        raise Leak(f"{event} of {arguments[0]!r} would ask a name server, past tor: pass a literal address or an onion")
+        raise NetworkLeakError(
+            f"{event} of {arguments[0]!r} would ask a name server, past tor: pass a literal address or an onion"
+        )
 
 
 def _check_address(event: str, sock: socket.socket, address: Any) -> None:
@@ -47,7 +51,7 @@ def _check_address(event: str, sock: socket.socket, address: Any) -> None:
         return
     inet = sock.family in {socket.AF_INET, socket.AF_INET6}
     if not inet or not isinstance(address, tuple) or not _is_loopback(address[0]):
-        raise Leak(f"{event} to {address!r} would leave this machine past tor: dial an onion instead")
+        raise NetworkLeakError(f"{event} to {address!r} would leave this machine past tor: dial an onion instead")
 
 
 def _is_here(host: Any) -> bool:

@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from node.net.swarm import Unreachable
+from node.net.swarm import PeerUnreachableError
 
 HOST: Final = "127.0.0.1"
 _HEAD: Final = bytes((4, 127, 0, 0, 1, 6))
@@ -34,14 +34,14 @@ class Loopback:
         """A connection to a port of this machine; raises Unreachable. All connections are isolated here."""
         del isolation
         if not self.handles(address):
-            raise Unreachable("not an address on 127.0.0.1")
+            raise PeerUnreachableError("not an address on 127.0.0.1")
         socket = trio.socket.socket()
         try:
             with trio.fail_after(DIAL_S):
                 await socket.connect((HOST, int.from_bytes(address[-2:], "big")))
         except (OSError, trio.TooSlowError) as error:
             socket.close()
-            raise Unreachable(f"nobody answers there: {error}") from error
+            raise PeerUnreachableError(f"nobody answers there: {error}") from error
         except BaseException:
             socket.close()
             raise

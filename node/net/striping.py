@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import trio
 
 from consensus.ids import NodeId
-from node.net.swarm import Swarm, Unreachable, Unwilling
+from node.net.swarm import PeerRejectedError, PeerUnreachableError, Swarm
 from node.net.transfer import PIECE_BYTES, Replica, pieces
 
 SPLIT_BYTES_MIN: Final = 8 * PIECE_BYTES
@@ -154,7 +154,7 @@ async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, 
                     stripe.at += len(wanted)
                     if stripe.at >= stripe.end:
                         break  # somebody else sees to what follows
-    except (Unreachable, Unwilling):
+    except (PeerUnreachableError, PeerRejectedError):
         return False
     finally:
         done = stripe.at >= stripe.end

@@ -22,6 +22,7 @@ Source: docs/architecture.md.
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
+from consensus.errors import LucidError
 from consensus.ids import NodeId
 from node.overlay.machine import Event, Send
 
@@ -35,11 +36,11 @@ Locate: TypeAlias = Callable[[NodeId], Sequence[bytes]]
 """The binary multiaddrs under which a peer may be met, the most promising first; empty when none is known."""
 
 
-class Unreachable(Exception):
+class PeerUnreachableError(LucidError):
     """The peer cannot be reached now: no address is known, nobody answers there, or it refuses what was asked."""
 
 
-class Unwilling(Exception):
+class PeerRejectedError(LucidError):
     """The peer could be reached, and is not who was looked for or does not speak the protocol; again will not help."""
 
 

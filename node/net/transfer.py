@@ -16,10 +16,11 @@ from typing import Annotated, ClassVar, Final, NamedTuple, TypeVar
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId
 from consensus.records import Most, Size, pack, unpack
-from node.net.swarm import PeerStream, Swarm, Unreachable, Unwilling
+from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 
 PROTOCOL: Final = "/lucid/replica/1"
 STREAMS_A_PEER: Final = 8
@@ -72,7 +73,7 @@ Find = Callable[[NodeId, Digest, Digest], Readable | None]
 """What a peer may read of a chunk under a root, None when there is nothing or it may not."""
 
 
-class Wrong(Exception):
+class TransferProtocolError(LucidError):
     """A peer broke the protocol of transfers."""
 
 
@@ -88,7 +89,7 @@ async def read_exactly(stream: PeerStream, count: int) -> bytes:
         with trio.move_on_after(IDLE_S) as waited:
             part = await stream.read(count - len(parts))
         if waited.cancelled_caught:
-            raise Unreachable(f"nothing came for {IDLE_S} s")
+            raise PeerUnreachableError(f"nothing came for {IDLE_S} s")
         if not part:
             break
         parts += part
@@ -103,11 +104,11 @@ async def _read(stream: PeerStream, kind: type[_Record]) -> _Record | None:
     length = int.from_bytes(head, "big")
     data = await read_exactly(stream, length)
     if len(head) < 2 or len(data) < length:
-        raise Wrong("the stream ended inside a record")
+        raise TransferProtocolError("the stream ended inside a record")
     try:
         return unpack(kind, data)
-    except Malformed as error:
-        raise Wrong(f"not a record of transfers: {error}") from error
+    except MalformedError as error:
+        raise TransferProtocolError(f"not a record of transfers: {error}") from error
 
 
 async def serve(stream: PeerStream, find: Find) -> None:
@@ -129,7 +130,7 @@ async def serve(stream: PeerStream, find: Find) -> None:
                 if waited.cancelled_caught:
                     return
                 at += len(piece)
-    except (Wrong, Unreachable, OSError, KeyError):
+    except (TransferProtocolError, PeerUnreachableError, OSError, KeyError):
         return
     finally:
         with trio.CancelScope(shield=True), trio.move_on_after(1):
@@ -146,17 +147,19 @@ async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: i
         await _write(stream, Ask(what.chunk, what.root, offset, most))
         try:
             given = await _read(stream, Give)
-        except Wrong as error:
-            raise Unwilling(str(error)) from error
+        except TransferProtocolError as error:
+            raise PeerRejectedError(str(error)) from error
         if given is None:
-            raise Unreachable("the peer closed the stream before it answered")
+            raise PeerUnreachableError("the peer closed the stream before it answered")
         if given.refusal or given.size != what.size:
-            raise Unwilling(given.refusal or f"the peer has {given.size} bytes under that root, not {what.size}")
+            raise PeerRejectedError(
+                given.refusal or f"the peer has {given.size} bytes under that root, not {what.size}"
+            )
         left = min(most, what.size - offset)
         while left:
             piece = await read_exactly(stream, min(left, PIECE_BYTES))
             if not piece:
-                raise Unreachable(f"the transfer broke off {left} bytes before its end")
+                raise PeerUnreachableError(f"the transfer broke off {left} bytes before its end")
             left -= len(piece)
             yield piece
     finally:
@@ -179,6 +182,6 @@ async def fetch(
                 async for piece in coming:
                     await put(at, piece)
                     at += len(piece)
-        except Unreachable:
+        except PeerUnreachableError:
             pause = PAUSE_S[0] if at > before else min(2 * pause, PAUSE_S[1])
             await trio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - spreads retries, no secret

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from node.overlay.protobufs import KAD, KAD_PEER, MESSAGE, RPC
 
@@ -172,7 +172,7 @@ def peer_id(node: NodeId) -> bytes:
 def node_id(peer: bytes) -> NodeId:
     """The node whose peer id that is; raises Malformed for keys of another type, hashed ids and other bytes."""
     if len(peer) != _ID_BYTES or not peer.startswith(_ID_HEAD):
-        raise Malformed("not the peer id of an Ed25519 key")
+        raise MalformedError("not the peer id of an Ed25519 key")
     return NodeId(peer[len(_ID_HEAD) :])
 
 
@@ -181,32 +181,32 @@ _NOTHING: Final[tuple[Any, ...]] = ()
 
 def _parse(kind: Any, data: bytes, most: int) -> Any:
     if len(data) > most:
-        raise Malformed(f"{len(data)} bytes, {most} at most")
+        raise MalformedError(f"{len(data)} bytes, {most} at most")
     try:
         return kind.FromString(data)
     except DecodeError as error:
-        raise Malformed("not protobuf") from error
+        raise MalformedError("not protobuf") from error
 
 
 def _capped(what: str, value: bytes, most: int) -> bytes:
     if len(value) > most:
-        raise Malformed(f"{what} of {len(value)} bytes, {most} at most")
+        raise MalformedError(f"{what} of {len(value)} bytes, {most} at most")
     return value
 
 
 def _counted(what: str, items: Sequence[Any], most: int) -> Sequence[Any]:
     if len(items) > most:  # before anything is made of them
-        raise Malformed(f"{len(items)} {what}, {most} at most")
+        raise MalformedError(f"{len(items)} {what}, {most} at most")
     return items
 
 
 def _topic(raw: bytes, most: int) -> str:
     if not 0 < len(raw) <= most:
-        raise Malformed(f"a topic of {len(raw)} bytes, 1 to {most} are allowed")
+        raise MalformedError(f"a topic of {len(raw)} bytes, 1 to {most} are allowed")
     try:
         return raw.decode()
     except UnicodeDecodeError as error:
-        raise Malformed("a topic that is not UTF-8") from error
+        raise MalformedError("a topic that is not UTF-8") from error
 
 
 def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
@@ -220,9 +220,9 @@ def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
     seqno, signature, key = parsed.seqno, parsed.signature, parsed.key
     author = node_id(sender)
     if len(seqno) != SEQNO_BYTES or len(signature) != SIGNATURE_BYTES:
-        raise Malformed("a message without seqno of 8 bytes and signature of 64")
+        raise MalformedError("a message without seqno of 8 bytes and signature of 64")
     if key and key != _KEY_HEAD + author:
-        raise Malformed("a message with a key that is not its author's")
+        raise MalformedError("a message with a key that is not its author's")
     data = _capped("data", parsed.data, limits.data_bytes_max)
     return Message(sender + seqno, author, _topic(parsed.topic, limits.topic_bytes_max), data, signature, raw)
 
@@ -254,7 +254,7 @@ def sign_message(author: NodeId, seqno: int, topic: str, data: bytes, sign: Call
     The key itself is left out: it stands in the peer id (libp2p/specs pubsub, "Message").
     """
     if seqno >> 8 * SEQNO_BYTES:
-        raise Malformed(
+        raise MalformedError(
             f"sequence number {seqno} does not fit {SEQNO_BYTES} bytes: set the clock to before the year 2554"
         )
     sender, number = peer_id(author), seqno.to_bytes(SEQNO_BYTES, "big")
@@ -332,10 +332,10 @@ def _decode_control(
 
 def _ids(ids: Any, room: int, limits: RpcLimits) -> list[bytes]:
     if len(ids) > room:
-        raise Malformed(f"more than {limits.ids_max} message ids")
+        raise MalformedError(f"more than {limits.ids_max} message ids")
     found: list[bytes] = ids[:]
     if found and max(map(len, found)) > limits.id_bytes_max:
-        raise Malformed(f"a message id longer than {limits.id_bytes_max} bytes")
+        raise MalformedError(f"a message id longer than {limits.id_bytes_max} bytes")
     return found
 
 
@@ -386,7 +386,7 @@ def decode_kad(frame: bytes, limits: KadLimits = KAD_LIMITS) -> KadMessage:
     parsed = _parse(KAD, frame, limits.frame_bytes_max)
     kind = parsed.type
     if not 0 <= kind <= KadType.PING:
-        raise Malformed(f"no DHT message has type {kind}")
+        raise MalformedError(f"no DHT message has type {kind}")
     return KadMessage(
         _KINDS[kind],
         _capped("a key", parsed.key, limits.key_bytes_max),
@@ -416,7 +416,7 @@ def _usual_kad(frame: bytes) -> KadMessage | None:
             start = at + 2
             at = start + size
             closer.append(_short_peer(frame[start:at]))
-    except (IndexError, DecodeError, Malformed):
+    except (IndexError, DecodeError, MalformedError):
         return None
     if at != end or len(closer) > KAD_LIMITS.peers_max:
         return None
@@ -440,7 +440,7 @@ def _decode_record(record: Any, limits: KadLimits) -> KadRecord:
     try:
         time = _capped("a time", record.time, limits.time_bytes_max).decode()
     except UnicodeDecodeError as error:
-        raise Malformed("a time that is not UTF-8") from error
+        raise MalformedError("a time that is not UTF-8") from error
     key = _capped("a record's key", record.key, limits.key_bytes_max)
     return KadRecord(key, _capped("a value", record.value, limits.value_bytes_max), time)
 
@@ -454,10 +454,10 @@ def _decode_peers(peers: Sequence[Any], limits: KadLimits) -> tuple[KadPeer, ...
 def _decode_peer(peer: Any, limits: KadLimits) -> KadPeer:
     addresses = tuple(_counted("addresses", peer.addresses, limits.addresses_max))
     if addresses and max(map(len, addresses)) > limits.address_bytes_max:
-        raise Malformed(f"an address longer than {limits.address_bytes_max} bytes")
+        raise MalformedError(f"an address longer than {limits.address_bytes_max} bytes")
     connection = peer.connection
     if not 0 <= connection <= 3:
-        raise Malformed(f"no kind of connection is {connection}")
+        raise MalformedError(f"no kind of connection is {connection}")
     return KadPeer(_capped("a peer id", peer.id, limits.id_bytes_max), addresses, connection)
 
 

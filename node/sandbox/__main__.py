@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import trio
 
-from node import program
+from node import entrypoint
 from node.sandbox.server import served
 
 
@@ -22,4 +22,4 @@ async def _serve(*words: str) -> NoReturn:
 
 
 if __name__ == "__main__":
-    sys.exit(program.run(lambda: trio.run(_serve, *sys.argv[1:]), lambda sentence, _: sys.exit(sentence)))
+    sys.exit(entrypoint.run(lambda: trio.run(_serve, *sys.argv[1:]), lambda sentence, _: sys.exit(sentence)))

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.ids import Address
-from node.exits import Unavailable
-from node.sandbox.ledger import DAY_MS, BlockMoment, SandboxWorld, TransactionRefused, execute
+from node.exits import UnavailableError
+from node.sandbox.ledger import DAY_MS, BlockMoment, SandboxWorld, TransactionRefusedError, execute
 from node.sandbox.wire import HEADER, TRANSACTION, long, sha256
 from node.secp256k1 import address_of
 
@@ -68,7 +68,7 @@ class Sandbox:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise Unavailable(f"another sandbox writes to {path}: end it, or name another folder") from error
+            raise UnavailableError(f"another sandbox writes to {path}: end it, or name another folder") from error
         for line in (kept := _lines(self._file)):
             what, *arguments = json.loads(line)
             getattr(self, f"_{what}")(*arguments)
@@ -125,21 +125,23 @@ class Sandbox:
         """Take a transaction into the pool; raises TransactionRefused."""
         name = txid(transaction)
         if name in self.places or name in self._pool:
-            raise TransactionRefused("DUP_TRANSACTION_ERROR", "Dup transaction.")
+            raise TransactionRefusedError("DUP_TRANSACTION_ERROR", "Dup transaction.")
         self._pending, _ = self._execute(self._pending or self.world, self.moment(), transaction)
         self._pool[name] = transaction
 
     def _execute(self, world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[SandboxWorld, dict[str, Any]]:
         raw = transaction.raw_data
         if len(raw.contract) != 1:
-            raise TransactionRefused("CONTRACT_VALIDATE_ERROR", "a transaction has exactly one contract")
+            raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "a transaction has exactly one contract")
         if transaction.ByteSize() > TRANSACTION_BYTES_MAX:
-            raise TransactionRefused("TOO_BIG_TRANSACTION_ERROR", "a transaction has 500 KiB at most")
+            raise TransactionRefusedError("TOO_BIG_TRANSACTION_ERROR", "a transaction has 500 KiB at most")
         number = self.head.number - (self.head.number - int.from_bytes(raw.ref_block_bytes, "big")) % REFERRED_MAX
         if number < 0 or self.blocks[number].id[8:16] != raw.ref_block_hash:
-            raise TransactionRefused("TAPOS_ERROR", "the block that it refers to is not on this chain")
+            raise TransactionRefusedError("TAPOS_ERROR", "the block that it refers to is not on this chain")
         if not self.head.ms < raw.expiration <= at.ms + DAY_MS:  # without a clock's blocks the head may be old
-            raise TransactionRefused("TRANSACTION_EXPIRATION_ERROR", "it has expired, or lives for more than a day")
+            raise TransactionRefusedError(
+                "TRANSACTION_EXPIRATION_ERROR", "it has expired, or lives for more than a day"
+            )
         return execute(world, at, transaction)
 
     def mine(self) -> SandboxBlock:
@@ -159,7 +161,7 @@ class Sandbox:
         for one in [TRANSACTION.FromString(bytes.fromhex(text)) for text in offered]:
             try:
                 world, receipt = self._execute(world, at, one)
-            except TransactionRefused:
+            except TransactionRefusedError:
                 continue  # time, or those before it, have made it impossible
             taken.append(one)
             receipts.append(receipt | {"blockNumber": at.number, "blockTimeStamp": ms})

@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple
 from eth.constants import BLANK_ROOT_HASH
 from eth.db.atomic import AtomicDB
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import Address, Digest, keccak256
 from node.sandbox import tvm
 from node.sandbox.wire import PERMISSION, TYPES, long, operation, sha256
@@ -47,7 +48,7 @@ _OTHERS_STAKED: Final = (25_000_000_000 * TRX, 19_000_000_000 * TRX)
 _PERMISSION_KEYS_MAX, _ACTIVES_MAX, _UNFREEZING_MAX = 5, 8, 32
 
 
-class TransactionRefused(Exception):
+class TransactionRefusedError(LucidError):
     """A transaction that cannot be in a block, with java-tron's code for it."""
 
     def __init__(self, code: str, sentence: str) -> None:
@@ -152,8 +153,8 @@ def signer(name: Digest, signature: bytes) -> Address:
     """Whose signature of a transaction it is; raises TransactionRefused for what is none."""
     try:
         return signer_of_digest(name, signature[:64] + bytes([signature[64] % 27]))  # some clients add 27
-    except (Malformed, IndexError) as error:
-        raise TransactionRefused("SIGERROR", f"{signature.hex()} is no signature: {error}") from error
+    except (MalformedError, IndexError) as error:
+        raise TransactionRefusedError("SIGERROR", f"{signature.hex()} is no signature: {error}") from error
 
 
 def signed_by(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Address]]:
@@ -161,15 +162,15 @@ def signed_by(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Add
     contract, txid = transaction.raw_data.contract[0], sha256(transaction.raw_data.SerializeToString())
     permission = world.permission(operation(contract).owner_address[1:], contract.Permission_id)
     if permission is None:
-        raise TransactionRefused("SIGERROR", f"the account has no permission {contract.Permission_id}")
+        raise TransactionRefusedError("SIGERROR", f"the account has no permission {contract.Permission_id}")
     if permission.type == 2 and not permission.operations[contract.type // 8] >> contract.type % 8 & 1:
-        raise TransactionRefused("SIGERROR", f"permission {permission.id} does not allow {TYPES[contract.type]}")
+        raise TransactionRefusedError("SIGERROR", f"permission {permission.id} does not allow {TYPES[contract.type]}")
     weights, signers = {key.address[1:]: key.weight for key in permission.keys}, list[Address]()
     for signature in transaction.signature:
         who = signer(txid, signature)
         if who not in weights or who in signers:
             wrong = "has signed twice" if who in signers else f"has no key in permission {permission.id}"
-            raise TransactionRefused("SIGERROR", f"{written(who)} {wrong}")
+            raise TransactionRefusedError("SIGERROR", f"{written(who)} {wrong}")
         signers.append(who)
     return permission, sum(weights[who] for who in signers), signers
 
@@ -179,7 +180,7 @@ def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[San
     permission, weight, signers = signed_by(world, transaction)
     if weight < permission.threshold:
         few = f"the signatures weigh {weight}, and permission {permission.id} asks for {permission.threshold}"
-        raise TransactionRefused("SIGERROR", few)
+        raise TransactionRefusedError("SIGERROR", few)
     one = _Execution(world.copied(), at, transaction)
     one.run(len(signers))
     return one.world, one.told
@@ -223,12 +224,12 @@ class _Execution:
 
     def _check(self, is_so: Any, otherwise: str) -> None:
         if not is_so:
-            raise TransactionRefused("CONTRACT_VALIDATE_ERROR", f"Contract validate error : {otherwise}")
+            raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", f"Contract validate error : {otherwise}")
 
     def _pay(self, sun: int, code: str = "CONTRACT_VALIDATE_ERROR") -> None:
         """Burn TRX."""
         if self._evm.get_balance(self._owner) < sun:
-            raise TransactionRefused(code, f"{written(self._owner)} has fewer than the {sun} sun that this costs")
+            raise TransactionRefusedError(code, f"{written(self._owner)} has fewer than the {sun} sun that this costs")
         self._evm.delta_balance(self._owner, -sun)
         self._fee += sun
 

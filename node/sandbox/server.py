@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import trio
 
-from node.exits import Ended, Unavailable
+from node.exits import CommandError, UnavailableError
 from node.log import EventLog
 from node.net.http import HttpConnection, NoHttp
 from node.net.serving import Serving
@@ -30,7 +30,7 @@ BODY_BYTES_MAX: Final = 2 << 20
 BRACKETS_MAX: Final = 20_000
 """Of a request. The EVM raises Python's limit of nested calls so far that 100,000 of them, each in the last, end the process."""
 CONNECTIONS_MAX: Final = 64
-_WRONG: Final = (ValueError, TypeError, KeyError, IndexError, AttributeError, RecursionError, UNREADABLE, Ended)
+_WRONG: Final = (ValueError, TypeError, KeyError, IndexError, AttributeError, RecursionError, UNREADABLE, CommandError)
 """What a request raises that makes no sense."""
 
 
@@ -138,7 +138,9 @@ async def served(
         try:
             (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
         except OSError as error:
-            raise Unavailable(f"port {port} is taken ({os.strerror(error.errno or 0)}): name another one") from error
+            raise UnavailableError(
+                f"port {port} is taken ({os.strerror(error.errno or 0)}): name another one"
+            ) from error
         async with trio.open_nursery() as nursery, listener:
             await nursery.start(Serving(EventLog(), CONNECTIONS_MAX).run, listener, server.serve)
             nursery.start_soon(server.make_blocks)

@@ -18,7 +18,7 @@ from node.sandbox.ledger import (
     PARAMETERS,
     TRX,
     SandboxAccount,
-    TransactionRefused,
+    TransactionRefusedError,
     log_json,
     signed_by,
     used,
@@ -188,13 +188,13 @@ class WalletApi:
         if not asked.get("contract_address"):
             return tvm.run(evm, owner, bytes(20), b"", value, VIEW_ENERGY, _calldata(asked))
         if (to := parse(str(asked["contract_address"]))) not in self._world.contracts:
-            raise TransactionRefused("CONTRACT_VALIDATE_ERROR", "Smart contract is not exist.")
+            raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "Smart contract is not exist.")
         return tvm.run(evm, owner, to, _calldata(asked), value, VIEW_ENERGY)
 
     def triggerconstantcontract(self, asked: Asked) -> dict[str, Any]:
         try:
             ran = self._view(asked)
-        except TransactionRefused as error:
+        except TransactionRefusedError as error:
             return {"result": {"code": error.code, "message": str(error).encode().hex()}}
         result: dict[str, Any] = {"result": True}
         if is_refused := ran.result != "SUCCESS":
@@ -253,7 +253,7 @@ class WalletApi:
         }
         try:
             permission, weight, signers = signed_by(self._world, one)
-        except TransactionRefused as error:
+        except TransactionRefusedError as error:
             return told | {"result": {"code": "PERMISSION_ERROR", "message": str(error)}}
         return told | {
             "result": {} if weight >= permission.threshold else {"code": "NOT_ENOUGH_PERMISSION"},
@@ -274,6 +274,6 @@ class WalletApi:
         try:
             if not self.is_deaf:
                 self._sandbox.broadcast(one)
-        except TransactionRefused as error:
+        except TransactionRefusedError as error:
             return {"code": error.code, "txid": name, "message": str(error).encode().hex()}
         return {"result": True, "txid": name}

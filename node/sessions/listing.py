@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.sessions.deletions.deleted import deletion_of, settled
+from node.sessions.deletions.queries import deletion_of, settled
 from node.sessions.index import entry_view
 from node.sessions.records import HOLDS, newest
 from node.sessions.replicas.placement import kept_safety
@@ -174,7 +174,7 @@ def _candidates(
 def recorder_of(home: Home, session: str) -> str | None:
     """What the recorder of an open session does, recording or paused; None where there is none, or it does not say."""
     from node.sessions.open_home import is_recording
-    from node.sessions.pausing import doing
+    from node.sessions.pause_control import doing
 
     folder = home.journals(SessionId(bytes.fromhex(session)))
     return (is_recording(folder) and doing(folder)) or None

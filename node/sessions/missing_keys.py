@@ -3,7 +3,7 @@
 from typing import Final
 
 from node.config import Home
-from node.exits import Ended
+from node.exits import CommandError
 from node.sessions.index.catalog_rows import needs_other_keys
 from node.sessions.read_home import reading
 from node.store.reading import has_store
@@ -23,5 +23,5 @@ def lacks_keys(home: Home) -> bool:
     try:
         with reading(home) as reader:
             return needs_other_keys(reader)
-    except Ended:
+    except CommandError:
         return False

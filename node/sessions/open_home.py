@@ -13,19 +13,19 @@ from pathlib import Path
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.exits import Unavailable
+from node.exits import UnavailableError
+from node.sessions.orphans import Stray, note, sealed_of, strays_of, take_dossiers
 from node.sessions.records import Kept, StoreLedger, held_files, load_open, summarise
-from node.sessions.storing import engine
-from node.sessions.strays import Stray, note, sealed_of, strays_of, take_dossiers
+from node.sessions.spool import is_waiting, take_in
+from node.sessions.store_location import engine
 from node.sessions.tiers import chunks_of
-from node.sessions.waiting import is_waiting, take_in
 from node.settings import Config
 from node.store import Store
+from node.store.disk_full import PatientStore
 from node.store.files import ChunkFiles
-from node.store.patience import PatientStore
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Manifest
 from pipeline.sealing import recovery
@@ -34,7 +34,7 @@ from pipeline.session import Places
 
 _LOCK = "lock"
 _LEFT = (_LOCK, "wanted", "doing", "display")
-"""What a recorder keeps beside its journals (pausing, node/hosting/newest)."""
+"""What a recorder keeps beside its journals (pausing, node/sharing/newest)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,8 +140,8 @@ async def close_one(desk: OpenHome, kept: Kept, now: Callable[[], Millis]) -> Ma
     sealed = sealed_of(opening.session, await strays_of(desk.store, desk.chunks))
     try:
         return await recovery.close(found, secret, desk.secrets.identity, places, now, sealed)
-    except Malformed as error:
-        raise Unavailable(
+    except MalformedError as error:
+        raise UnavailableError(
             f"session {opening.session.hex()} cannot be closed: {error}; move what does not belong there out of "
             f"{places.journals}, then `lucid-node recover`"
         ) from error

@@ -12,7 +12,7 @@ from consensus.ids import Millis
 from consensus.records import unpack
 from node.console import clock
 from pipeline.proofs.manifest import Chunk, GapNote, Head, Opening, Signed
-from pipeline.sealing.restore import Damaged, Repair, read_chunk, stream_bytes
+from pipeline.sealing.restore import DamagedChunkError, Repair, read_chunk, stream_bytes
 from pipeline.sealing.seal import SessionKeys
 from pipeline.stream import Stream
 from pipeline.video.playback import Movie, SeekableMovie, Take, movie, seekable
@@ -78,7 +78,7 @@ class Recording:
     def _piece(self, chunks: Sequence[Chunk], begins: Sequence[int], place: int, size: int) -> memoryview:
         """So many bytes of a stream from a place on, at most up to its chunk's end; raises Damaged."""
         if place >= begins[-1]:
-            raise Damaged("the recording", "it ends before its index does")
+            raise DamagedChunkError("the recording", "it ends before its index does")
         number = bisect_right(begins, place) - 1
         place -= begins[number]
         return memoryview(self.opened(chunks[number]))[place : place + size]

@@ -8,10 +8,10 @@ from blake3 import blake3
 from consensus import merkle
 from consensus.encoding import encode
 from node.config import Home
-from node.exits import Refuted, reason
+from node.exits import CheckFailedError, reason
+from node.network_spec.membership import joined
 from node.sessions.onchain.verdict import anchored_level
 from node.sessions.records import Kept
-from node.terms.joined import joined
 from pipeline.proofs.archive import VERSION_NAME, chunk_name, end, header, layout, padding
 from pipeline.proofs.bundle import verify, with_deletion
 from pipeline.proofs.manifest import Chunk, render
@@ -29,7 +29,7 @@ def check_records(home: Home, kept: Kept, anchors: bytes | None, deletion: bytes
     if not faults and anchors is not None and (fault := anchored_level(verdict, joined(home)).fault) is not None:
         faults.append(fault)
     if faults:
-        raise Refuted(
+        raise CheckFailedError(
             f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), so nothing was "
             "exported: restore them from a backup"
         )
@@ -46,12 +46,12 @@ def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None
     except OSError as error:
         problem = f"cannot be read ({reason(error)})"
     if repair is None:
-        raise Refuted(f"{chunk.name} {problem}, so no bundle with chunks was made")
+        raise CheckFailedError(f"{chunk.name} {problem}, so no bundle with chunks was made")
     advice = repair()
     try:
         return intact_chunk(chunks, chunk)
-    except Refuted as error:
-        raise Refuted(f"{error}: {advice}") from None
+    except CheckFailedError as error:
+        raise CheckFailedError(f"{error}: {advice}") from None
 
 
 def bundle(

@@ -6,7 +6,7 @@ from importlib.resources import files
 from typing import Final
 
 from node.console import size
-from node.exits import Usage
+from node.exits import UsageError
 
 PAGE: Final = files("pipeline.proofs") / "page" / "verify.html"
 CARRIED_BYTES_MAX: Final = 50_000_000
@@ -20,7 +20,7 @@ def page_with(parts: Iterable[bytes]) -> bytes:
     for part in parts:
         data += part
         if len(data) > CARRIED_BYTES_MAX:
-            raise Usage(
+            raise UsageError(
                 f"a page carries a bundle of {size(CARRIED_BYTES_MAX)} at the most: leave the chunks out, or have the page "
                 "beside the bundle, by `lucid-node export SESSION --out FILE --page`"
             )

@@ -5,14 +5,14 @@ import time
 from collections.abc import Iterator
 from itertools import takewhile
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.config import Home
-from node.exits import Refuted, Unavailable, Usage
-from node.sessions.naming import begun_by, is_beginning
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.sessions.id_prefix import begun_by, is_beginning
 from node.sessions.records import Kept, load, newest
-from node.store.damage import MEND, REDO, is_behind
-from node.store.reading import Reader, StoreDamaged, read_only
+from node.store.integrity import MEND, REDO, is_behind
+from node.store.reading import Reader, StoreDamagedError, read_only
 
 
 @contextlib.contextmanager
@@ -24,14 +24,14 @@ def reading(home: Home) -> Iterator[Reader]:
             reader = stack.enter_context(read_only(home.store))
         except FileNotFoundError:
             if home.redo.exists():
-                raise Unavailable(f"the records are gone from {home.store}: {MEND}") from None
-            raise Unavailable(f"nothing was recorded in {home.path} yet: `lucid-node record` does it") from None
+                raise UnavailableError(f"the records are gone from {home.store}: {MEND}") from None
+            raise UnavailableError(f"nothing was recorded in {home.path} yet: `lucid-node record` does it") from None
         except OSError as error:
-            raise Unavailable(f"{error.strerror or error}: {MEND}") from error
+            raise UnavailableError(f"{error.strerror or error}: {MEND}") from error
         try:
             yield reader
-        except (Malformed, StoreDamaged) as error:
-            raise Refuted(f"the records in {home.store} are damaged ({error}): {MEND}") from error
+        except (MalformedError, StoreDamagedError) as error:
+            raise CheckFailedError(f"the records in {home.store} are damaged ({error}): {MEND}") from error
 
 
 def is_outdated(home: Home, reader: Reader) -> bool:
@@ -50,7 +50,9 @@ def is_outdated(home: Home, reader: Reader) -> bool:
 def which(reader: Reader, wanted: str) -> SessionId:
     """The session whose id begins with the digits, at least 4 of them; raises Usage, Unavailable."""
     if not is_beginning(wanted):
-        raise Usage(f"{wanted} is neither a file nor the beginning of a session id: `lucid-node sessions` lists them")
+        raise UsageError(
+            f"{wanted} is neither a file nor the beginning of a session id: `lucid-node sessions` lists them"
+        )
     rows = reader.scan("sessions", start=(bytes.fromhex(wanted.ljust(64, "0")),))
     ids = (SessionId(bytes(key[0])) for key, _ in rows)  # type: ignore[arg-type]
     return begun_by(wanted, takewhile(lambda session: session.hex().startswith(wanted.lower()), ids))
@@ -61,14 +63,14 @@ def youngest(home: Home) -> SessionId:
     with reading(home) as reader:
         for summary in newest(reader):
             return summary.session
-    raise Unavailable(f"nothing was recorded in {home.path} yet: `lucid-node record` does it")
+    raise UnavailableError(f"nothing was recorded in {home.path} yet: `lucid-node record` does it")
 
 
 def records_of(reader: Reader, session: SessionId) -> Kept:
     """All records of a session that the reader lists; raises Unavailable."""
     kept = load(reader, session)
     if kept is None:
-        raise Unavailable(f"session {session.hex()} has no opening: the store is damaged, {MEND}")
+        raise UnavailableError(f"session {session.hex()} has no opening: the store is damaged, {MEND}")
     return kept
 
 
@@ -76,7 +78,7 @@ def closed_session(reader: Reader, session: SessionId) -> Kept:
     """All records of a session that is closed; raises Unavailable for one that is not."""
     kept = records_of(reader, session)
     if kept.manifest_bytes is None:
-        raise Unavailable(
+        raise UnavailableError(
             f"session {session.hex()} is not closed: it is being recorded, or was interrupted; then `lucid-node recover` closes it"
         )
     return kept

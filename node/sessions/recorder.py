@@ -27,19 +27,19 @@ from blake3 import blake3
 from consensus.ids import Millis, Network, NodeId, session_id
 from consensus.signing import KeyPair
 from node.config import sound_server
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
 from node.wallet.vault import Secrets
-from pipeline.breaks import Breaks, Capturing
 from pipeline.clock import ClockSet, SessionClock
+from pipeline.pauses import Breaks, Capturing
 from pipeline.proofs.manifest import Chunk, GapNote, Incident, Manifest, Opening, Participant
 from pipeline.proofs.policy import Policy, policy_digest
 from pipeline.sealing.chunk import Bounds
-from pipeline.session import Places, Source, SourceLost, Terms, cause, record
+from pipeline.session import Places, Source, SourceLostError, Terms, cause, record
 from pipeline.sources import sound
 from pipeline.sources.audit import audit, line
-from pipeline.sources.capture import CaptureLost, Steering, Viewing, capture, probe, resolve
-from pipeline.sources.display import NoDisplay
-from pipeline.sources.shield import Hidden
+from pipeline.sources.capture import CaptureLostError, Steering, Viewing, capture, probe, resolve
+from pipeline.sources.display import NoDisplayError
+from pipeline.sources.redaction import Hidden
 from pipeline.stream import Fragment, Piece, Stream
 
 READ_BYTES: Final = 1 << 18
@@ -236,8 +236,8 @@ class Recorder:
             )
             try:
                 await seeing(fps=options.fps, since=self.figures.started, view=view, patient=resumed)
-            except (CaptureLost, NoDisplay) as error:
-                raise SourceLost(str(error)) from error
+            except (CaptureLostError, NoDisplayError) as error:
+                raise SourceLostError(str(error)) from error
             resumed = True
 
         sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._shown)}
@@ -254,8 +254,8 @@ class Recorder:
         try:
             place = sound.server(*sound_server())
             device = await sound.check(place, wanted)
-        except sound.NoSound as error:
-            raise Unavailable(str(error)) from error
+        except sound.NoSoundError as error:
+            raise UnavailableError(str(error)) from error
 
         async def listening(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
             since = self.figures.started
@@ -328,13 +328,13 @@ class Recorder:
             self._told = partial(_send, lines)
             try:
                 await self._breaks.source(watch, self._noticed)(send)
-            except* NoDisplay as errors:
+            except* NoDisplayError as errors:
                 await tell(line("end", self.now(), reason=str(cause(errors))))
             await self.stop.wait()
             lines.close()
         await tell(line("end", self.now()))
         if self.breached:
-            raise SourceLost(self.breached)
+            raise SourceLostError(self.breached)
 
     async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
         """Keep what guests did and signed, but nothing about the display's keys, buttons and windows."""
@@ -355,7 +355,7 @@ class Recorder:
                 self._taken(fragment)
                 await send.send(fragment)
         if self.breached:
-            raise SourceLost(self.breached)
+            raise SourceLostError(self.breached)
 
     async def file(self, name: str) -> Subject:
         """The bytes of a file, or of standard input for "-"."""
@@ -363,16 +363,16 @@ class Recorder:
             fd = sys.stdin.fileno() if name == "-" else os.open(name, os.O_RDONLY | os.O_CLOEXEC)
             status = os.fstat(fd)
         except OSError as error:
-            raise Unavailable(f"{name} cannot be read: {error.strerror}") from error
+            raise UnavailableError(f"{name} cannot be read: {error.strerror}") from error
         if stat.S_ISDIR(status.st_mode):
-            raise Usage(f"{name} is a folder: record one file, or pack the folder first")
+            raise UsageError(f"{name} is a folder: record one file, or pack the folder first")
         if stat.S_ISREG(status.st_mode):
             if not status.st_size:
-                raise Unavailable(f"{name} is empty: there is nothing to record")
+                raise UnavailableError(f"{name} is empty: there is nothing to record")
             return Subject("bytes", {Stream.VIDEO: fd}, exact=True, total=status.st_size)
         first = await trio.to_thread.run_sync(os.read, fd, READ_BYTES, abandon_on_cancel=True)
         if not first:
-            raise Unavailable(f"{name} is empty: there is nothing to record")
+            raise UnavailableError(f"{name} is empty: there is nothing to record")
         return Subject("bytes", {Stream.VIDEO: partial(self._pipe, fd, first)}, exact=True)
 
     async def _pipe(self, fd: int, data: bytes, send: trio.MemorySendChannel[Piece]) -> None:

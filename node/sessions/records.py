@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar, Final, Protocol
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, SessionId
 from consensus.records import Most, pack, unpack
 from node.sessions import summaries
@@ -79,7 +79,7 @@ class StoreLedger:
         """Keep the manifest; raises Conflict for a session that was closed before."""
         record = packed or pack(manifest)
         ops = [Put("manifests", (self.session,), record, ABSENT)]
-        with suppress(Malformed):  # `verify` tells what is wrong with its records
+        with suppress(MalformedError):  # `verify` tells what is wrong with its records
             if (kept := await load_one(self.store, self.session)) is not None:
                 ops.append(replace(kept, manifest_bytes=record).summary().row())
         await self.store.commit(ops)
@@ -195,7 +195,7 @@ async def held_files(store: Store) -> set[Digest]:
         async for _, value in store.scan("chunks", (session,)):
             try:
                 found.add(unpack(Row, value).chunk.file)
-            except Malformed:
+            except MalformedError:
                 continue  # `verify` tells what is wrong with it; the others are held all the same
     return found
 
@@ -247,7 +247,7 @@ async def summarise(store: Store) -> None:
         session = _id(key[0])
         if known.pop(session, None) is None:
             found = Summary(session, opened_at(opening), None, ())
-            with suppress(Malformed):
+            with suppress(MalformedError):
                 kept = await load_one(store, session)
                 found = found if kept is None else kept.summary()
             ops.append(found.row())
@@ -266,5 +266,5 @@ def opened_at(opening: Signed | bytes) -> Millis:
     """When a session was opened; 0 where its opening is damaged."""
     try:
         return open_opening(opening if isinstance(opening, Signed) else unpack(Signed, opening)).started
-    except Malformed:
+    except MalformedError:
         return Millis(0)  # `verify` tells what is wrong with it, and the others must not suffer

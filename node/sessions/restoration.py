@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, NodeId, SessionId
 from consensus.records import pack, unpack
 from node.log import EventLog
@@ -25,8 +25,8 @@ from node.overlay.feeds.logs import Learned
 from node.overlay.replicas.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
 from node.sessions import summaries
-from node.sessions.deletions.deleted import DELETIONS, LEAVING
-from node.sessions.index import dossier, dossier_parts
+from node.sessions.deletions.queries import DELETIONS, LEAVING
+from node.sessions.index import metadata_archive, metadata_archive_parts
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_format import FILE_PREFIX, Holders
 from node.sessions.index.catalog_reader import CatalogReader
@@ -36,11 +36,11 @@ from node.sessions.open_home import OpenHome
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.sessions.replicas.replication import Replication
-from node.sessions.replicas.restore import AT_ONCE, NotFound, Restore
+from node.sessions.replicas.restore import AT_ONCE, ReplicaNotFoundError, Restore
 from node.sessions.replicas.survey import Survey
-from node.store import Conflict, Delete, Put
+from node.store import CommitConflictError, Delete, Put
 from pipeline.session import cause
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 
 T = TypeVar("T")
 LOOK_S: Final = 15.0
@@ -126,7 +126,7 @@ class Restoration:
                 state = self._state()
                 if state != known or trio.current_time() >= retry_at:
                     pause_s = self._look_s if state != known else min(2 * pause_s, 3600)
-                    with suppress(NoRoom):  # `restore` and the disk's own alert report it
+                    with suppress(NoSpaceError):  # `restore` and the disk's own alert report it
                         await self.records(RestoreProgress())
                     retry_at, known = trio.current_time() + pause_s, self._state()
             with trio.move_on_after(self._look_s):
@@ -192,7 +192,7 @@ class Restoration:
         elif (fetched := await self._fetch_dossier(pointers)) is None:
             return
         else:
-            with suppress(Conflict):  # `recover` was quicker; the next pass removes the pointers
+            with suppress(CommitConflictError):  # `recover` was quicker; the next pass removes the pointers
                 await self._store.commit([*fetched, *done, *editions])
                 progress.sessions += 1
                 self.on_restored(session)
@@ -209,13 +209,15 @@ class Restoration:
             secret = self._desk.secrets.session_secret(pointer.generation, session)
             try:
                 data = [await self._file(pointer, hints)]
-                parts = dossier_parts.open_index(data[0], session, secret)
+                parts = metadata_archive_parts.open_index(data[0], session, secret)
                 data += [await self._file(part, hints) for part in parts]
-                found = dossier.unseal(dossier_parts.join(data[1:]) if parts else data[0], session, secret)
-            except (NotFound, Malformed) as problem:
+                found = metadata_archive.unseal(
+                    metadata_archive_parts.join(data[1:]) if parts else data[0], session, secret
+                )
+            except (ReplicaNotFoundError, MalformedError) as problem:
                 self._log.debug("session.missing", session=session, reason=problem)
                 continue
-            rows = [*dossier.rows(found, session), *dossier_parts.parts_rows(pointer.chunk, parts)]
+            rows = [*metadata_archive.rows(found, session), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
             for file, sealed in zip((pointer, *parts), data, strict=True):
                 await self._restore.save(file.chunk, sealed)
                 rows += [Put("files", (file.chunk,), b""), Put(PLACEMENTS, (file.chunk,), pack(file))]
@@ -267,7 +269,7 @@ class Restoration:
             session = SessionId(bytes(row[0][1]))  # type: ignore[arg-type]
             try:
                 await self.chunks(session, progress)
-            except (Malformed, KeyError):
+            except (MalformedError, KeyError):
                 progress.incomplete += 1
                 progress.reason = (
                     f"the records of session {session.hex()[:12]} are damaged: `lucid-node verify SESSION` says more"
@@ -314,7 +316,7 @@ async def _in_parallel(items: AsyncIterator[T], work: Callable[[T], Awaitable[No
             async for item in items:
                 await slots.acquire()
                 nursery.start_soon(run, item)
-    except* (NoRoom, OSError) as group:
+    except* (NoSpaceError, OSError) as group:
         failure = cause(group)
     else:
         return

@@ -13,25 +13,25 @@ from typing import Final
 
 import trio
 
-from consensus.encoding import Malformed, encode
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, SessionId
 from consensus.records import unpack
 from node.net.host import Host
 from node.overlay.replicas.custody_table import CopiesChanged
 from node.overlay.replicas.inventory import Inventory
 from node.sessions import summaries
-from node.sessions.deletions.deleted import DELETIONS
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_format import HolderRecord, write_holder_record
-from node.sessions.index.dossier_parts import files_of
 from node.sessions.index.editions import editions_of
+from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.index.pointer import write_pointer
 from node.sessions.index.superseded import retire_dossiers
 from node.sessions.open_home import OpenHome
 from node.sessions.records import load_one, opened_at
 from node.sessions.replicas.placement import DOSSIERS, Placement
 from node.sessions.replicas.replication import Replication
-from node.sessions.standing import STANDING, TOTALS, Standing, read_standing, standing_of, standing_rows
+from node.sessions.replication_status import STANDING, TOTALS, Standing, read_standing, standing_of, standing_rows
 from node.sessions.summaries import Summary, read_row
 from node.store import Delete, Key, Put
 
@@ -171,7 +171,7 @@ class SessionReview:
                     is_stale = self._store.peek(STANDING, ("stale", started, session)) is not None
                     old = read_standing(self._store.peek(STANDING, ("session", started, session)))
                     new = Standing(sessions=1)
-                    with suppress(Malformed):  # `verify` reports damaged records
+                    with suppress(MalformedError):  # `verify` reports damaged records
                         new = await self._review(started, session, rows, resume=resume)
                     if new != old or is_stale:
                         rows += standing_rows(started, session, new)

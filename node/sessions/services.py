@@ -14,12 +14,12 @@ from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.index_log import IndexLog
-from node.sessions.index.sharing import Sharing
-from node.sessions.life import Sessions
+from node.sessions.index.sync import Sharing
+from node.sessions.lifecycle import Sessions
 from node.sessions.open_home import OpenHome
 from node.sessions.replicas.custodian import Custodian
 from node.sessions.replicas.download_audit import DownloadAudit
-from node.sessions.replicas.holder_draw import Lots
+from node.sessions.replicas.placement_seed import Lots
 from node.sessions.replicas.replication import Replication
 from node.sessions.replicas.restore import Restore
 from node.sessions.replicas.survey import Survey

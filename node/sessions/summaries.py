@@ -10,7 +10,7 @@ read. Rows that an older program did not write are made when the store is opened
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import NO_NETWORK, Digest, Millis, Network, SessionId
 from node.store import Key, Put
 from pipeline.proofs.manifest import Chunk, Manifest, Opening
@@ -101,5 +101,5 @@ def read_row(key: Key, value: bytes) -> Summary | None:
 def _figures(value: bytes) -> object:
     try:
         return decode(value) if value else None
-    except Malformed:
+    except MalformedError:
         return None

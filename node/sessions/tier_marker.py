@@ -22,7 +22,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest
 from node.config import Home
-from node.store.tiers import ChunksAway, TieredChunks
+from node.store.tiers import ChunksUnavailableError, TieredChunks
 from pipeline import durable
 
 MARKERS: Final = "chunk-homes/"
@@ -69,8 +69,8 @@ def _has_marker(marker: TierMarker, chunks: TieredChunks) -> bool:
         return False
 
 
-def _unrecognised(home: Home) -> ChunksAway:
-    return ChunksAway(
+def _unrecognised(home: Home) -> ChunksUnavailableError:
+    return ChunksUnavailableError(
         f"{home.config().store_chunks_to} has neither this home's marker nor its recordings: mount its disk, or correct "
         "store.chunks_to. If you replaced or emptied it for good, run `lucid-node store claim-chunks --empty`"
     )
@@ -125,7 +125,9 @@ class TierRegistration:
                 raise _unrecognised(self._home)
         self._chunks.elsewhere().put(marker.name, marker.encoded())
         if not _has_marker(marker, self._chunks):
-            raise ChunksAway(f"{self._destination} does not return what is written to it: check that server or disk")
+            raise ChunksUnavailableError(
+                f"{self._destination} does not return what is written to it: check that server or disk"
+            )
         durable.replace(self._home.tier_marker, json.dumps({"format": 1, **marker._asdict()}).encode())
         return marker
 
@@ -144,7 +146,9 @@ class TierRegistration:
         place, found = self._chunks.elsewhere(), list[TierMarker]()
         names = {name for name in place.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
         if marker.name not in names:
-            raise ChunksAway(f"the listing of {self._destination} lacks this home's marker, so it is incomplete")
+            raise ChunksUnavailableError(
+                f"the listing of {self._destination} lacks this home's marker, so it is incomplete"
+            )
         for name in sorted(names - {marker.name}):
             try:
                 other = _parse_marker(place.get(name))

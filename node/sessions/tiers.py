@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from node.config import Home
-from node.exits import Ended, reason
+from node.exits import CommandError, reason
 from node.sessions.tier_marker import identify
-from node.store.tiers import ChunksAway, Elsewhere, RemovalRefusedError, TieredChunks
+from node.store.tiers import ChunksUnavailableError, Elsewhere, RemovalRefusedError, TieredChunks
 from pipeline import durable
 
 AWAY_S: Final = 30.0
@@ -23,46 +23,50 @@ class _TierPlace:
     """What `store.chunks_to` names, by the errors of a disk."""
 
     def __init__(self, home: Home) -> None:
-        from node.backup.places import place_at
-        from node.carrier import outside_by
+        from node.objectstore.backends import place_at
+        from node.transport_setup import outside_by
 
         self._home, self._away = home, (0.0, "")
         config = home.config()
         named, socks = config.store_chunks_to, partial(outside_by, home, config)
         if not named:
-            raise ChunksAway(
+            raise ChunksUnavailableError(
                 f"recordings of {home.path} are elsewhere, and store.chunks_to does not say where: put it back"
             )
         self._folder = Path(named) if named.startswith("/") else None
         s3 = {"region": config.store_chunks_region, "addressing": config.store_chunks_addressing}
         try:
             self._place = place_at(named, config.store_chunks_keys_file, socks, **s3)
-        except Ended as error:
-            raise ChunksAway(str(error)) from error
+        except CommandError as error:
+            raise ChunksUnavailableError(str(error)) from error
         weakref.finalize(self, self._place.close)  # with the last chunk that anybody reads through it
 
     def names(self, prefix: str) -> dict[str, int]:
         return self._tried(partial(self._place.names, prefix), "store.chunks_to cannot be listed")
 
     def get(self, name: str) -> bytes:
-        from node.backup.places import Absent
+        from node.objectstore.backends import ObjectNotFoundError
 
         until, why = self._away
         if time.monotonic() < until:
-            raise ChunksAway(why)
+            raise ChunksUnavailableError(why)
         failure = f"older recordings are at {self._place.title}, which cannot be reached now"
         try:
             return self._tried(partial(self._place.get, name), failure)
-        except Absent:
+        except ObjectNotFoundError:
             raise KeyError(name) from None
-        except ChunksAway as error:  # only here: a destination that is full or read-only still serves recordings
+        except (
+            ChunksUnavailableError
+        ) as error:  # only here: a destination that is full or read-only still serves recordings
             self._away = time.monotonic() + AWAY_S, str(error)
             raise
 
     def put(self, name: str, data: bytes) -> None:
         # There the objects would look like this home's own chunks without a record, which `delete` can remove.
         if self._folder and (self._folder / "chunks").resolve().is_relative_to(self._home.chunks.resolve()):
-            raise ChunksAway(f"store.chunks_to leads into {self._home.chunks}: name a folder on another disk")
+            raise ChunksUnavailableError(
+                f"store.chunks_to leads into {self._home.chunks}: name a folder on another disk"
+            )
         self._tried(partial(self._place.put, name, data), "store.chunks_to cannot be written")
         if self._folder:
             self._tried(partial(_flush, self._folder, name), f"{self._folder} cannot be synced")
@@ -71,7 +75,7 @@ class _TierPlace:
         self._tried(partial(self._place.remove, name), "a deleted chunk stays at store.chunks_to")
 
     def warnings(self) -> list[str]:
-        from node.backup.places import warnings_of
+        from node.objectstore.backends import warnings_of
 
         if self._folder and self._folder.stat().st_dev == self._home.chunks.stat().st_dev:
             return [
@@ -80,15 +84,15 @@ class _TierPlace:
         return warnings_of(self._place)
 
     def _tried(self, ask: Callable[[], T], failure: str) -> T:
-        from node.backup.places import DeleteRefusedError
+        from node.objectstore.backends import DeleteRefusedError
 
         try:
             return ask()
         except DeleteRefusedError as error:
             raise RemovalRefusedError(str(error)) from error
-        except (Ended, OSError) as error:
+        except (CommandError, OSError) as error:
             cause = reason(error) if isinstance(error, OSError) else error
-            raise ChunksAway(f"{failure}: {cause}") from error
+            raise ChunksUnavailableError(f"{failure}: {cause}") from error
 
 
 def _flush(root: Path, name: str) -> None:

@@ -8,17 +8,17 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from node.config import Home
-from node.sessions.deletions.deleted import DELETIONS
+from node.network_spec.membership import joined
+from node.network_spec.network_file import NetworkTerms
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.verdict import Anchored, anchored_level, anchors_of
 from node.sessions.read_home import closed_session, reading
 from node.sessions.tiers import chunks_of
 from node.store.files import ChunkFiles
-from node.store.reading import StoreDamaged
-from node.terms.joined import joined
-from node.terms.network_file import NetworkTerms
+from node.store.reading import StoreDamagedError
 from pipeline.proofs.bundle import NO_SIGNER, NO_TIME, Fault, Read, Verdict, verify, verify_bundle, with_deletion
 from pipeline.proofs.deletion import told_deletion
 from pipeline.proofs.manifest import Chunk
@@ -147,7 +147,7 @@ def _verify_session(session: SessionId, home: Home, progress: Progress) -> tuple
             kept = closed_session(reader, session)
             evidence = kept.evidence(None)
             total = sum(chunk.size for chunk in kept.chunks)
-        except (Malformed, StoreDamaged) as error:
+        except (MalformedError, StoreDamagedError) as error:
             return Verdict((Fault("store", f"the records of session {session.hex()} are damaged: {error}"),)), ""
         anchors, missing = anchors_of(home, session, reader)
         deletion = reader.get(DELETIONS, (session,))

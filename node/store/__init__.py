@@ -12,6 +12,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final, Literal, Protocol
 
+from consensus.errors import LucidError
 from consensus.ids import Digest
 from pipeline.stores import ChunkSink, ChunkSource
 
@@ -49,7 +50,7 @@ class Delete:
     expect: Expect | bytes = ANY
 
 
-class Conflict(Exception):
+class CommitConflictError(LucidError):
     """A row did not hold what the commit expected: nothing of that commit was done; read again and decide anew."""
 
     def __init__(self, table: str, key: Key) -> None:
@@ -58,7 +59,7 @@ class Conflict(Exception):
         self.key = key
 
 
-class Busy(Exception):
+class StoreBusyError(LucidError):
     """Another process, or another part of this one, has the store open: stop it first, or ask it over its socket."""
 
     def __init__(self, path: Path, pid: int | None) -> None:
@@ -68,7 +69,7 @@ class Busy(Exception):
         self.pid = pid
 
 
-class OnLegalHold(Exception):
+class LegalHoldError(LucidError):
     """A chunk is not removed: a legal hold is on its session, which has to be released first."""
 
     def __init__(self, digest: Digest) -> None:

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 import lmdb
 
-from node.store.damage import DATA
+from node.store.compaction import has_room, successor_of, take_place
+from node.store.integrity import DATA
 from node.store.residency import Residency
-from node.store.successor import has_room, successor_of, take_place
 
 MAP_BYTES: Final = 64 << 30
 """Address space that is mapped beyond the rows, not disk: 46 GiB are a year of 50 transactions a block."""

@@ -24,9 +24,9 @@ from typing import BinaryIO, Final
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.store import OnLegalHold, fanout
+from node.store import LegalHoldError, fanout
 from pipeline.durable import sync
-from pipeline.stores import NoRoom, free_bytes, said_full
+from pipeline.stores import NoSpaceError, free_bytes, said_full
 
 RESERVE_BYTES: Final = 64 << 20
 """Left free on the disk: what it takes to wind up a recording, the store's own records, and others' needs."""
@@ -219,11 +219,11 @@ class ChunkFiles:
         with self._lock:
             taken = self._usage() + self._pending if self._quota_bytes else 0
             if self._quota_bytes and taken + size > self._quota_bytes and not reserve:
-                raise NoRoom(f"chunks take {taken} of {self._quota_bytes} bytes: raise the quota or free some")
+                raise NoSpaceError(f"chunks take {taken} of {self._quota_bytes} bytes: raise the quota or free some")
             disk = os.statvfs(self._root)
             free = disk.f_bavail * disk.f_frsize - self._pending
             if free - size < (0 if reserve else self._reserve_bytes):
-                raise NoRoom(
+                raise NoSpaceError(
                     f"the disk that holds {self._root} has {free} bytes free, of which {self._reserve_bytes} are "
                     "reserved: free some space on it"
                 )
@@ -253,7 +253,7 @@ class ChunkFiles:
 
     def _remove(self, digest: Digest) -> None:
         if digest in self._held:
-            raise OnLegalHold(digest)
+            raise LegalHoldError(digest)
         self._free(digest)
 
     def _free(self, digest: Digest) -> None:

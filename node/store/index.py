@@ -38,14 +38,14 @@ from typing import Final, NamedTuple, NewType, TypeAlias
 from blake3 import blake3
 from pycrdt import Doc, Map, MapEvent, TransactionEvent
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, NodeId, SessionId
 from node.store.index_entry import KEY_ID_BYTES, derive_key
 from node.store.index_entry import LABEL as LABEL  # noqa: PLC0414 - released under this module
 from node.store.index_entry import IndexEntry as IndexEntry  # noqa: PLC0414
 from node.store.index_entry import Remark as Remark  # noqa: PLC0414
 from node.store.index_entry import told as told  # noqa: PLC0414
-from pipeline.sealing.seal import RecordKey, Unauthentic
+from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 KIND: Final = b"\x02"
 TEXT_MAX: Final = 2000
@@ -147,12 +147,12 @@ class Index:
     def _open(self, body: bytes) -> "_Said | None":
         head = body[:_HEAD]
         if len(body) < _HEAD + RecordKey.OVERHEAD:
-            raise Malformed("an index body that was cut short")
+            raise MalformedError("an index body that was cut short")
         key = self._keys.get(head[1:])
         try:
             return None if key is None else _Said.read(key.open(body[_HEAD:], LABEL + head))
-        except Unauthentic:
-            raise Malformed("an index body that was changed") from None
+        except ChunkAuthenticationError:
+            raise MalformedError("an index body that was changed") from None
 
     def is_redundant(self, body: bytes) -> bool:
         """Return whether a body was taken before, or is a whole document of which every transaction is merged."""
@@ -160,7 +160,7 @@ class Index:
             return True
         try:
             said = self._open(body)
-        except Malformed:
+        except MalformedError:
             return False
         return said is not None and said.covers is not None and not self._unmerged(said.heads)
 
@@ -168,7 +168,7 @@ class Index:
         try:
             self._doc.apply_update(said.update)
         except ValueError as error:
-            raise Malformed(f"an index body that this program does not read: {error}") from error
+            raise MalformedError(f"an index body that this program does not read: {error}") from error
         if said.covers is not None:
             left = [one for one in self._heads if one not in said.covers or one in said.heads]
             self._heads = dict.fromkeys([*left, *sorted(self._unmerged(said.heads))])
@@ -233,7 +233,7 @@ class Index:
         stored = self._roots[root].get(key)
         try:
             return None if stored is None else decode(bytes(stored))
-        except (ValueError, Malformed):
+        except (ValueError, MalformedError):
             return None
 
     def devices(self) -> list[Device]:
@@ -347,7 +347,7 @@ def taken(index: Index, body: bytes) -> bool:
     """Whether a body is the owner's; it is merged then."""
     try:
         return index.take(body)
-    except Malformed:
+    except MalformedError:
         return False
 
 
@@ -368,7 +368,7 @@ class _Said:
             case [list(heads), list() | None as covers, bytes(update)]:
                 return cls(_names(heads), None if covers is None else _names(covers), update)
             case _:
-                raise Malformed("an index body of a newer program")
+                raise MalformedError("an index body of a newer program")
 
 
 def _place(key: str, parts: int) -> list[bytes] | None:
@@ -387,7 +387,7 @@ def _listed(names: frozenset[bytes]) -> list[Value]:
 def _names(values: list[Value]) -> frozenset[bytes]:
     names = [one for one in values if isinstance(one, bytes) and len(one) == _NAME]
     if len(names) < len(values):
-        raise Malformed("an index body of a newer program")
+        raise MalformedError("an index body of a newer program")
     return frozenset(names)
 
 

@@ -24,16 +24,16 @@ from typing import Final, Self, TypeVar
 import lmdb
 import trio
 
-from node.store import Busy, Conflict, Delete, Key, Put
+from node.store import CommitConflictError, Delete, Key, Put, StoreBusyError
+from node.store.compaction import compacted
 from node.store.counts import SEQUENCE, counted, recount, store_counts, stored_counts, total_rows, write_row
-from node.store.damage import DATA, MEND, cut_short, is_readable, set_aside
-from node.store.moving import END, PAGE_BYTES, PAGE_ROWS
+from node.store.integrity import DATA, MEND, cut_short, is_readable, set_aside
+from node.store.migrate import END, PAGE_BYTES, PAGE_ROWS
 from node.store.reading import page
 from node.store.residency import Residency
 from node.store.rows import Change, Interval, Scan, changes, conflict, decode, interval, interval_after, row_key
-from node.store.successor import compacted
 from pipeline.durable import sync
-from pipeline.stores import FULL, NoRoom
+from pipeline.stores import FULL, NoSpaceError
 
 T = TypeVar("T")
 
@@ -99,7 +99,9 @@ class LmdbStore:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(store._write)
                     try:
-                        with contextlib.suppress(NoRoom):  # a store on a full disk has to open; counting is slower then
+                        with contextlib.suppress(
+                            NoSpaceError
+                        ):  # a store on a full disk has to open; counting is slower then
                             await store._growing(store._update_counts)
                         yield store
                     finally:
@@ -253,7 +255,7 @@ class LmdbStore:
         try:
             await self._prepare()
             return await self._growing(partial(self._transact, batch))
-        except (NoRoom, OSError) as error:
+        except (NoSpaceError, OSError) as error:
             return [error for _ in batch]
 
     async def _growing(self, write: Callable[[], T]) -> T:
@@ -271,8 +273,8 @@ class LmdbStore:
             except lmdb.Error as error:
                 raise _blame(error, self._path) from error
 
-    def _transact(self, batch: Sequence[_Waiting]) -> Sequence[int | Conflict]:
-        outcomes: list[int | Conflict] = []
+    def _transact(self, batch: Sequence[_Waiting]) -> Sequence[int | CommitConflictError]:
+        outcomes: list[int | CommitConflictError] = []
         rows = dict[bytes, bytes | None]()
         if self.transactions % SWEEP == 0:
             self._env.reader_check()
@@ -318,7 +320,7 @@ def _claim(path: Path, patience_s: float, stays: bool) -> int:
         # Who wrote its name last may have died since, and the one that has the lock now not have written yet.
         if time.monotonic() >= until or (others_stay and Path(f"/proc/{owner}").exists()):
             os.close(lock)
-            raise Busy(path, owner)
+            raise StoreBusyError(path, owner)
         time.sleep(_LOOK_S)
     with contextlib.suppress(OSError):  # on a full disk Busy cannot name us, but the store must open to be freed
         os.pwrite(lock, b"%10d %-5b\n" % (os.getpid(), b"stays" if stays else b""), 0)
@@ -378,7 +380,7 @@ def _blame(error: lmdb.Error | OSError, folder: Path) -> Exception:
     code = error.errno if isinstance(error, OSError) else error.code
     # LMDB says EIO when the disk takes only part of a write, which is how most disks run full.
     if code in FULL or (code == errno.EIO and _free(folder) < _SCARCE):
-        return NoRoom(f"the disk that holds {folder} is full: free some space on it")
+        return NoSpaceError(f"the disk that holds {folder} is full: free some space on it")
     return error if isinstance(error, OSError) else OSError(code, f"the store in {folder} cannot be written: {error}")
 
 

@@ -13,9 +13,9 @@ from typing import Self
 import trio
 
 from consensus.ids import Digest
-from node.store import Delete, Key, OnLegalHold, Put
+from node.store import Delete, Key, LegalHoldError, Put
 from node.store.rows import Interval, Scan, changes, conflict, decode, interval, interval_after, row_key
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 
 
 class MemoryStore:
@@ -117,7 +117,9 @@ class MemoryChunks:
         with self._lock:
             kept = len(self._sealed.get(digest, b""))
             if self._quota_bytes and not reserve and self._used() - kept + sealed.nbytes > self._quota_bytes:
-                raise NoRoom(f"chunks take {self._used()} of {self._quota_bytes} bytes: raise the quota or free some")
+                raise NoSpaceError(
+                    f"chunks take {self._used()} of {self._quota_bytes} bytes: raise the quota or free some"
+                )
             if digest not in self._sealed or kept != sealed.nbytes:
                 self._sealed[digest] = bytes(sealed)
 
@@ -133,7 +135,7 @@ class MemoryChunks:
     def delete(self, digest: Digest) -> None:
         with self._lock:
             if digest in self._held:
-                raise OnLegalHold(digest)
+                raise LegalHoldError(digest)
             self._sealed.pop(digest, None)
 
     def hold(self, digests: Collection[Digest]) -> None:

@@ -16,12 +16,12 @@ from typing import Final, Self
 
 import trio
 
+from consensus.errors import LucidError
 from node.store import Delete, Put
 from node.store.counts import SEQUENCE
-from node.store.damage import REDO
+from node.store.integrity import REDO
 from node.store.lmdb import MAP_BYTES, PATIENCE_S, LmdbStore
-from node.store.mongorows import ADOPT, MongoHead, MongoRows, OtherWriter, check_size
-from node.store.moving import (
+from node.store.migrate import (
     COMPARED,
     STORE_ID,
     UNKNOWN_COMMITS,
@@ -31,26 +31,29 @@ from node.store.moving import (
     ignore_progress,
     upload,
 )
+from node.store.mongorows import ADOPT, MongoHead, MongoRows, OtherWriterError, check_size
 from node.store.rows import row_key
-from pipeline.stores import NoRoom, free_bytes
+from pipeline.stores import NoSpaceError, free_bytes
 
 FROM_COPY: Final = "`lucid-node store move --back --from-copy` continues with this machine's copy"
 _LEAF: Final = 4096
 _LEAST: Final = 1 << 20
 
 
-class ClusterMismatchError(OSError):
+class ClusterMismatchError(LucidError, OSError):
     """The database and its local copy disagree in a way that later commits do not explain."""
 
 
 def mismatch(title: str, head: MongoHead | None, store: bytes | None, commits: int) -> OSError | None:
     """Return why a copy with this id and commit number cannot follow the database, or None if it can."""
     if head is None:
-        return OtherWriter(0, f"{title} has no records: `lucid-node store move` brings them there")
+        return OtherWriterError(0, f"{title} has no records: `lucid-node store move` brings them there")
     if head.store != store:
         if not head.commits:
-            return OtherWriter(0, f"a move to {title} is not finished: run `lucid-node store move` where it started")
-        return OtherWriter(0, f"{title} has the records of another home or machine: {ADOPT}")
+            return OtherWriterError(
+                0, f"a move to {title} is not finished: run `lucid-node store move` where it started"
+            )
+        return OtherWriterError(0, f"{title} has the records of another home or machine: {ADOPT}")
     if head.commits < commits != UNKNOWN_COMMITS:
         return ClusterMismatchError(
             0,
@@ -160,6 +163,6 @@ class MongoStore(LmdbStore):
     def _agree(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
         needed = sum(_LEAF + len(value or b"") for value in rows.values())
         if free_bytes(self._path) < _LEAST + needed:  # afterwards it would be too late
-            raise NoRoom(f"the disk that holds {self._path} is full: free some space on it")
+            raise NoSpaceError(f"the disk that holds {self._path} is full: free some space on it")
         self._sent = sequence
         self._rows.commit(self._id, last, sequence, rows, total)

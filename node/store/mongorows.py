@@ -33,8 +33,9 @@ from pymongo.read_concern import ReadConcern
 from pymongo.read_preferences import ReadPreference
 from pymongo.write_concern import WriteConcern
 
-from node.store.mongourl import NoSuchCluster, checked_url, database_of, first_hello, is_here
-from node.store.moving import END, PAGE_BYTES, PAGE_ROWS, ClusterAway
+from consensus.errors import LucidError
+from node.store.migrate import END, PAGE_BYTES, PAGE_ROWS, ClusterUnavailableError
+from node.store.mongourl import InvalidClusterUrlError, checked_url, database_of, first_hello, is_here
 from node.store.rows import decode
 
 Rows = Mapping[bytes, bytes | None]
@@ -57,7 +58,7 @@ _AUTH: Final = {13, 18}
 """Codes of Unauthorized and AuthenticationFailed."""
 
 
-class OtherWriter(OSError):
+class OtherWriterError(LucidError, OSError):
     """The rows belong to another store, or another machine has taken them over."""
 
 
@@ -99,13 +100,13 @@ def orders(url: str) -> list[str]:
 def _check(hello: Mapping[str, Any], title: str) -> None:
     """Refuse a server by what it says of itself; a client would go on to the members by the names that it gives them."""
     if "setName" not in hello and hello.get("msg") != "isdbgrid":
-        raise NoSuchCluster(
+        raise InvalidClusterUrlError(
             f"{title} stands alone, and has neither transactions nor a second copy: make it a replica set, of one member at "
             'least: mongod --replSet NAME, then in mongosh rs.initiate({_id: "NAME", members: [{_id: 0, host: "127.0.0.1:27017"}]})'
         )
     members = [member for kind in ("hosts", "passives", "arbiters") for member in hello.get(kind, ())]
     if others := [member for member in members if not is_here(member)]:
-        raise NoSuchCluster(
+        raise InvalidClusterUrlError(
             f"{title} has members that are called {', '.join(others)}, and a node looks no names up: with rs.reconfig in mongosh "
             "name them by 127.0.0.1 and their ports, or start a mongos on this machine for a cluster that is elsewhere"
         )
@@ -140,7 +141,7 @@ class MongoRows:
                 connect=False,  # not before the members' names are checked
             )
         except (InvalidURI, ConfigurationError, ValueError) as error:
-            raise NoSuchCluster(f"{url} names no cluster: {error}") from error
+            raise InvalidClusterUrlError(f"{url} names no cluster: {error}") from error
         database, hosts = database_of(url), unquote(urlsplit(url).netloc.rpartition("@")[2])
         rows = cls(client, f"MongoDB at {hosts}/{database}", database)
         with ExitStack() as stack:
@@ -168,7 +169,7 @@ class MongoRows:
             why = re.split(", Timeout:| \\(configured timeouts", str(error))[0][:300]
             if isinstance(error, (ConfigurationError, InvalidOperation)):
                 raise OSError(0, f"{self.title} cannot be used ({why})") from error
-            raise ClusterAway(
+            raise ClusterUnavailableError(
                 f"{self.title} does not answer ({why}): start it, or look at its members' logs"
             ) from error
 
@@ -191,8 +192,8 @@ class MongoRows:
                 raise self._changed()
         return store
 
-    def _changed(self) -> OtherWriter:
-        return OtherWriter(0, f"{self.title} was changed by another machine meanwhile: run the command again")
+    def _changed(self) -> OtherWriterError:
+        return OtherWriterError(0, f"{self.title} was changed by another machine meanwhile: run the command again")
 
     def _taken(self, which: Mapping[str, Any], new: Mapping[str, Any]) -> MongoHead | None:
         found = self._heads.find_one(which)
@@ -244,7 +245,7 @@ class MongoRows:
             # A transaction ignores the collection's settings, and would take those of the URL.
             kept = session.with_transaction(write, write_concern=_DURABLE, read_preference=ReadPreference.PRIMARY)
         if not kept:
-            raise OtherWriter(0, f"{self.title} was written by another machine: {ADOPT}")
+            raise OtherWriterError(0, f"{self.title} was written by another machine: {ADOPT}")
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """What some rows hold, None for those that are not there."""

@@ -14,13 +14,15 @@ from urllib.parse import unquote, urlsplit
 from pymongo import MongoClient
 from pymongo.errors import AutoReconnect, ServerSelectionTimeoutError
 
+from consensus.errors import LucidError
+
 _DATABASE: Final = "lucid"
 _HERE: Final = re.compile(r"(?:(127(?:\.\d+){3})|localhost|\[::1\])(?::\d+)?|%2F.+\.sock", re.IGNORECASE)
 _LOCAL_MECHANISMS: Final = ("DEFAULT", "SCRAM-SHA-1", "SCRAM-SHA-256", "MONGODB-X509", "PLAIN")
 """The others (GSSAPI, MONGODB-AWS, MONGODB-OIDC) make the driver contact further servers."""
 
 
-class NoSuchCluster(ValueError):
+class InvalidClusterUrlError(LucidError, ValueError):
     """The place of a cluster is none that a node may use; the message says why, and what to write instead."""
 
 
@@ -32,29 +34,31 @@ def database_of(url: str) -> str:
 def checked_url(url: str) -> str:
     """The URL of a cluster that this machine reaches by itself, without a password; raises NoSuchCluster."""
     if url.lower().startswith("mongodb+srv:"):
-        raise NoSuchCluster(
+        raise InvalidClusterUrlError(
             "mongodb+srv:// asks the DNS who is in the cluster, past tor: write mongodb:// and its machines"
         )
     try:
         parts = urlsplit(url)
     except ValueError as error:
-        raise NoSuchCluster(f"{url} names no cluster: {error}") from error
+        raise InvalidClusterUrlError(f"{url} names no cluster: {error}") from error
     if parts.scheme.lower() != "mongodb" or not parts.netloc or re.search(r"\s", url):
-        raise NoSuchCluster(f"{url} names no cluster: write mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME")
+        raise InvalidClusterUrlError(
+            f"{url} names no cluster: write mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
+        )
     login, _, hosts = parts.netloc.rpartition("@")
     if ":" in login:
-        raise NoSuchCluster(
+        raise InvalidClusterUrlError(
             "a password in the URL shows in lists and logs: leave it out, and name a file with store.password_file"
         )
     for host in hosts.split(","):
         if not is_here(host):
-            raise NoSuchCluster(
+            raise InvalidClusterUrlError(
                 f"{unquote(host)} is not on this machine, and what leaves a node leaves it through tor: start a mongos or a "
                 "tunnel to one on this machine, and name its port on 127.0.0.1 here"
             )
     for name, value in _options(parts.query):
         if name.lower() == "authmechanism" and unquote(value).upper() not in _LOCAL_MECHANISMS:
-            raise NoSuchCluster(
+            raise InvalidClusterUrlError(
                 f"authMechanism={value} is unknown or contacts other servers outside tor: use SCRAM-SHA-256 or MONGODB-X509"
             )
     return url

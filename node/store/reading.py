@@ -12,9 +12,10 @@ from typing import Final
 
 import lmdb
 
+from consensus.errors import LucidError
 from node.store import Key
 from node.store.counts import counted, total_rows
-from node.store.damage import DATA, cut_short
+from node.store.integrity import DATA, cut_short
 from node.store.residency import Residency
 from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key
 
@@ -51,7 +52,7 @@ def free_bytes(env: "lmdb.Environment") -> int:
     return max(0, (last + 1 - held) * stat["psize"])
 
 
-class StoreDamaged(Exception):
+class StoreDamagedError(LucidError):
     """LMDB met pages that it did not write: the records cannot be read."""
 
 
@@ -73,7 +74,7 @@ class Reader:
             with self._begin() as txn:
                 return txn.get(key)
         except lmdb.Error as error:
-            raise StoreDamaged(str(error)) from error
+            raise StoreDamagedError(str(error)) from error
 
     def scan(
         self, table: str, prefix: Key = (), start: Key | None = None, reverse: bool = False, limit: int | None = None
@@ -128,7 +129,7 @@ def _key(row: bytes) -> Key:
     try:
         return decode(row)
     except ValueError as error:
-        raise StoreDamaged(str(error)) from error
+        raise StoreDamagedError(str(error)) from error
 
 
 @contextlib.contextmanager
@@ -136,7 +137,7 @@ def _told() -> Iterator[None]:
     try:
         yield
     except lmdb.Error as error:
-        raise StoreDamaged(str(error)) from error
+        raise StoreDamagedError(str(error)) from error
 
 
 def has_store(path: Path) -> bool:

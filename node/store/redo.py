@@ -22,12 +22,12 @@ from typing import BinaryIO, Final, Self
 import trio
 
 from node.store import Delete, Key, Put, Store, redofile
-from node.store.damage import REDO, REDO_ID_BYTES, REDO_MAGIC, redo_position
+from node.store.integrity import REDO, REDO_ID_BYTES, REDO_MAGIC, redo_position
 from node.store.redofile import HEADER_BYTES, RowChanges
 from node.store.rows import decode as read_key
 from node.store.rows import row_key
 from pipeline.durable import sync
-from pipeline.stores import NoRoom, said_full
+from pipeline.stores import NoSpaceError, said_full
 
 LOGGED: Final = frozenset(
     {
@@ -191,7 +191,7 @@ class LoggedStore:
                 if after > GROWN_BYTES and after > GROWN_TIMES * self._live:
                     try:
                         await self._rewrite()
-                    except (NoRoom, OSError):
+                    except (NoSpaceError, OSError):
                         # The commit is durable and must not be reported as failed. Try again when the file has doubled.
                         self._live = after // 2
         return done

@@ -14,8 +14,8 @@ from typing import BinaryIO, Final
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed, Value, decode, encode
-from node.store.damage import REDO_ID_BYTES, REDO_MAGIC
+from consensus.encoding import MalformedError, Value, decode, encode
+from node.store.integrity import REDO_ID_BYTES, REDO_MAGIC
 from pipeline.stores import said_full
 
 HEADER_BYTES: Final = len(REDO_MAGIC) + REDO_ID_BYTES
@@ -114,4 +114,4 @@ def _decode_entry(body: bytes) -> Iterator[tuple[bytes, bytes | None]]:
             case [bytes(key), bytes() | None as value]:
                 yield key, value
             case _:
-                raise Malformed("an entry of a newer program")
+                raise MalformedError("an entry of a newer program")

@@ -20,7 +20,7 @@ from consensus.ids import Digest
 from consensus.merkle import SEGMENT, prove_all, root
 from consensus.replicas.deposits import Segment, segment_count
 from pipeline.durable import sync
-from pipeline.stores import NoRoom, free_bytes
+from pipeline.stores import NoSpaceError, free_bytes
 
 RESERVE_BYTES: Final = 256 << 20
 """Left free on the disk, whatever was promised: a node whose disk is full loses what it records and says nothing more."""
@@ -116,7 +116,7 @@ class ReplicaFiles:
     def append(self, name: Digest, offset: int, data: bytes) -> None:
         """Put what came at its place, behind what is here; raises NoRoom when the disk is nearly full, OSError."""
         if not self.has_room(len(data)):
-            raise NoRoom(f"the disk that holds {self._folder} is nearly full: no replica is taken")
+            raise NoSpaceError(f"the disk that holds {self._folder} is nearly full: no replica is taken")
         path = self._path(name, "part")
         for place in (self._folder, path.parent):
             place.mkdir(mode=0o700, exist_ok=True)

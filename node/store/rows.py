@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from node.store import Conflict, Delete, Expect, Key, Put
+from node.store import CommitConflictError, Delete, Expect, Key, Put
 
 KEY_BYTES_MAX: Final = 511
 """LMDB's limit, and so everybody's."""
@@ -155,12 +155,12 @@ def changes(ops: Sequence[Put | Delete]) -> tuple[Change, ...]:
     return encoded
 
 
-def conflict(wanted: Sequence[Change], get: Callable[[bytes], bytes | None]) -> Conflict | None:
+def conflict(wanted: Sequence[Change], get: Callable[[bytes], bytes | None]) -> CommitConflictError | None:
     """The first expectation that the rows, read with `get`, do not meet; None when a commit may go ahead."""
     for change in wanted:
         expect = change.op.expect
         if expect is Expect.ANY:
             continue
         if get(change.key) != (None if expect is Expect.ABSENT else expect):
-            return Conflict(change.op.table, change.op.key)
+            return CommitConflictError(change.op.table, change.op.key)
     return None

@@ -24,7 +24,7 @@ from typing import BinaryIO, Final, NamedTuple, Protocol
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.store import fanout
 from node.store.files import ChunkFiles, Damage, file_size
 from pipeline import durable
@@ -36,15 +36,15 @@ _GONE: Final = ".gone"
 _SENDING: Final = ".sending"
 
 
-class ChunksAway(Unavailable):
+class ChunksUnavailableError(UnavailableError):
     """A recording is elsewhere, and that place cannot be reached now: no fault of the recording."""
 
 
-class RemovalRefusedError(ChunksAway):
+class RemovalRefusedError(ChunksUnavailableError):
     """The destination works but does not allow removing an object."""
 
 
-class DamagedNoteError(ChunksAway):
+class DamagedNoteError(ChunksUnavailableError):
     """The note that says where a chunk is stored cannot be parsed."""
 
 
@@ -145,7 +145,9 @@ class TieredChunks(ChunkFiles):
                     raise KeyError(digest)
                 return data
             answers.append(found)
-        raise ChunksAway(f"store.chunks_to returns different bytes for {name} each time: check its disk or connection")
+        raise ChunksUnavailableError(
+            f"store.chunks_to returns different bytes for {name} each time: check its disk or connection"
+        )
 
     def is_stored_as(self, digest: Digest, name: str) -> bool:
         """Fetch an object and return whether it is this chunk. Raises ChunksAway."""
@@ -217,7 +219,7 @@ class TieredChunks(ChunkFiles):
                     yield Damage(self._note(digest), digest, "its object is gone")
             except DamagedNoteError:
                 yield Damage(self._note(digest), digest, "the note of its object is damaged")
-            except ChunksAway:
+            except ChunksUnavailableError:
                 self.unreached += 1
             else:
                 if found.digest() != digest:
@@ -265,7 +267,7 @@ class TieredChunks(ChunkFiles):
     def _upload(self, digest: Digest, name: str, data: bytes) -> None:
         self.elsewhere().put(name, data)
         if not self.is_stored_as(digest, name):
-            raise ChunksAway(
+            raise ChunksUnavailableError(
                 f"store.chunks_to accepted {name} but does not return it intact: check that server or disk"
             )
 

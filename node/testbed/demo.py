@@ -24,21 +24,21 @@ from typing import Any, Final
 import trio
 
 from consensus.ids import SessionId
-from node import program
+from node import entrypoint as program
 from node.config import Home, demo_source, display
 from node.console import Console, clock, size
-from node.control.client import NoDaemon, ask
-from node.exits import DONE, NO, Ended, Unavailable, Usage
+from node.control.client import NoDaemonError, ask
+from node.exits import DONE, NO, CommandError, UnavailableError, UsageError
+from node.network_spec.network_file import Carrier
 from node.sessions.records import load
 from node.store.reading import has_store, read_only
-from node.terms.network_file import Carrier
-from node.testbed.as_user import command, typed
+from node.testbed.cli_runner import command, typed
 from node.testbed.devnet import LOOK_S, Devnet, devnet
 from pipeline.child import child
 from pipeline.proofs.archive import chunk_name, entries
 from pipeline.proofs.manifest import Chunk
 from pipeline.session import cause
-from pipeline.sources.desktop import NoDisplay, virtual_display
+from pipeline.sources.desktop import NoDisplayError, virtual_display
 from pipeline.stream import Stream
 
 RUN: Final = Path(__file__).parents[2] / ".run"
@@ -71,11 +71,13 @@ async def _desktop() -> AsyncIterator[tuple[str, str]]:
     if source == "screen":
         name = display()
         if name is None:
-            raise Usage("LUCID_RECORD=screen needs a display: set DISPLAY, or leave LUCID_RECORD out for a virtual one")
+            raise UsageError(
+                "LUCID_RECORD=screen needs a display: set DISPLAY, or leave LUCID_RECORD out for a virtual one"
+            )
         yield name, f"the screen {name}"
         return
     if source is not None:
-        raise Usage(f"LUCID_RECORD={source} is unknown: say screen, or leave it out for a virtual desktop")
+        raise UsageError(f"LUCID_RECORD={source} is unknown: say screen, or leave it out for a virtual desktop")
     card = [sys.executable, "-m", "pipeline.sources.testcard", "--display"]
     async with virtual_display(*SCREEN) as name, child([*card, name]):
         yield name, f"a virtual desktop {name} with a moving picture"
@@ -115,7 +117,7 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
         progress.end()
     if recorder.returncode:
         said = (stage.root / "record.log").read_text(errors="replace").strip()
-        raise Unavailable(f"recording ended with {recorder.returncode}: {said[-500:] or 'it says nothing'}")
+        raise UnavailableError(f"recording ended with {recorder.returncode}: {said[-500:] or 'it says nothing'}")
     return json.loads(answer.splitlines()[-1]), time.monotonic() - began
 
 
@@ -146,12 +148,12 @@ async def _coins(stage: Demonstration) -> None:
     """Wait until the chain has granted the node that records the coins that its anchors cost."""
     with trio.move_on_after(PATIENCE_S):
         while True:
-            with suppress(NoDaemon, Ended):
+            with suppress(NoDaemonError, CommandError):
                 told = await trio.to_thread.run_sync(ask, stage.home.path, "anchors")
                 if int(told["wei"] or 0):
                     return
             await trio.sleep(LOOK_S)
-    raise Unavailable(f"after {PATIENCE_S:.0f} s the node in {stage.home.path} is not registered: see its log")
+    raise UnavailableError(f"after {PATIENCE_S:.0f} s the node in {stage.home.path} is not registered: see its log")
 
 
 async def _bundled(stage: Demonstration, session: str, bundle: Path) -> None:
@@ -165,7 +167,7 @@ async def _bundled(stage: Demonstration, session: str, bundle: Path) -> None:
                 await stage.ask("export", session, "--with-chunks", "--anchored", "--out", str(bundle))
                 return
             await trio.sleep(LOOK_S)
-    raise Unavailable(f"after {PATIENCE_S:.0f} s the session's anchors are not final: see {stage.home.log}")
+    raise UnavailableError(f"after {PATIENCE_S:.0f} s the session's anchors are not final: see {stage.home.log}")
 
 
 async def _show(root: Path, console: Console, options: argparse.Namespace) -> int:
@@ -235,7 +237,7 @@ async def _told(stage: Demonstration, chunks: int) -> int:
 
 async def _interruptible(root: Path, console: Console, options: argparse.Namespace) -> int:
     """SIGTERM ends it as Ctrl-C does, and with it the network."""
-    code = Unavailable.code
+    code = UnavailableError.code
     async with trio.open_nursery() as nursery:
 
         async def stop() -> None:
@@ -268,8 +270,8 @@ def main() -> int:
     def work() -> int:
         try:
             return trio.run(_interruptible, options.root.absolute(), console, options)
-        except* NoDisplay as group:
-            raise Unavailable(str(cause(group))) from group
+        except* NoDisplayError as group:
+            raise UnavailableError(str(cause(group))) from group
 
     def tell(sentence: str, code: int) -> None:
         console.warn(f"lucid: {sentence}")

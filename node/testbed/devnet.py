@@ -22,12 +22,11 @@ import trio
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
-from node.carrier import own_address
 from node.config import Home
-from node.control.client import NoDaemon, ask
-from node.exits import Ended, Unavailable, Usage
-from node.terms.joined import load
-from node.terms.network_file import (
+from node.control.client import NoDaemonError, ask
+from node.exits import CommandError, UnavailableError, UsageError
+from node.network_spec.membership import load
+from node.network_spec.network_file import (
     TIMINGS,
     BootstrapNode,
     Carrier,
@@ -38,7 +37,8 @@ from node.terms.network_file import (
     seal_terms,
     write_file,
 )
-from node.tor.network import NoTorNetwork, tor_network
+from node.tor.network import NoTorNetworkError, tor_network
+from node.transport_setup import own_address
 from node.wallet.vault import Secrets, close, open_vault
 from pipeline import durable
 from pipeline.child import Child, child
@@ -73,10 +73,10 @@ class Devnet:
         """Ask every node how it is; raises Unavailable when one has ended."""
         for one in self.nodes:
             if one.running.process.poll() is not None:
-                raise Unavailable(f"node {one.number} has ended: see {one.home.log}")
+                raise UnavailableError(f"node {one.number} has ended: see {one.home.log}")
             try:
                 self.said[one.number] = await trio.to_thread.run_sync(ask, one.home.path, "status")
-            except (NoDaemon, Ended):
+            except (NoDaemonError, CommandError):
                 self.said.pop(one.number, None)
         if self.connected_s is None and self._is_connected():
             self.connected_s = time.monotonic() - self.began
@@ -139,15 +139,15 @@ async def devnet(
 ) -> AsyncIterator[Devnet]:
     """A devnet in a folder, made if need be, taken up if it is there; raises Usage, Unavailable."""
     if not 2 <= nodes <= NODES_MAX:
-        raise Usage(f"a devnet has 2 to {NODES_MAX} nodes, and {nodes} were asked for")
+        raise UsageError(f"a devnet has 2 to {NODES_MAX} nodes, and {nodes} were asked for")
     folder.mkdir(parents=True, exist_ok=True)
     async with AsyncExitStack() as until:
         torrc = ""
         if carrier is Carrier.TOR:
             try:
                 torrc = (await until.enter_async_context(tor_network(folder / "tor"))).torrc
-            except NoTorNetwork as error:
-                raise Unavailable(f"the private Tor network did not start: {error}") from error
+            except NoTorNetworkError as error:
+                raise UnavailableError(f"the private Tor network did not start: {error}") from error
         running = []
         for number, (home, pair) in enumerate(laid_out(folder, nodes, carrier, timing, torrc)):
             running.append(DevNode(number, home, NodeId(pair.public), await until.enter_async_context(started(home))))
@@ -186,7 +186,7 @@ def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing
     file = folder / "devnet.network"
     if file.exists():
         if (made := load(file)[1].genesis.carrier) is not carrier:
-            raise Usage(f"{folder} holds a devnet over {made.name.lower()}: name another folder with --dir")
+            raise UsageError(f"{folder} holds a devnet over {made.name.lower()}: name another folder with --dir")
         return file.read_text()
     voters = tuple(NodeId(one.public) for one in founders)
     me, server, now = voters[0], Home(folder / "0"), Millis(time.time_ns() // 1_000_000)

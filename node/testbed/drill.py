@@ -28,17 +28,17 @@ from typing import Any, Final
 
 import trio
 
-from node import program
+from node import entrypoint
+from node.appliance.installed_versions import USUAL, UpdateState, Versions
 from node.appliance.unit import NAME
-from node.appliance.updates import building, debian, units
-from node.appliance.updates.versions import USUAL, UpdateState, Versions
 from node.console import Console, clock, size
 from node.control.client import ask
-from node.exits import DONE, Ended, Refuted, Unavailable
-from node.testbed.booted import ROOT, USER, Booted, NoMachine, booted
+from node.exits import DONE, CheckFailedError, CommandError, UnavailableError
 from node.testbed.drill_releases import DrillPublisher, packed, renamed
+from node.testbed.systemd_container import ROOT, USER, Booted, ContainerUnavailableError, booted
 from node.tor.control import TorControl, open_control
-from node.tor.network import NoTorNetwork, tor_network
+from node.tor.network import NoTorNetworkError, tor_network
+from node.updates import build, debian, systemd_units
 from pipeline.session import cause
 
 PLACE: Final = ROOT / ".run" / "drill"
@@ -52,7 +52,7 @@ WELL_S: Final = 5
 """So long a release has to do well here, where a real node takes a minute."""
 MINOR: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 WITHIN: Final = "--within"
-_UPDATER: Final = f"{units.NAME}.service"
+_UPDATER: Final = f"{systemd_units.NAME}.service"
 _OWNER: Final = ("setpriv", "--reuid", USER, "--regid", USER, "--clear-groups")
 _OF_THE_OWNER: Final = f"""
 mkdir -p {BACKUP}
@@ -96,7 +96,7 @@ class UpkeepDrill:
         home, facts = Path(f"/proc/{self._machine.pid}/root{HOME}"), dict[str, Any]()
 
         def is_up() -> bool:
-            with suppress(Ended, OSError):
+            with suppress(CommandError, OSError):
                 facts.update(ask(home, "status"))
             return (facts.get("tor") or {}).get("state") == "up"
 
@@ -166,7 +166,9 @@ class UpkeepDrill:
         if facts["running"] != version or f"/versions/{version}/" not in self._machine.run(
             "cat", f"/proc/{main}/cmdline"
         ):
-            raise Refuted(f"{facts['running']} runs, and should be {version}: {facts['history'] or facts['trouble']}")
+            raise CheckFailedError(
+                f"{facts['running']} runs, and should be {version}: {facts['history'] or facts['trouble']}"
+            )
 
     def told(self, *names: str) -> None:
         """Wait until the owner's receiver has these alerts."""
@@ -176,7 +178,7 @@ class UpkeepDrill:
         """Have dpkg take the package away again; raises Refuted where it leaves anything."""
         self._machine.run("sh", "-euc", "dpkg -r lucid-node >/run/dpkg 2>&1 || { cat /run/dpkg; exit 1; }")
         if left := self._machine.run("sh", "-c", "ls -d /usr/lib/lucid-node /usr/bin/lucid-* 2>/dev/null || true"):
-            raise Refuted(f"the package left {left}")
+            raise CheckFailedError(f"the package left {left}")
 
     def end(self, versions: Mapping[str, str]) -> int:
         """Show what the owner was told, and that it came through; the exit code."""
@@ -241,12 +243,12 @@ def _releases(checkout: Path, place: Path) -> tuple[DrillPublisher, list[Path], 
     wheels = place / "wheels"
     wheels.mkdir()
     publisher, made = DrillPublisher(place / "releases"), packed(checkout, wheels)
-    version, compiled = building.version_of(checkout), Path(sys.prefix) / "lib"
+    version, compiled = build.version_of(checkout), Path(sys.prefix) / "lib"
     return publisher, made, debian.package(version, MINOR, platform.machine(), made, place, compiled)
 
 
 async def _drill(place: Path, console: Console) -> int:
-    version, began = building.version_of(ROOT), time.monotonic()
+    version, began = build.version_of(ROOT), time.monotonic()
     major, minor = version.split(".")[:2]
     good, bad = (f"{major}.{int(minor) + more}" for more in (1, 2))
     console.say(
@@ -280,7 +282,7 @@ def _play(
     """All of it, in its order; the exit code."""
     own, *packages = wheels
     made = drill.install(package)
-    publisher.publish(building.version_of(ROOT), own, packages)
+    publisher.publish(build.version_of(ROOT), own, packages)
     drill.follow(str(publisher.folder.path), publisher.root)
     drill.follow(releases, publisher.root)
     drill.done("follows_s", "The node follows releases: its packages came from a folder, what is newer comes over Tor.")
@@ -304,13 +306,13 @@ def _play(
     drill.lose()
     drill.done("lost_s", "The disk with the node's home is gone.")
     if drill.come_back(made["session"])["node"] != node:
-        raise Refuted("another node came back from the backup")
+        raise CheckFailedError("another node came back from the backup")
     drill.done(
         "restored_s", "The same node is back from its backup. The recording verifies, and plays to the last byte."
     )
     drill.told("HomeRestored")
     drill.remove()
-    return drill.end({"first": building.version_of(ROOT), "good": good, "bad": bad})
+    return drill.end({"first": build.version_of(ROOT), "good": good, "bad": bad})
 
 
 def main() -> int:
@@ -323,12 +325,12 @@ def main() -> int:
 
     def run() -> int:
         if os.geteuid() != 0:
-            raise NoMachine("only root can start one; type the same with sudo")
+            raise ContainerUnavailableError("only root can start one; type the same with sudo")
         if not Path(f"/usr/bin/python{MINOR}").exists():
-            raise Unavailable(f"a Debian package needs Debian's own Python: apt-get install python{MINOR}")
+            raise UnavailableError(f"a Debian package needs Debian's own Python: apt-get install python{MINOR}")
         if not getattr(args, WITHIN.strip("-")):
             if subprocess.run(["unshare", "--net", "true"], capture_output=True, check=False).returncode:
-                raise NoMachine("namespaces are refused here, as they are to most containers")
+                raise ContainerUnavailableError("namespaces are refused here, as they are to most containers")
             # A network with nothing in it but a loopback: what goes wrong here, goes wrong here alone.
             inside = 'ip link set lo up; exec "$@"'
             again = [sys.executable, "-P", "-m", "node.testbed.drill", WITHIN, *sys.argv[1:]]
@@ -337,12 +339,12 @@ def main() -> int:
         PLACE.mkdir(parents=True, mode=0o700)
         try:
             return trio.run(_drill, PLACE, console)
-        except NoTorNetwork as error:
-            raise Unavailable(f"the private Tor network did not start: {error}") from error
+        except NoTorNetworkError as error:
+            raise UnavailableError(f"the private Tor network did not start: {error}") from error
         except BaseExceptionGroup as errors:
             raise cause(errors) from errors
 
-    return program.run(run, lambda sentence, _: console.warn(sentence))
+    return entrypoint.run(run, lambda sentence, _: console.warn(sentence))
 
 
 if __name__ == "__main__":

@@ -13,17 +13,17 @@ from typing import Final
 from zipfile import ZipFile, ZipInfo
 
 from consensus.ids import Millis
-from node.appliance.updates import building
-from node.appliance.updates.publishing import KEYS, ReleaseFolder, signer
-from node.appliance.updates.releases import Release, RolloutStage, Wheelhouse, here
+from node.appliance.release_info import Release, RolloutStage, Wheelhouse, here
+from node.updates import build
+from node.updates.tuf_repository import KEYS, ReleaseFolder, signer
 
 _CRASHES: Final = b'raise RuntimeError("this release is bad, for the drill")\n'
 
 
 def packed(checkout: Path, into: Path) -> list[Path]:
     """The program's own wheel first, built, then one of each pin; raises Unavailable, Usage."""
-    made = [building.own_wheel(checkout, into)]
-    for pin in building.pins(checkout / "requirements.lock"):
+    made = [build.own_wheel(checkout, into)]
+    for pin in build.pins(checkout / "requirements.lock"):
         name, _, version = pin.partition("==")
         made.append(into / f"{name.replace('-', '_')}-{version}-py3-none-any.whl")
         with ZipFile(made[-1], "w") as archive:
@@ -38,7 +38,7 @@ def renamed(wheel: Path, version: str, *, crashes: bool = False) -> Path:
     made = wheel.with_name(f"lucid_node-{version}-py3-none-any.whl")
     with ZipFile(wheel) as source, ZipFile(made, "w") as archive:
         for item in source.infolist():
-            data = _CRASHES if crashes and item.filename == "node/daemon.py" else source.read(item)
+            data = _CRASHES if crashes and item.filename == "node/daemon/wiring.py" else source.read(item)
             place = re.sub(r"^lucid_node-[^/]+\.dist-info", f"lucid_node-{version}.dist-info", item.filename)
             archive.writestr(ZipInfo(place), re.sub(rb"(?m)^Version: .*$", f"Version: {version}".encode(), data))
     return made

@@ -16,9 +16,9 @@ from typing import Any, Final
 import trio
 
 from node.console import Console, size
-from node.control.client import NoDaemon, ask
-from node.exits import Ended, Unavailable
-from node.testbed.as_user import typed
+from node.control.client import NoDaemonError, ask
+from node.exits import CommandError, UnavailableError
+from node.testbed.cli_runner import typed
 from node.testbed.devnet import LOOK_S, Devnet, started
 
 SAMPLE_BYTES: Final = 30_000_000
@@ -64,7 +64,7 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
         verdict = await _typed(home, "verify", made["session"], "--signer", made["signer"], "--require", "signer")
     same = await trio.to_thread.run_sync(lambda: back.read_bytes() == source.read_bytes())
     if not same or verdict["root"] != made["root"]:
-        raise Unavailable("what was played is not what was recorded: keep the folder and report this")
+        raise UnavailableError("what was played is not what was recorded: keep the folder and report this")
     done("played_s", "Played from the others: verified, and the same to the last byte.")
     return {"session": made["session"], "root": made["root"], "same": same, **took}
 
@@ -81,7 +81,7 @@ async def _until(home: Path, figure: str) -> None:
             try:
                 if (await trio.to_thread.run_sync(ask, home, "status"))[figure]:
                     return
-            except (NoDaemon, Ended):
+            except (NoDaemonError, CommandError):
                 pass
             await trio.sleep(LOOK_S)
-    raise Unavailable(f"after {PATIENCE_S} s the status of {home.name} still has no {figure}: see {home / 'log'}")
+    raise UnavailableError(f"after {PATIENCE_S} s the status of {home.name} still has no {figure}: see {home / 'log'}")

@@ -9,6 +9,8 @@ Source: tor(1), Bridge and ClientTransportPlugin; the transports are those that 
 import shutil
 from typing import Final
 
+from consensus.errors import LucidError
+
 PROGRAMS: Final = {
     "obfs4": ("obfs4proxy", "lyrebird"),
     "meek_lite": ("obfs4proxy", "lyrebird"),
@@ -18,7 +20,7 @@ PROGRAMS: Final = {
 """By transport, the programs that speak it; the first is a package of that name."""
 
 
-class NoTransport(Exception):
+class NoTransportError(LucidError):
     """A bridge cannot be used; the message says which program is missing."""
 
 
@@ -36,11 +38,13 @@ def _program(transport: str) -> str:
     programs = PROGRAMS.get(transport)
     if programs is None:
         known = ", ".join(PROGRAMS)
-        raise NoTransport(f"tor.bridges has a bridge of the transport {transport}, and known are {known}: ask for one")
+        raise NoTransportError(
+            f"tor.bridges has a bridge of the transport {transport}, and known are {known}: ask for one"
+        )
     for program in programs:
         if found := shutil.which(program):
             return found
-    raise NoTransport(
+    raise NoTransportError(
         f"tor.bridges has a bridge of the transport {transport}, and {' or '.join(programs)} is not installed: "
         f"apt-get install {programs[0]}"
     )

@@ -23,10 +23,11 @@ from typing import Final
 
 import trio
 
-from node.net.endpoints import BadEndpoint, Endpoint, checked, connect, spelled
+from consensus.errors import LucidError
+from node.net.endpoints import BadEndpointError, Endpoint, checked, connect, spelled
 from node.net.nursery import bare_nursery
 from node.tor.onion import Onion, expand, onion_of
-from node.tor.wire import ControlReply, NotTor, ReplyParser, TorEvent, event_of, line_of, pairs
+from node.tor.wire import ControlProtocolError, ControlReply, ReplyParser, TorEvent, event_of, line_of, pairs
 
 ANSWER_S: Final = 30.0
 """How long an answer may take: tor gives them within milliseconds, and a minute of silence is a hung tor."""
@@ -40,19 +41,19 @@ _SERVER_HASH: Final = b"Tor safe cookie authentication server-to-controller hash
 _CLIENT_HASH: Final = b"Tor safe cookie authentication controller-to-server hash"
 
 
-class TorUnreachable(Exception):
+class TorUnreachableError(LucidError):
     """The control port could not be opened or refused us; the message names it, the method and the mend."""
 
 
-class TorClosed(Exception):
+class TorClosedError(LucidError):
     """The control connection has ended: tor died, closed it, or is not tor. Whatever was tied to it is gone."""
 
 
-class TorSilent(Exception):
+class TorUnresponsiveError(LucidError):
     """tor holds its control connection open and does not answer: it is frozen, or the machine is overloaded."""
 
 
-class TorRefusal(Exception):
+class TorCommandError(LucidError):
     """tor answered a command with an error; `code` is control-spec's, 510 and above."""
 
     def __init__(self, verb: str, code: int, text: str) -> None:
@@ -95,9 +96,11 @@ class TorControl:
         verb = command.partition(" ")[0]
         if waiter.reply is None:
             self._ensure_open()
-            raise TorSilent(f"tor did not answer {verb} within {self._answer_s:g} s: if it goes on, restart tor")
+            raise TorUnresponsiveError(
+                f"tor did not answer {verb} within {self._answer_s:g} s: if it goes on, restart tor"
+            )
         if not waiter.reply.ok:
-            raise TorRefusal(verb, waiter.reply.code, "; ".join(waiter.reply.lines))
+            raise TorCommandError(verb, waiter.reply.code, "; ".join(waiter.reply.lines))
         return waiter.reply
 
     async def info(self, key: str) -> str:
@@ -108,7 +111,7 @@ class TorControl:
         """GETINFO of several keys, in their order."""
         said = (await self.command(f"GETINFO {' '.join(keys)}")).values()
         if missing := set(keys) - set(said):
-            raise NotTor(f"tor was asked for {', '.join(sorted(missing))} and answered something else")
+            raise ControlProtocolError(f"tor was asked for {', '.join(sorted(missing))} and answered something else")
         return [said[key] for key in keys]
 
     async def signal(self, name: str) -> None:
@@ -145,14 +148,14 @@ class TorControl:
         words += [f"ClientAuthV3={reader}" for reader in readers]
         try:
             reply = await self.command(" ".join([*words, *([_DEFENCE] if defend and self._has_pow else [])]))
-        except TorRefusal as refusal:
+        except TorCommandError as refusal:
             if refusal.code == COLLISION or not (defend and self._has_pow):
                 raise
             reply = await self.command(" ".join(words))
             self._has_pow = False
         published, onion = reply.values().get("ServiceID"), onion_of(seed)
         if published != onion:
-            raise NotTor(f"tor published {published} for the key of another onion, {onion}")
+            raise ControlProtocolError(f"tor published {published} for the key of another onion, {onion}")
         return onion
 
     async def del_onion(self, onion: Onion) -> None:
@@ -206,7 +209,7 @@ class TorControl:
             while data := await self._stream.receive_some(65536):
                 for reply in parser.feed(bytes(data)):
                     self._take(reply)
-        except NotTor as error:
+        except ControlProtocolError as error:
             self._why = str(error)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._why = f"the control connection broke: {error}"
@@ -216,7 +219,7 @@ class TorControl:
     def _take(self, reply: ControlReply) -> None:
         if not reply.asynchronous:
             if not self._waiters:
-                raise NotTor("an answer came over the control connection to what was not asked")
+                raise ControlProtocolError("an answer came over the control connection to what was not asked")
             waiter = self._waiters.popleft()
             waiter.reply = reply
             waiter.done.set()
@@ -242,14 +245,14 @@ class TorControl:
             try:
                 await self._stream.send_all(line)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise TorClosed(f"the control connection broke: {error}") from error
+                raise TorClosedError(f"the control connection broke: {error}") from error
         if patience.cancelled_caught:
             await trio.aclose_forcefully(self._stream)
-            raise TorSilent(f"tor took no command for {self._answer_s:g} s")
+            raise TorUnresponsiveError(f"tor took no command for {self._answer_s:g} s")
 
     def _ensure_open(self) -> None:
         if self._closed.is_set():
-            raise TorClosed(self._why)
+            raise TorClosedError(self._why)
 
 
 @asynccontextmanager
@@ -276,9 +279,9 @@ async def _connected(endpoint: Endpoint, deadline_s: float) -> trio.SocketStream
         return await connect(endpoint, deadline_s)
     except PermissionError as error:
         assert isinstance(endpoint, Path)
-        raise TorUnreachable(f"{_may_not(endpoint, 'open the control socket')}") from error
+        raise TorUnreachableError(f"{_may_not(endpoint, 'open the control socket')}") from error
     except OSError as error:
-        raise TorUnreachable(
+        raise TorUnreachableError(
             f"nothing answers at tor's control port {spelled(endpoint)} ({error.strerror}): start tor with "
             f"`{'ControlSocket' if isinstance(endpoint, Path) else 'ControlPort'}` set to it, or name the right one"
         ) from error
@@ -294,14 +297,14 @@ async def _authenticate(control: TorControl, place: str) -> None:
     elif "NULL" in methods:
         proof = ""
     else:
-        raise TorUnreachable(
+        raise TorUnreachableError(
             f"tor at {place} offers the authentication {','.join(methods) or 'none'}, and this program speaks SAFECOOKIE: "
             "set `CookieAuthentication 1` in its torrc"
         )
     try:
         await control.command(f"AUTHENTICATE {proof}".rstrip())
-    except TorRefusal as refusal:
-        raise TorUnreachable(
+    except TorCommandError as refusal:
+        raise TorUnreachableError(
             f"tor at {place} refused our proof of its cookie ({refusal}): reload tor and try again"
         ) from refusal
 
@@ -311,9 +314,9 @@ async def _proof(control: TorControl, place: str, path: Path) -> str:
     try:
         cookie = path.read_bytes()
     except PermissionError as error:
-        raise TorUnreachable(_may_not(path, f"read the SAFECOOKIE of tor at {place},")) from error
+        raise TorUnreachableError(_may_not(path, f"read the SAFECOOKIE of tor at {place},")) from error
     except OSError as error:
-        raise TorUnreachable(
+        raise TorUnreachableError(
             f"the SAFECOOKIE of tor at {place} should be in {path}, which cannot be read ({error.strerror}): tor may run in "
             "another container or chroot; give both the same path with `CookieAuthFile`"
         ) from error
@@ -322,10 +325,10 @@ async def _proof(control: TorControl, place: str, path: Path) -> str:
     try:
         shown, theirs = bytes.fromhex(answer["SERVERHASH"]), bytes.fromhex(answer["SERVERNONCE"])
     except (KeyError, ValueError) as error:
-        raise NotTor(f"what listens at {place} answered AUTHCHALLENGE without a hash") from error
+        raise ControlProtocolError(f"what listens at {place} answered AUTHCHALLENGE without a hash") from error
     message = cookie + ours + theirs
     if len(cookie) != 32 or not hmac.compare_digest(hmac.digest(_SERVER_HASH, message, "sha256"), shown):
-        raise TorUnreachable(
+        raise TorUnreachableError(
             f"what listens at {place} does not know the cookie in {path}: something else has tor's port, or the file is of "
             "another tor; stop what listens there and restart tor"
         )
@@ -355,5 +358,7 @@ def target(endpoint: Endpoint) -> str:
     """The endpoint as ADD_ONION takes it; raises BadEndpoint for what it cannot name."""
     text = spelled(checked(endpoint))
     if any(character.isspace() or character in '",\\' for character in text):
-        raise BadEndpoint(f"{text} has a space, comma or quote in it, which ADD_ONION cannot name: use another folder")
+        raise BadEndpointError(
+            f"{text} has a space, comma or quote in it, which ADD_ONION cannot name: use another folder"
+        )
     return text

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from node.tor.control import TorClosed, TorControl, TorRefusal
+from node.tor.control import TorClosedError, TorCommandError, TorControl
 from node.tor.onion import Onion
 from node.tor.wire import TorEvent
 
@@ -71,7 +71,7 @@ class DescriptorSearch:
         while rest := [directory for directory in chosen if directory not in without]:
             try:
                 await control.fetch_descriptor(onion, rest[0])
-            except TorRefusal:  # it has left the network
+            except TorCommandError:  # it has left the network
                 chosen.remove(rest[0])
             else:
                 return True
@@ -94,4 +94,4 @@ async def _next(events: trio.MemoryReceiveChannel[TorEvent], onion: Onion) -> To
         kind, *about = event.words[:4]
         if kind in {"REQUESTED", "RECEIVED", "FAILED"} and about[:2] == [onion, _FETCHING] and len(about) == 3:
             return event
-    raise TorClosed("tor closed the control connection")
+    raise TorClosedError("tor closed the control connection")

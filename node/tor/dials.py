@@ -18,7 +18,7 @@ from node.net.endpoints import Endpoint
 from node.net.nursery import bare_nursery
 from node.tor.interface import TorLimits
 from node.tor.onion import Onion
-from node.tor.socks import DialFailed, dial_onion
+from node.tor.socks import DialFailedError, dial_onion
 
 
 class OnionDials:
@@ -52,13 +52,13 @@ class OnionDials:
         newer ones, or when the peer is back at the old: only another attempt reaches it there.
         """
         won: list[trio.SocketStream] = []
-        failed: list[DialFailed] = []
+        failed: list[DialFailedError] = []
         begun = 0
 
         async def attempt() -> None:
             try:
                 won.append(await self._once(onion, port, isolation, deadline))
-            except DialFailed as error:
+            except DialFailedError as error:
                 failed.append(error)
             if won or len(failed) == begun:
                 nursery.cancel_scope.cancel()

@@ -9,14 +9,15 @@ from dataclasses import replace
 
 import trio
 
+from consensus.errors import LucidError
 from node.net.endpoints import connect, spelled
 from node.tor.dials import OnionDials
 from node.tor.interface import ExternalOnion, LatestStatus, OnionService, TorLimits, TorState, TorStatus
 from node.tor.onion import Onion
-from node.tor.socks import BACKEND_REFUSED, DialFailed
+from node.tor.socks import BACKEND_REFUSED, DialFailedError
 
 
-class NotControlled(Exception):
+class NoControlPortError(LucidError):
     """What was asked needs tor's control port; the message says what to write into its torrc instead."""
 
 
@@ -41,12 +42,12 @@ class ExternalTor:
         """See node.tor.interface; whatever the seed, it is the configured onion. Raises NotControlled for other ports or readers."""
         mode = self._mode
         if dict(service.ports) != {mode.port: mode.backend}:
-            raise NotControlled(
+            raise NoControlPortError(
                 f"this onion leads from port {mode.port} to {spelled(mode.backend)} alone: listen there, or change "
                 "HiddenServicePort in the torrc and the settings here"
             )
         if service.readers:
-            raise NotControlled(
+            raise NoControlPortError(
                 "who may find this onion is said by the files in authorized_clients of its HiddenServiceDir"
             )
         self._served = True
@@ -66,7 +67,9 @@ class ExternalTor:
         if len(secret) != 32:
             raise ValueError("a reader's secret is 32 bytes")
         await trio.lowlevel.checkpoint()
-        raise NotControlled(f"put our key for {onion[:8]}….onion into the ClientOnionAuthDir of that tor and reload it")
+        raise NoControlPortError(
+            f"put our key for {onion[:8]}….onion into the ClientOnionAuthDir of that tor and reload it"
+        )
 
     def status(self) -> TorStatus:
         """See node.tor.interface; its version is not known."""
@@ -97,7 +100,7 @@ class ExternalTor:
             )
         try:
             await trio.aclose_forcefully(await self._dials.dial_once(mode.onion, mode.port, "probe"))
-        except DialFailed as failed:
+        except DialFailedError as failed:
             if failed.code != BACKEND_REFUSED:
                 state = TorState.DEGRADED if self._reached.is_set() else TorState.PUBLISHING
                 return self._judge(state, f"our onion could not be reached: {failed}")

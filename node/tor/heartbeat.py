@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from node.tor.control import TorControl, TorRefusal
+from node.tor.control import TorCommandError, TorControl
 from node.tor.interface import TorLimits
 
 _CELL_BYTES: Final = 514
@@ -72,14 +72,14 @@ class Heartbeat:
         asked, heard = set[str](), False
         async with control.events("CIRC") as events:
             for relay in relays:
-                with suppress(TorRefusal):  # the connection has ended meanwhile
+                with suppress(TorCommandError):  # the connection has ended meanwhile
                     asked.add(await control.begin_circuit([relay]))
             with trio.move_on_after(self._limits.relay_s if asked else 0):
                 async for event in events:
                     if heard := event.words[1:2] == ["BUILT"] and event.words[0] in asked:
                         break
         for circuit in asked:
-            with suppress(TorRefusal):  # it has ended by itself
+            with suppress(TorCommandError):  # it has ended by itself
                 await control.close_circuit(circuit)
         return heard
 

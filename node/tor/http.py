@@ -16,8 +16,9 @@ from urllib.parse import urlsplit
 
 import httpcore
 
+from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
-from node.tor.socks import DialFailed, plain_socket
+from node.tor.socks import DialFailedError, plain_socket
 
 _LOOPBACK: Final = {"127.0.0.1": ("127.0.0.1",), "::1": ("::1",), "localhost": ("127.0.0.1", "::1")}
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -26,7 +27,7 @@ _WRITE_BYTES: Final = 256 << 10
 """A TLS socket applies its timeout to all that one call sends."""
 
 
-class HttpError(Exception):
+class HttpError(LucidError):
     """A request got no complete response; `retry` is whether another attempt may succeed."""
 
     def __init__(self, message: str, *, retry: bool = True) -> None:
@@ -126,7 +127,7 @@ class _Dialer(httpcore.NetworkBackend):
         if self._socks is not None:
             try:
                 return _SocketStream(plain_socket(self._socks, host, port, self._isolation, self._timeout_s))
-            except DialFailed as error:
+            except DialFailedError as error:
                 raise HttpError(str(error), retry=error.retry) from error
         if not is_loopback(host):
             raise HttpError(f"{host} is not on this machine and can only be reached through tor", retry=False)

@@ -18,6 +18,7 @@ from typing import Final, Protocol
 
 import trio
 
+from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
 from node.tor.onion import Onion
 
@@ -176,7 +177,7 @@ class TorLimits:
     dialled_most: int = 4_096  # peers that are known to have been dialled
 
 
-class TorOutdated(Exception):
+class TorOutdatedError(LucidError):
     """The tor that is there is too old; the message names its version, what is needed and how to get it."""
 
 
@@ -195,7 +196,7 @@ def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None
     least = VERSION_PRIVATE if private or allow_outdated else VERSION_PUBLIC
     if number < least:
         wanted = ".".join(map(str, least))
-        raise TorOutdated(
+        raise TorOutdatedError(
             f"tor is of version {version}, and this network needs {wanted} or newer, in which others cannot pose as an onion "
             "service: upgrade tor (`apt-get install tor`; an older system takes it from the Tor project's own Debian repository)"
             + ("" if private or allow_outdated else ", or set tor.allow_outdated and bear the risk")

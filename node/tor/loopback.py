@@ -12,7 +12,7 @@ import trio
 from node.net.endpoints import connect
 from node.tor.interface import LatestStatus, OnionService, TorState, TorStatus
 from node.tor.onion import SUFFIX, Onion, onion_of, reader_key
-from node.tor.socks import BACKEND_REFUSED, MEANINGS, DialFailed
+from node.tor.socks import BACKEND_REFUSED, MEANINGS, DialFailedError
 
 VERSION: Final = "loopback"
 
@@ -100,6 +100,6 @@ class LoopbackTor:
         self._status.set(TorStatus(TorState.UP, "", 100, VERSION, tuple(ours)))
 
 
-def _failed(onion: Onion, code: int) -> DialFailed:
+def _failed(onion: Onion, code: int) -> DialFailedError:
     why, retry = MEANINGS[code]
-    return DialFailed(onion + SUFFIX, why, code=code, retry=retry)
+    return DialFailedError(onion + SUFFIX, why, code=code, retry=retry)

@@ -38,9 +38,10 @@ from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
 from node.net.endpoints import PATH_BYTES_MAX
 from node.net.nursery import bare_nursery
-from node.tor.control import TorClosed, TorControl, TorRefusal, TorUnreachable, open_control
+from node.tor.control import TorClosedError, TorCommandError, TorControl, TorUnreachableError, open_control
 from node.tor.process import OWN_TORRC_ONLY
 from pipeline.child import Child, child
 
@@ -134,11 +135,11 @@ SocksPort unix:"{folder}/socks" IsolateSOCKSAuth ExtendedErrors OnionTrafficOnly
 """
 
 
-class NoTorNetwork(Exception):
+class NoTorNetworkError(LucidError):
     """The private network could not be made; the message says what is missing or which part did not come up."""
 
 
-class _MissedVote(Exception):
+class _MissedVoteError(LucidError):
     pass
 
 
@@ -160,7 +161,7 @@ class TorNode:
     def running(self) -> Child:
         """Its process; raises NoTorNetwork when it was never started."""
         if self.process is None:
-            raise NoTorNetwork(f"{self.name} was not started")
+            raise NoTorNetworkError(f"{self.name} was not started")
         return self.process
 
 
@@ -230,7 +231,7 @@ class TorNetwork:
                 with trio.move_on_after(self.lead_s + _VOTE_S) as waiting:
                     await self._consensus(control)
                 if waiting.cancelled_caught:
-                    raise _MissedVote(self.authority.name)
+                    raise _MissedVoteError(self.authority.name)
         async with bare_nursery() as nursery:
             for relay in self.relays:
                 nursery.start_soon(self._cached, relay)
@@ -280,7 +281,7 @@ class TorNetwork:
             await _output([*command, *places], typed=b"none\n")
         found = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(), re.MULTILINE)
         if found is None:
-            raise NoTorNetwork(f"{certificate} names no fingerprint: remove {self._folder} and start again")
+            raise NoTorNetworkError(f"{certificate} names no fingerprint: remove {self._folder} and start again")
         self._identity = found[1]
 
     async def _consensus(self, control: TorControl) -> None:
@@ -293,7 +294,7 @@ class TorNetwork:
         for relay in self.relays:
             entry = re.search(rf"^r {relay.name} .*\n(?:[^rs].*\n)*s (.*)", listed, re.MULTILINE)
             if entry is None or not {"HSDir", "Guard", "Running", "Valid"} <= set(entry[1].split()):
-                raise _MissedVote(relay.name)
+                raise _MissedVoteError(relay.name)
 
     async def _cached(self, relay: TorNode) -> None:
         with _stage(f"{relay.name} did not fetch the consensus", relay):
@@ -323,9 +324,9 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
     """
     for program, package in (("tor", "tor"), ("tor-gencert", "tor"), ("setpriv", "util-linux")):
         if shutil.which(program) is None:
-            raise NoTorNetwork(f"{program} is not installed: apt-get install {package}")
+            raise NoTorNetworkError(f"{program} is not installed: apt-get install {package}")
     if len(bytes(folder.absolute() / "client99" / "control")) > PATH_BYTES_MAX:
-        raise NoTorNetwork(f"{folder} is too long a path for tor's sockets: use a shorter one")
+        raise NoTorNetworkError(f"{folder} is too long a path for tor's sockets: use a shorter one")
     folder = folder.absolute()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not _is_ours(folder):
@@ -337,7 +338,7 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
                 yield net
                 return
         _forget(folder)
-    raise NoTorNetwork(
+    raise NoTorNetworkError(
         f"the first vote was missed by a relay {_ATTEMPTS} times: the machine is too busy, try again later"
     )
 
@@ -345,7 +346,7 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
 async def _begun(net: TorNetwork) -> bool:
     try:
         await net.begin()
-    except _MissedVote:
+    except _MissedVoteError:
         return False
     return True
 
@@ -374,9 +375,9 @@ async def _reached(node: TorNode) -> AsyncIterator[TorControl]:
         while True:
             try:
                 control = await stack.enter_async_context(open_control(node.control))
-            except (TorUnreachable, TorClosed, TorRefusal):
+            except (TorUnreachableError, TorClosedError, TorCommandError):
                 if node.running().process.poll() is not None:
-                    raise NoTorNetwork(f"{node.name} ended at once: see {node.folder / 'log'}") from None
+                    raise NoTorNetworkError(f"{node.name} ended at once: see {node.folder / 'log'}") from None
                 await trio.sleep(_STEP_S / 2)
                 continue
             yield control
@@ -389,7 +390,7 @@ def _stage(what: str, node: TorNode) -> Iterator[None]:
     with trio.move_on_after(_STAGE_S) as scope:
         yield
     if scope.cancelled_caught:
-        raise NoTorNetwork(f"{what} within {_STAGE_S:g} s: see {node.folder / 'log'}")
+        raise NoTorNetworkError(f"{what} within {_STAGE_S:g} s: see {node.folder / 'log'}")
 
 
 async def _output(command: list[str], *, typed: bytes = b"") -> str:
@@ -397,7 +398,7 @@ async def _output(command: list[str], *, typed: bytes = b"") -> str:
     done = await trio.run_process(command, stdin=typed, capture_stdout=True, capture_stderr=True, check=False)
     if done.returncode:
         last = (done.stdout + done.stderr).decode(errors="replace").strip().splitlines()[-1:]
-        raise NoTorNetwork(f"{command[0]} failed: {' '.join(last) or done.returncode}")
+        raise NoTorNetworkError(f"{command[0]} failed: {' '.join(last) or done.returncode}")
     return done.stdout.decode()
 
 
@@ -423,7 +424,7 @@ def main(arguments: Sequence[str]) -> int:
     asked = parser.parse_args(arguments)
     try:
         trio.run(_serve, asked.folder, asked.relays, asked.clients)
-    except NoTorNetwork as error:
+    except NoTorNetworkError as error:
         print(f"tor network: {error}", file=sys.stderr)
         return 3
     return 0

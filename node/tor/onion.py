@@ -19,7 +19,8 @@ from typing import Annotated, ClassVar, Final, NewType, TypeVar
 
 from nacl.bindings import crypto_core_ed25519_is_valid_point, crypto_scalarmult_base
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import Millis, Network, NodeId
 from consensus.records import Size, pack, unpack
 from consensus.signing import KeyPair, verify
@@ -36,18 +37,18 @@ Bytes32 = Annotated[bytes, Size(32)]
 Bytes64 = Annotated[bytes, Size(64)]
 
 
-class BadOnion(ValueError):
+class BadOnionError(LucidError, ValueError):
     """The text is no v3 onion address; the message says what is wrong with it, and that it should be copied anew."""
 
 
-class Unproven(Exception):
+class InvalidOnionRecordError(LucidError):
     """A record about an onion is malformed, out of its time, not newer than what is known, or lacks a valid signature."""
 
 
 def address_of(key: bytes) -> Onion:
     """The address of a 32-byte Ed25519 public key; raises BadOnion for 32 bytes that are no key."""
     if len(key) != 32 or not crypto_core_ed25519_is_valid_point(key):
-        raise BadOnion("an onion's key is a point of Ed25519's prime-order group, and these bytes are none")
+        raise BadOnionError("an onion's key is a point of Ed25519's prime-order group, and these bytes are none")
     return Onion(base64.b32encode(key + _checksum(key) + _VERSION).decode().lower())
 
 
@@ -58,13 +59,13 @@ def parse_onion(text: str) -> Onion:
     """
     name = text.removesuffix(SUFFIX)
     if not _SPELLING.fullmatch(name):
-        raise BadOnion(f"{text[:80]!r} is not 56 characters of a-z and 2-7: copy the address anew")
+        raise BadOnionError(f"{text[:80]!r} is not 56 characters of a-z and 2-7: copy the address anew")
     raw = base64.b32decode(name.upper())
     key, checksum, version = raw[:32], raw[32:34], raw[34:]
     if version != _VERSION:
-        raise BadOnion(f"{text} is an onion of version {version[0]}, not 3: copy the address anew")
+        raise BadOnionError(f"{text} is an onion of version {version[0]}, not 3: copy the address anew")
     if checksum != _checksum(key):
-        raise BadOnion(f"the checksum of {text} is wrong, a character was changed: copy the address anew")
+        raise BadOnionError(f"the checksum of {text} is wrong, a character was changed: copy the address anew")
     return address_of(key)
 
 
@@ -205,17 +206,17 @@ def _opened(data: bytes, kind: type[Told]) -> tuple[SignedOnion, Told]:
     try:
         signed = unpack(SignedOnion, data)
         return signed, unpack(kind, signed.body)
-    except Malformed as error:
-        raise Unproven(f"the onion record is not readable: {error}") from error
+    except MalformedError as error:
+        raise InvalidOnionRecordError(f"the onion record is not readable: {error}") from error
 
 
 def _key_is_valid(key: bytes) -> None:
     try:
         address_of(key)
-    except BadOnion as error:
-        raise Unproven(f"the onion record is refused: {error}") from error
+    except BadOnionError as error:
+        raise InvalidOnionRecordError(f"the onion record is refused: {error}") from error
 
 
 def _expect(holds: bool, otherwise: str) -> None:
     if not holds:
-        raise Unproven(f"the onion record is refused: {otherwise}")
+        raise InvalidOnionRecordError(f"the onion record is refused: {otherwise}")

@@ -12,8 +12,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
+from consensus.errors import LucidError
 from node.net.endpoints import PATH_BYTES_MAX
-from node.tor.bridges import NoTransport, torrc_of
+from node.tor.bridges import NoTransportError, torrc_of
 from node.tor.interface import ManagedTor
 from pipeline.child import Child, child
 
@@ -37,7 +38,7 @@ __OwningControllerProcess {owner}
 _STAMP: Final = re.compile(r"^\w+ \d+ [\d:.]+ \[\w+\] ")
 
 
-class NoTorProcess(Exception):
+class NoTorProcessError(LucidError):
     """Our tor could not be started, or ended; the message has what it said last and where the rest is."""
 
 
@@ -83,17 +84,19 @@ class TorProcess:
     def _prepare(self) -> None:
         for program, package in (("tor", "tor"), ("setpriv", "util-linux")):
             if shutil.which(program) is None:
-                raise NoTorProcess(f"{program} is not installed: apt-get install {package}")
+                raise NoTorProcessError(f"{program} is not installed: apt-get install {package}")
         if len(bytes(self.control)) > PATH_BYTES_MAX:
-            raise NoTorProcess(f"{self._folder} is too long a path for tor's sockets: use a folder with a shorter one")
+            raise NoTorProcessError(
+                f"{self._folder} is too long a path for tor's sockets: use a folder with a shorter one"
+            )
         if re.search(r'["\\\n]', str(self._folder)):
-            raise NoTorProcess(f"{self._folder} has a quote in it, which a torrc cannot name: use another folder")
+            raise NoTorProcessError(f"{self._folder} has a quote in it, which a torrc cannot name: use another folder")
         self._folder.mkdir(mode=0o700, exist_ok=True)
         own = _TORRC.format(folder=self._folder, owner=os.getpid())
         try:
             bridges = torrc_of(self._mode.bridges)
-        except NoTransport as error:
-            raise NoTorProcess(str(error)) from error
+        except NoTransportError as error:
+            raise NoTorProcessError(str(error)) from error
         torrc = f"{own}{bridges}{self._mode.network}"
         Path(self._folder / "torrc").write_text(torrc)
         # Of a tor that was killed: it would be connected to, in vain.

@@ -12,8 +12,9 @@ from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
 from node.net.endpoints import Endpoint
-from node.tor.control import COLLISION, TorClosed, TorControl, TorRefusal
+from node.tor.control import COLLISION, TorClosedError, TorCommandError, TorControl
 from node.tor.interface import OnionService, TorLimits
 from node.tor.onion import Onion, onion_of
 from node.tor.wire import TorEvent
@@ -23,7 +24,7 @@ _COLLISION_S: Final = 0.5
 _COLLISIONS: Final = 20
 
 
-class NotPublished(Exception):
+class NotPublishedError(LucidError):
     """No directory took the descriptor in time; the message says what tor gave as the reason."""
 
 
@@ -52,10 +53,10 @@ async def publish(control: TorControl, service: OnionService, limits: TorLimits,
                         continue
                 if uploads >= limits.uploads and pending <= 0:
                     return onion
-            raise TorClosed(await control.wait_closed())
+            raise TorClosedError(await control.wait_closed())
     if uploads:
         return onion
-    raise NotPublished(f"{onion[:8]}….onion was not published within {limits.publish_s:g} s: {why}")
+    raise NotPublishedError(f"{onion[:8]}….onion was not published within {limits.publish_s:g} s: {why}")
 
 
 async def _add(control: TorControl, onion: Onion, service: OnionService, readers: tuple[str, ...]) -> None:
@@ -63,7 +64,7 @@ async def _add(control: TorControl, onion: Onion, service: OnionService, readers
     for attempt in range(_COLLISIONS):
         try:
             await control.add_onion(service.seed, ports, readers=readers, streams_max=service.streams_max)
-        except TorRefusal as refusal:
+        except TorCommandError as refusal:
             if refusal.code != COLLISION or attempt == _COLLISIONS - 1:
                 raise
             if onion in (await control.info("onions/current")).split():

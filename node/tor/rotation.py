@@ -18,6 +18,7 @@ from typing import Annotated, ClassVar, Final
 
 import trio
 
+from consensus.errors import LucidError
 from consensus.ids import Millis, Network, NodeId
 from consensus.records import Size, unpack
 from consensus.signing import KeyPair
@@ -25,7 +26,7 @@ from node.net.endpoints import Endpoint
 from node.net.nursery import bare_nursery
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import Bytes32, Onion, OnionRotation, SignedOnion, onion_of, sign_rotation
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 
 OVERLAP_MS: Final = 14 * 24 * 3_600_000
 _NEVER: Final = Millis(0)
@@ -35,11 +36,11 @@ _PROBES: Final = 8
 _PROBE_S: Final = 5.0
 
 
-class RotationUnderway(Exception):
+class RotationUnderwayError(LucidError):
     """The onion before still answers: another rotation would leave the peers who know only that one behind."""
 
 
-class NewOnionUnreachable(Exception):
+class NewOnionUnreachableError(LucidError):
     """The new onion was published and could not be dialled, so nobody was told of it; rotating again goes on with it."""
 
 
@@ -141,7 +142,7 @@ class RotatingOnion:
         """
         async with self._rotating:
             if self.keys.old is not None and not emergency:
-                raise RotationUnderway("the onion before this one still answers: rotate when its time is over")
+                raise RotationUnderwayError("the onion before this one still answers: rotate when its time is over")
             if self.keys.old is not None:
                 await self._forget(self.keys.old)
             if self.keys.next is None:
@@ -166,12 +167,12 @@ class RotatingOnion:
         for _ in range(_PROBES):
             try:
                 await trio.aclose_forcefully(await self._tor.dial(onion, next(iter(self._ports)), secrets.token_hex(8)))
-            except DialFailed as failed:
+            except DialFailedError as failed:
                 why = str(failed)
             else:
                 return
             await trio.sleep(_PROBE_S)
-        raise NewOnionUnreachable(f"{why}; nobody was told of it, and rotating again goes on with it")
+        raise NewOnionUnreachableError(f"{why}; nobody was told of it, and rotating again goes on with it")
 
     async def _forget(self, seed: bytes) -> None:
         """Ends the old onion; streams that are open stay."""

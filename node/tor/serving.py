@@ -12,16 +12,17 @@ from typing import Final
 
 import trio
 
-from node.tor.control import TorControl, TorRefusal, TorSilent
+from consensus.errors import LucidError
+from node.tor.control import TorCommandError, TorControl, TorUnresponsiveError
 from node.tor.interface import OnionService, TorLimits
 from node.tor.onion import Onion, onion_of, reader_key
-from node.tor.publishing import NotPublished, publish
-from node.tor.socks import BACKEND_REFUSED, DialFailed
+from node.tor.publishing import NotPublishedError, publish
+from node.tor.socks import BACKEND_REFUSED, DialFailedError
 
 PROBE: Final = "probe"
 
 
-class OutOfReach(Exception):
+class OnionUnreachableError(LucidError):
     """An onion of ours was not reached though it was published anew: this tor does not do what it says."""
 
 
@@ -115,7 +116,7 @@ class OurOnions:
                 try:
                     async with self._publishing:
                         await publish(control, served.service, self._limits, reader=await self._own(control, served))
-                except (NotPublished, TorRefusal) as error:
+                except (NotPublishedError, TorCommandError) as error:
                     self._judge(f"publish {onion}", str(error))
                     await trio.sleep(pause)
                     pause = min(2 * pause, self._limits.retry_last_s)
@@ -143,7 +144,7 @@ class OurOnions:
             try:
                 if await control.info("network-liveness") == "down":
                     continue
-            except TorSilent:
+            except TorUnresponsiveError:
                 continue  # the heartbeat's affair: a dial would only tell the same
             failures = {onion: failed for onion, failed in failures.items() if onion in self._served}
             for onion, served in list(self._served.items()):
@@ -153,7 +154,9 @@ class OurOnions:
                 if failed == limits.probes_failed:
                     served.again.set()
                 elif failed >= 2 * limits.probes_failed:
-                    raise OutOfReach("our onion stayed out of reach after it was published anew: tor is begun anew")
+                    raise OnionUnreachableError(
+                        "our onion stayed out of reach after it was published anew: tor is begun anew"
+                    )
 
     async def _probe(self, onion: Onion, served: Served, failed: int) -> int:
         """How often in a row our own onion has not been found or reached, after one more attempt."""
@@ -165,7 +168,7 @@ class OurOnions:
         else:
             try:
                 await trio.aclose_forcefully(await self._dial(onion, port, PROBE))
-            except DialFailed as error:
+            except DialFailedError as error:
                 if error.code == BACKEND_REFUSED:  # tor did its part
                     why = f"nothing listens behind port {port} of our onion"
                 else:

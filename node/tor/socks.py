@@ -14,6 +14,7 @@ from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
 from node.net.endpoints import Endpoint, connect, spelled
 from node.tor.onion import SUFFIX, Onion
 
@@ -45,7 +46,7 @@ MEANINGS: Final = {
 _PREFIX: Final = secrets.token_hex(8)
 
 
-class DialFailed(Exception):
+class DialFailedError(LucidError):
     """A host was not reached; `code` is SOCKS', None when there was none; `retry` says whether later may be better."""
 
     def __init__(self, host: str, why: str, *, code: int | None, retry: bool) -> None:
@@ -76,7 +77,7 @@ async def dial(
             stream = await connect(socks)
         except OSError as error:
             why = f"nothing answers at tor's SOCKS port {spelled(socks)} ({error.strerror}): is tor running?"
-            raise DialFailed(host, why, code=None, retry=True) from error
+            raise DialFailedError(host, why, code=None, retry=True) from error
         try:
             await _request(stream, host, port, isolation.encode())
         except BaseException:
@@ -84,12 +85,12 @@ async def dial(
                 await trio.aclose_forcefully(stream)
             raise
         return stream
-    raise DialFailed(host, f"no answer within {deadline_s:g} s", code=None, retry=True)
+    raise DialFailedError(host, f"no answer within {deadline_s:g} s", code=None, retry=True)
 
 
 async def _request(stream: trio.SocketStream, host: str, port: int, isolation: bytes) -> None:
-    def cut(why: str) -> DialFailed:
-        return DialFailed(host, why, code=None, retry=True)
+    def cut(why: str) -> DialFailedError:
+        return DialFailedError(host, why, code=None, retry=True)
 
     user, name = _PREFIX.encode(), host.encode()
     try:
@@ -109,7 +110,7 @@ async def _request(stream: trio.SocketStream, host: str, port: int, isolation: b
         raise cut("tor closed the SOCKS connection") from error
     if code:
         why, retry = MEANINGS.get(code, (f"tor gave the unknown SOCKS error {code:#04x}", True))
-        raise DialFailed(host, why, code=code, retry=retry)
+        raise DialFailedError(host, why, code=code, retry=retry)
 
 
 async def _exactly(stream: trio.SocketStream, count: int) -> bytes:

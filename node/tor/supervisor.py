@@ -16,7 +16,14 @@ import trio
 
 from node.net.endpoints import Endpoint, spelled
 from node.net.nursery import bare_nursery
-from node.tor.control import TorClosed, TorControl, TorRefusal, TorSilent, TorUnreachable, open_control
+from node.tor.control import (
+    TorClosedError,
+    TorCommandError,
+    TorControl,
+    TorUnreachableError,
+    TorUnresponsiveError,
+    open_control,
+)
 from node.tor.descriptors import DescriptorSearch
 from node.tor.dials import OnionDials
 from node.tor.external import ExternalTor
@@ -35,11 +42,19 @@ from node.tor.interface import (
     is_private,
 )
 from node.tor.onion import Onion, onion_of
-from node.tor.process import NoTorProcess, TorProcess
-from node.tor.serving import OurOnions, OutOfReach
-from node.tor.wire import NotTor, TorEvent
+from node.tor.process import NoTorProcessError, TorProcess
+from node.tor.serving import OnionUnreachableError, OurOnions
+from node.tor.wire import ControlProtocolError, TorEvent
 
-LOST: Final = (TorUnreachable, TorClosed, TorSilent, TorRefusal, NotTor, NoTorProcess, OutOfReach)
+LOST: Final = (
+    TorUnreachableError,
+    TorClosedError,
+    TorUnresponsiveError,
+    TorCommandError,
+    ControlProtocolError,
+    NoTorProcessError,
+    OnionUnreachableError,
+)
 """What ends a session, and is mended by another one."""
 
 
@@ -96,7 +111,7 @@ class SupervisedTor:
         """See node.tor.interface."""
         if self._ours.remove(onion) and self._session is not None:
             # Not published yet, or tor has ended: either way it is not served.
-            with suppress(TorRefusal, TorClosed, TorSilent):
+            with suppress(TorCommandError, TorClosedError, TorUnresponsiveError):
                 await self._session[0].del_onion(onion)
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
@@ -133,9 +148,9 @@ class SupervisedTor:
             try:
                 await self._run_session()
             except LOST as error:
-                if isinstance(error, OutOfReach) and self._process is not None:
+                if isinstance(error, OnionUnreachableError) and self._process is not None:
                     self._process.kill()
-                if isinstance(error, TorUnreachable) and self._process is not None and self._process.pid:
+                if isinstance(error, TorUnreachableError) and self._process is not None and self._process.pid:
                     # It was started a moment ago, and is asked until it has made its socket.
                     why = str(error) if self._process.control.exists() else "tor is starting"
                     self._become(TorState.CONNECTING, self._ended or why)
@@ -175,7 +190,7 @@ class SupervisedTor:
                 self._tell()
                 async for event in events:
                     self._note(event)
-                raise TorClosed(await control.wait_closed())
+                raise TorClosedError(await control.wait_closed())
             finally:
                 self._session = None
                 self._ours.lose()
@@ -189,7 +204,7 @@ class SupervisedTor:
                     return
             else:
                 self._note(event)
-        raise TorClosed(await control.wait_closed())
+        raise TorClosedError(await control.wait_closed())
 
     def _arrived(self, phase: dict[str, str]) -> bool:
         """Whether tor is in the network, by its own word; how far it is goes into the status."""
@@ -231,13 +246,13 @@ class SupervisedTor:
             silences += 1
             if self._process is not None and silences >= self._limits.silences:
                 self._process.kill()
-                raise TorSilent("tor was frozen and has been killed, to be started again")
+                raise TorUnresponsiveError("tor was frozen and has been killed, to be started again")
 
     async def _listen(self, control: TorControl) -> None:
         """Has a tor whose relays are all silent connect anew: this machine may have moved, or slept, or have no network."""
         try:
             is_heard = await self._heart.is_heard(control)
-        except TorSilent:
+        except TorUnresponsiveError:
             return  # the next beat tells
         cut_off, self._cut_off = self._cut_off, not is_heard
         if not self._cut_off:

@@ -15,14 +15,14 @@ from typing import Final
 
 import trio
 
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.net.endpoints import Endpoint, checked
 from node.net.nursery import bare_nursery
-from node.net.swarm import Unreachable
+from node.net.swarm import PeerUnreachableError
 from node.tor.interface import Tor
-from node.tor.onion import BadOnion, Onion, parse_onion
+from node.tor.onion import BadOnionError, Onion, parse_onion
 from node.tor.rotation import OnionKeys, RotatingOnion
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 
 PORT: Final = 4001
 """The virtual port of every node's onion, libp2p's usual one."""
@@ -43,7 +43,7 @@ def parse_multiaddr(address: bytes) -> tuple[Onion, int] | None:
     name = base64.b32encode(address[len(_HEAD) : -2]).decode().lower()
     try:
         return parse_onion(name), int.from_bytes(address[-2:], "big")
-    except BadOnion:
+    except BadOnionError:
         return None
 
 
@@ -78,11 +78,11 @@ class Onions:
         """A stream to an onion on circuits of that isolation; raises Unreachable, when tor's own deadline is over."""
         found = parse_multiaddr(address)
         if found is None:
-            raise Unreachable("not the address of an onion")
+            raise PeerUnreachableError("not the address of an onion")
         try:
             return await self._tor.dial(*found, isolation.hex())
-        except DialFailed as failed:
-            raise Unreachable(str(failed)) from failed
+        except DialFailedError as failed:
+            raise PeerUnreachableError(str(failed)) from failed
 
     async def listen(
         self,
@@ -113,7 +113,7 @@ async def _listener(backend: Endpoint) -> tuple[trio.SocketListener, Endpoint]:
         if backend.is_socket():
             backend.unlink()  # left by a life that ended suddenly
         elif backend.exists():
-            raise Unavailable(
+            raise UnavailableError(
                 f"{backend} is a file that lucid-node did not make: remove it, or name another place for the socket"
             )
         socket = trio.socket.socket(trio.socket.AF_UNIX)

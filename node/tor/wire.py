@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
+from consensus.errors import LucidError
+
 REPLY_BYTES_MAX: Final = 16 << 20
 """One reply, all its lines; the longest that we ask for, a descriptor or a private network's consensus, has some 100 kB."""
 
@@ -23,7 +25,7 @@ _UNSAFE: Final = re.compile(r"[\r\n\0]")
 _ASYNCHRONOUS: Final = 650
 
 
-class NotTor(Exception):
+class ControlProtocolError(LucidError):
     """What came over the control connection is not the control protocol: something else than tor has the port."""
 
 
@@ -126,7 +128,7 @@ class ReplyParser:
         del self._buffer[:start]
         self._searched = max(0, len(self._buffer) - 1)
         if self._size + len(self._buffer) > REPLY_BYTES_MAX:
-            raise NotTor(f"a reply of over {REPLY_BYTES_MAX} bytes came over the control connection")
+            raise ControlProtocolError(f"a reply of over {REPLY_BYTES_MAX} bytes came over the control connection")
         return replies
 
     def _line(self, raw: bytes) -> ControlReply | None:
@@ -134,10 +136,10 @@ class ReplyParser:
             self._data_line(raw.decode("utf-8", "replace"))
             return None
         if not _CODE.match(raw):
-            raise NotTor(f"{raw[:40]!r} came over the control connection, which is not a reply of tor")
+            raise ControlProtocolError(f"{raw[:40]!r} came over the control connection, which is not a reply of tor")
         code, kind, text = int(raw[:3]), raw[3:4], raw[4:].decode("utf-8", "replace")
         if self._lines and code != self._code:
-            raise NotTor(f"a reply began with the code {self._code} and went on with {code}")
+            raise ControlProtocolError(f"a reply began with the code {self._code} and went on with {code}")
         self._code = code
         self._lines.append(text)
         if kind == b"+":

@@ -11,8 +11,8 @@ from hashlib import sha256
 from typing import Final
 
 from consensus.ids import Address
-from node.exits import Usage
-from node.parsing import has_slip, line
+from node.exits import UsageError
+from node.value_parsers import has_slip, line
 
 PREFIX: Final = b"\x41"
 _DIGITS: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
@@ -36,17 +36,17 @@ def parse(text: str) -> Address:
     plain, shown = "".join(line(text[:1000]).split()).strip("\"'`<>(),.;"), repr(text[:_SHOWN_MAX])
     if found := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
         if has_slip(found[1]):
-            raise Usage(f"{shown} has a slip in it, by its capitals: copy the address anew")
+            raise UsageError(f"{shown} has a slip in it, by its capitals: copy the address anew")
         return Address(bytes.fromhex(found[1]))
     if not re.fullmatch(f"T[{_DIGITS}]{{33}}", plain):
-        raise Usage(f"{shown} is no address of TRON: that is T and 33 letters and digits: {_fault(plain)}")
+        raise UsageError(f"{shown} is no address of TRON: that is T and 33 letters and digits: {_fault(plain)}")
     number = 0
     for letter in plain:
         number = 58 * number + _DIGITS.index(letter)
     data = number.to_bytes(25, "big")  # 34 digits that begin with T always fit
     body, check = data[:-_CHECK_BYTES], data[-_CHECK_BYTES:]
     if body[:1] != PREFIX or _check(body) != check:
-        raise Usage(f"{shown} has a slip in it: its last letters do not fit the others. Copy the address anew")
+        raise UsageError(f"{shown} has a slip in it: its last letters do not fit the others. Copy the address anew")
     return Address(body[1:])
 
 

@@ -19,15 +19,15 @@ import httpx
 import trio
 
 from consensus.ids import Address, Digest, Millis
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.net.endpoints import Endpoint
 from node.net.nursery import together
-from node.tor.socks import DialFailed, dial
-from node.tron import answers
+from node.tor.socks import DialFailedError, dial
+from node.tron import responses
 from node.tron.addresses import PREFIX
-from node.tron.answers import (
+from node.tron.responses import (
+    BadTronResponseError,
     BlockAt,
-    Odd,
     Outcome,
     OutcomeState,
     Prices,
@@ -76,43 +76,45 @@ class TronNode:
                 why = f"no answer within {ANSWER_S:g} s"
             except httpx.HTTPError as error:
                 why = "".join(self._obstacles) or _reason(error)
-            except Odd as error:
+            except BadTronResponseError as error:
                 why = f"an answer that is none of TRON's: {error}"
             if pause_s is not None:
                 await trio.sleep(pause_s)
         tries = len(PAUSES_S) + 1
-        raise Unavailable(f"the TRON node {self.name} did not answer {path}, {tries} times ({why}): try again later")
+        raise UnavailableError(
+            f"the TRON node {self.name} did not answer {path}, {tries} times ({why}): try again later"
+        )
 
     async def _answer(self, path: str, body: Any) -> Any:
         async with self._client.stream("POST", f"{self.url}/{path}", json=body) as response:
             if response.status_code != 200:
-                raise Odd(f"HTTP {response.status_code}")
+                raise BadTronResponseError(f"HTTP {response.status_code}")
             data = bytearray()
             async for piece in response.aiter_bytes(READ_BYTES):
                 data += piece
                 if len(data) > ANSWER_BYTES_MAX:
-                    raise Odd(f"over {ANSWER_BYTES_MAX} bytes")
+                    raise BadTronResponseError(f"over {ANSWER_BYTES_MAX} bytes")
         try:
             said = json.loads(data)
         except (ValueError, RecursionError) as error:
-            raise Odd("no JSON" if data else "nothing") from error
+            raise BadTronResponseError("no JSON" if data else "nothing") from error
         if isinstance(said, dict) and isinstance(said.get("Error"), str):
-            raise Odd(words(said["Error"].encode().hex()))
+            raise BadTronResponseError(words(said["Error"].encode().hex()))
         return said
 
     # ------------------------------------------------------------------ blocks
 
     async def solid(self) -> BlockAt:
         """The newest block that stays."""
-        return await self._ask("walletsolidity/getblock", {"detail": False}, answers.block_in)
+        return await self._ask("walletsolidity/getblock", {"detail": False}, responses.block_in)
 
     async def block(self, number: int) -> BlockAt:
         """The block of a number."""
 
         def read(said: Any) -> BlockAt:
-            found = answers.block_in(said)
+            found = responses.block_in(said)
             if found.ref.number != number:
-                raise Odd(f"block {found.ref.number} for {number}")
+                raise BadTronResponseError(f"block {found.ref.number} for {number}")
             return found
 
         return await self._ask("wallet/getblock", {"id_or_num": str(number), "detail": False}, read)
@@ -120,7 +122,7 @@ class TronNode:
     async def first_since(self, time: Millis, solid: BlockAt) -> int:
         """The number of the first block that is no earlier than a time, which has to be solid already."""
         if solid.time < time:
-            raise Unavailable(
+            raise UnavailableError(
                 f"TRON's blocks are solid up to {solid.time} ms, and {time} was asked for: try again in a minute"
             )
         low, high, halve = await self.block(0), solid, False
@@ -143,18 +145,18 @@ class TronNode:
             partial(self._ask, "wallet/getaccount", body, whole),
             partial(self._ask, "wallet/getaccountresource", body, whole),
         )
-        return answers.account_in(*found)
+        return responses.account_in(*found)
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
         """What would come of a call; without a contract, of deploying the code."""
         body = {"owner_address": _hex(caller), "data": data.hex(), "call_value": value, "visible": False}
         if contract is not None:
             body["contract_address"] = _hex(contract)
-        return await self._ask("wallet/triggerconstantcontract", body, answers.view_in)
+        return await self._ask("wallet/triggerconstantcontract", body, responses.view_in)
 
     async def prices(self) -> Prices:
         """What TRON takes."""
-        return await self._ask("wallet/getchainparameters", {}, answers.prices_in)
+        return await self._ask("wallet/getchainparameters", {}, responses.prices_in)
 
     async def logs(self, contract: Address, topics: Sequence[bytes | None], first: int, last: int) -> list[TronLog]:
         """A contract's events in some blocks, all of them."""
@@ -164,7 +166,7 @@ class TronNode:
             end = min(last, first + size - 1)
             some = await self._logs(contract, topics, first, end)
             if some is None and size == 1:
-                raise Unavailable(
+                raise UnavailableError(
                     f"the TRON node {self.name} does not tell the events of block {first}: ask another one"
                 )
             if some is None:
@@ -185,9 +187,9 @@ class TronNode:
         def read(said: Any) -> list[TronLog] | None:
             if part(said, "error"):
                 return None
-            logs = answers.logs_in(said.get("result"))
+            logs = responses.logs_in(said.get("result"))
             if any(log.contract != contract or not first <= log.block <= last for log in logs):
-                raise Odd("events that were not asked for")
+                raise BadTronResponseError("events that were not asked for")
             return logs
 
         return await self._ask("jsonrpc", body, read)
@@ -200,7 +202,7 @@ class TronNode:
         def read(said: Any) -> str | None:
             code = str(whole(said).get("code", ""))
             if code in BUSY:
-                raise Odd(code)
+                raise BadTronResponseError(code)
             if said.get("result") is True or code == "DUP_TRANSACTION_ERROR":
                 return None
             return f"{code}: {words(said.get('message'))}"
@@ -213,7 +215,7 @@ class TronNode:
         found = await self._ask(
             "walletsolidity/gettransactioninfobyid",
             {"value": name.hex()},
-            lambda said: answers.outcome_in(said, name) if whole(said) else None,
+            lambda said: responses.outcome_in(said, name) if whole(said) else None,
         )
         if found is not None:
             return found
@@ -262,7 +264,7 @@ async def _passage(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> Asy
                     if peer == os.getpid():
                         async with await dial(socks, host, port, f"tron {host}"[:255]) as theirs:
                             await _carry(ours, theirs)
-                except DialFailed as error:
+                except DialFailedError as error:
                     obstacles[:] = [str(error)]
 
         async with trio.open_nursery() as nursery:

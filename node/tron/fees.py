@@ -8,7 +8,7 @@ Source: developers.tron.network/docs, "Resource Model"; measured figures in cont
 
 from typing import Final, NamedTuple
 
-from node.tron.answers import Prices, TronAccount
+from node.tron.responses import Prices, TronAccount
 from node.tron.transactions import SignedTransaction
 
 SIGNATURE_BYTES: Final = 65

@@ -12,7 +12,7 @@ from enum import IntEnum
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, keccak256
 from node.secp256k1 import signer_of_digest
 from node.tron.addresses import PREFIX
@@ -218,7 +218,7 @@ def operations_of(*kinds: type[Operation]) -> bytes:
 def read(raw: bytes) -> Draft:
     """What a transaction says; raises Malformed for every spelling that `draft` would not make."""
     if len(raw) > RAW_BYTES_MAX:
-        raise Malformed(f"a transaction of {len(raw)} bytes: TRON takes {RAW_BYTES_MAX} at most")
+        raise MalformedError(f"a transaction of {len(raw)} bytes: TRON takes {RAW_BYTES_MAX} at most")
     try:
         said = RAW.FromString(raw)
         (contract,) = said.contracts
@@ -235,9 +235,9 @@ def read(raw: bytes) -> Draft:
         )
         is_ours = isinstance(operation, kind) and len(found.ref) == 10 and _bytes_of(found) == raw
     except (UNREADABLE, ValueError, StopIteration) as error:
-        raise Malformed("these bytes are no transaction of a kind that is known here") from error
+        raise MalformedError("these bytes are no transaction of a kind that is known here") from error
     if not is_ours:
-        raise Malformed("this transaction says something that would not be shown: it is not in its one spelling")
+        raise MalformedError("this transaction says something that would not be shown: it is not in its one spelling")
     return found
 
 

@@ -23,12 +23,12 @@ from blake3 import blake3
 from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt, crypto_aead_xchacha20poly1305_ietf_encrypt
 from nacl.exceptions import CryptoError
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Network
 from consensus.machine.signatory import EraKeys
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, domain
-from node.exits import Unavailable, reason
+from node.exits import UnavailableError, reason
 from node.wallet.vault import DrawnKeys, EraSecrets
 from pipeline import durable
 from pipeline.sealing.seal import expand, extract
@@ -126,15 +126,15 @@ class EraKeyFiles:
             write(self._folder, self._identity, self.secrets)
         except OSError as error:
             if error.errno not in FULL:
-                raise Unavailable(f"{self._file} cannot be written: {error.strerror}") from error
+                raise UnavailableError(f"{self._file} cannot be written: {error.strerror}") from error
         else:
             self._is_saved = True
 
     def _load(self) -> EraSecrets:
         try:
             return unpack(EraSecrets, self._open(self._file, "era secrets", NO_NETWORK))
-        except Malformed as error:
-            raise Unavailable(
+        except MalformedError as error:
+            raise UnavailableError(
                 f"{self._file} was written by a newer lucid-node ({error}): update this program"
             ) from error
 
@@ -143,11 +143,11 @@ class EraKeyFiles:
         try:
             data = file.read_bytes()
         except OSError as error:
-            raise Unavailable(f"{file} cannot be read: {reason(error)}") from error
+            raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
         try:
             return crypto_aead_xchacha20poly1305_ietf_decrypt(data[_NONCE:], label, data[:_NONCE], key)
         except (CryptoError, ValueError) as error:
-            raise Unavailable(
+            raise UnavailableError(
                 f"{file} is damaged, or of another identity: remove it, and the node registers anew"
             ) from error
 
@@ -192,7 +192,7 @@ def founded(folder: Path, identity: KeyPair) -> None:
     try:
         write(folder, identity, replace(eras.secrets, has_signed=False))
     except OSError as error:
-        raise Unavailable(f"{folder} cannot be written: {error.strerror}") from error
+        raise UnavailableError(f"{folder} cannot be written: {error.strerror}") from error
 
 
 def _sealing(name: str, identity: KeyPair, network: Network) -> tuple[bytes, bytes]:

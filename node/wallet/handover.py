@@ -25,7 +25,7 @@ from nacl.exceptions import RuntimeError as NoMemory
 from consensus.encoding import encode
 from consensus.ids import SessionId
 from consensus.signing import KeyPair
-from node.exits import Refuted, Unavailable, Usage
+from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.wallet.pairing import USUAL, Cost
 from pipeline.proofs.handover import Handover, Recipient
 
@@ -52,7 +52,9 @@ def to_identity(secret: bytes, public: bytes) -> Recipient:
     try:
         box = crypto_sign_ed25519_pk_to_curve25519(public)
     except CryptoError as error:
-        raise Usage(f"{public.hex()} is nobody's key: take the identity that `lucid-node` shows its owner") from error
+        raise UsageError(
+            f"{public.hex()} is nobody's key: take the identity that `lucid-node` shows its owner"
+        ) from error
     return Recipient(public, 0, 0, b"", crypto_box_seal(secret, box))
 
 
@@ -68,7 +70,7 @@ def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
                 )
             except (CryptoError, ValueError):
                 continue
-    raise Refuted(_WRONG)
+    raise CheckFailedError(_WRONG)
 
 
 def open_with_identity(handover: Handover, identity: KeyPair) -> bytes:
@@ -81,7 +83,9 @@ def open_with_identity(handover: Handover, identity: KeyPair) -> bytes:
             except (CryptoError, ValueError):
                 break
     names = ", ".join(recipient.key.hex() for recipient in handover.recipients)
-    raise Refuted(f"it was made for {names}, and this home is {identity.public.hex()}: ask for one made for that key")
+    raise CheckFailedError(
+        f"it was made for {names}, and this home is {identity.public.hex()}: ask for one made for that key"
+    )
 
 
 def _associated(session: SessionId, recipient: Recipient) -> bytes:
@@ -93,6 +97,6 @@ def _key(recipient: Recipient, phrase: bytes) -> bytes:
     try:
         return bytes(crypto_pwhash_alg(32, phrase, recipient.salt, recipient.passes, recipient.memory, algorithm))
     except NoMemory as error:
-        raise Unavailable(
+        raise UnavailableError(
             f"the passphrase takes {recipient.memory >> 20} MB of memory for a moment: end other programs"
         ) from error

@@ -24,11 +24,11 @@ from nacl.bindings import (
 )
 from nacl.exceptions import CryptoError
 
-from consensus.encoding import Malformed, encode
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Millis, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
-from node.exits import Refuted, Usage
-from node.parsing import carried
+from node.exits import CheckFailedError, UsageError
+from node.value_parsers import carried
 from node.wallet.vault import MEMORY_BYTES, OPS
 
 PREFIX: Final = "lucid-pair:"
@@ -98,7 +98,7 @@ def spelled(code: str) -> str:
     """A code as it is hashed, however it was typed; raises Usage for what cannot be one."""
     plain = code.strip().upper().translate(_ALIKE)
     if len(plain) != CODE_LETTERS or not set(plain) <= set(LETTERS):
-        raise Usage(f"a pairing code has {CODE_LETTERS} letters and digits, as the first device showed it")
+        raise UsageError(f"a pairing code has {CODE_LETTERS} letters and digits, as the first device showed it")
     return plain
 
 
@@ -122,8 +122,8 @@ def read(text: str) -> SealedOffer:
     """The offer in a text, still sealed, also as a mail broke and quoted it; raises Usage for what is none."""
     try:
         return unpack(SealedOffer, carried(PREFIX, text, TEXT_CHARACTERS_MAX))
-    except (ValueError, Malformed):
-        raise Usage(
+    except (ValueError, MalformedError):
+        raise UsageError(
             "this is no offer to pair a device, or it was damaged: make one with `lucid-node pair offer --out FILE`"
         ) from None
 
@@ -131,7 +131,7 @@ def read(text: str) -> SealedOffer:
 def unseal(sealed: SealedOffer, code: str, now: Millis) -> Offer:
     """What is offered; raises Refuted for a wrong code and for an offer that has expired, Usage for a damaged one."""
     if now >= sealed.expires:
-        raise Refuted(
+        raise CheckFailedError(
             "the offer has expired, or this machine's clock is wrong: make another with `lucid-node pair offer --out FILE`; "
             "nothing was changed"
         )
@@ -139,11 +139,13 @@ def unseal(sealed: SealedOffer, code: str, now: Millis) -> Offer:
     try:
         plain = crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.sealed, sealed.associated(), sealed.nonce, key)
     except CryptoError:
-        raise Refuted("the code is wrong, or the offer was changed on the way; nothing was changed here") from None
+        raise CheckFailedError(
+            "the code is wrong, or the offer was changed on the way; nothing was changed here"
+        ) from None
     try:
         offer = unpack(Offer, plain)
-    except Malformed as error:
-        raise Usage(f"the offer is of a newer lucid-node ({error}): update this program") from error
+    except MalformedError as error:
+        raise UsageError(f"the offer is of a newer lucid-node ({error}): update this program") from error
     if not offer.masters:
-        raise Usage("the offer holds no keys: make another with `lucid-node pair offer --out FILE`")
+        raise UsageError("the offer holds no keys: make another with `lucid-node pair offer --out FILE`")
     return offer

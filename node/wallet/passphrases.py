@@ -12,11 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node import parsing
+from node import value_parsers
 from node.config import Home, passphrase_file
-from node.exits import Unavailable, Usage, reason
-from node.input import contents
-from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphrase, memory_of, needs_passphrase, open_vault
+from node.exits import UnavailableError, UsageError, reason
+from node.input_files import contents
+from node.wallet.vault import MEMORY_BYTES, Secrets, WrongPassphraseError, memory_of, needs_passphrase, open_vault
 
 PASSPHRASE_BYTES_MIN = 8
 _PIPED: Final[dict[str, bytes]] = {}
@@ -33,7 +33,7 @@ def pin(file: str, what: str) -> str:
         return _in_file(file, "PIN")[0].decode()
     if sys.stdin.isatty():
         return _typed(f"PIN of {what}: ")[0].decode()
-    raise Usage(f"{what} opens with a PIN: put it into a file, and name that as wallet.pin_file in config.toml")
+    raise UsageError(f"{what} opens with a PIN: put it into a file, and name that as wallet.pin_file in config.toml")
 
 
 def other(file: str | None, what: str, option: str) -> str:
@@ -42,7 +42,7 @@ def other(file: str | None, what: str, option: str) -> str:
         return _in_file(file)[0].decode()
     if sys.stdin.isatty():
         return _typed(f"Passphrase of {what}: ")[0].decode()
-    raise Usage(f"{what} has a passphrase: put it into a file, and name that with {option}")
+    raise UsageError(f"{what} has a passphrase: put it into a file, and name that with {option}")
 
 
 def _in_file(name: str, what: str = "passphrase") -> list[bytes]:
@@ -52,10 +52,10 @@ def _in_file(name: str, what: str = "passphrase") -> list[bytes]:
     meant = exact
     for part in (data, exact):  # only what is in its first line has to be text
         with suppress(ValueError):
-            meant = parsing.line(re.split("[\r\n]", parsing.decoded(part), maxsplit=1)[0]).encode()
+            meant = value_parsers.line(re.split("[\r\n]", value_parsers.decoded(part), maxsplit=1)[0]).encode()
             break
     if not meant:
-        raise Usage(f"the {what} file {name} is empty: its first line is the {what}")
+        raise UsageError(f"the {what} file {name} is empty: its first line is the {what}")
     return list(dict.fromkeys([meant, exact]))
 
 
@@ -65,8 +65,8 @@ def _read(name: str, what: str) -> bytes:
         return _PIPED[name]
     try:
         data = contents(name, 1 << 16, f"{what} file")
-    except Unavailable as error:
-        raise Usage(f"the {what} file {error}") from error
+    except UnavailableError as error:
+        raise UsageError(f"the {what} file {error}") from error
     if stat.S_ISFIFO(os.stat(name).st_mode):
         _PIPED[name] = data
     return data
@@ -75,7 +75,7 @@ def _read(name: str, what: str) -> bytes:
 def _typed(question: str) -> list[bytes]:
     """A passphrase from the terminal, as it was meant and as it came."""
     text = getpass.getpass(question)
-    return list(dict.fromkeys([each.encode("utf-8", "surrogateescape") for each in (parsing.line(text), text)]))
+    return list(dict.fromkeys([each.encode("utf-8", "surrogateescape") for each in (value_parsers.line(text), text)]))
 
 
 def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False) -> bytes:
@@ -88,9 +88,9 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
     elif sys.stdin.isatty():
         phrase = _typed(f"Passphrase for {purpose}: ")[0]
         if phrase != _typed("Once more: ")[0]:
-            raise Usage("the two passphrases differ; nothing was written")
+            raise UsageError("the two passphrases differ; nothing was written")
     else:
-        raise Usage(
+        raise UsageError(
             f"{purpose} needs a passphrase: put one in a file and name it with --passphrase-file or LUCID_PASSPHRASE_FILE"
         )
     return _long_enough(phrase)
@@ -98,14 +98,14 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
 
 def chosen(typed: str, again: str) -> bytes:
     """A passphrase for something new that was typed elsewhere; raises Usage."""
-    if (phrase := parsing.line(typed).encode()) != parsing.line(again).encode():
-        raise Usage("the two passphrases differ; nothing was written")
+    if (phrase := value_parsers.line(typed).encode()) != value_parsers.line(again).encode():
+        raise UsageError("the two passphrases differ; nothing was written")
     return _long_enough(phrase)
 
 
 def _long_enough(phrase: bytes) -> bytes:
     if len(phrase) < PASSPHRASE_BYTES_MIN:
-        raise Usage(f"the passphrase is too short: take {PASSPHRASE_BYTES_MIN} characters or more")
+        raise UsageError(f"the passphrase is too short: take {PASSPHRASE_BYTES_MIN} characters or more")
     return phrase
 
 
@@ -115,7 +115,7 @@ def passphrase_from_others(option: str | None, what: str) -> bytes:
         return _typed(f"Passphrase of {what}: ")[0]
     if name := passphrase_file(option):
         return from_file(name)
-    raise Usage(f"{what} opens with a passphrase: give it in a file with --passphrase-file")
+    raise UsageError(f"{what} opens with a passphrase: give it in a file with --passphrase-file")
 
 
 def unlock(home: Home, option: str | None) -> Secrets:
@@ -128,11 +128,13 @@ def vault_bytes(home: Home) -> bytes:
     try:
         return home.vault.read_bytes()
     except FileNotFoundError:
-        raise Unavailable(
+        raise UnavailableError(
             f"{home.path} has no key vault: `lucid-node init` makes one, `lucid-node keys import FILE` brings one back"
         ) from None
     except OSError as error:
-        raise Unavailable(f"{home.vault} cannot be read ({reason(error)}): check its owner and permissions") from error
+        raise UnavailableError(
+            f"{home.vault} cannot be read ({reason(error)}): check its owner and permissions"
+        ) from error
 
 
 def open_data(data: bytes, option: str | None, what: str) -> Secrets:
@@ -153,8 +155,8 @@ def _opened(data: bytes, option: str | None, what: str, sealed: Path | None = No
     try:
         if not needs_passphrase(data):
             return None, open_vault(data, None)
-    except Usage as error:
-        raise Usage(f"{what}: {error}") from error
+    except UsageError as error:
+        raise UsageError(f"{what}: {error}") from error
     if name := passphrase_file(option):
         phrases = _in_file(name)
     elif sealed is not None and sealed.exists():
@@ -162,7 +164,9 @@ def _opened(data: bytes, option: str | None, what: str, sealed: Path | None = No
     elif sys.stdin.isatty():
         phrases = _typed(f"Passphrase of {what}: ")
     else:
-        raise Usage(f"{what} is closed: give its passphrase in a file with --passphrase-file or LUCID_PASSPHRASE_FILE")
+        raise UsageError(
+            f"{what} is closed: give its passphrase in a file with --passphrase-file or LUCID_PASSPHRASE_FILE"
+        )
     return _first_to_open(data, phrases)
 
 
@@ -172,10 +176,10 @@ def open_typed(data: bytes, typed: str) -> tuple[bytes | None, Secrets]:
     Raises Unavailable for a wrong one, Usage for bytes that are no vault, or that would take far more memory than any of ours.
     """
     if (wanted := memory_of(data)) > 4 * MEMORY_BYTES:
-        raise Usage(f"this would take {wanted >> 20} MB of memory to open: it is no export of lucid-node")
+        raise UsageError(f"this would take {wanted >> 20} MB of memory to open: it is no export of lucid-node")
     if not needs_passphrase(data):
         return None, open_vault(data, None)
-    return _first_to_open(data, list(dict.fromkeys([parsing.line(typed).encode(), typed.encode()])))
+    return _first_to_open(data, list(dict.fromkeys([value_parsers.line(typed).encode(), typed.encode()])))
 
 
 def _first_to_open(data: bytes, phrases: list[bytes]) -> tuple[bytes, Secrets]:
@@ -183,7 +187,7 @@ def _first_to_open(data: bytes, phrases: list[bytes]) -> tuple[bytes, Secrets]:
     for phrase in dict.fromkeys([*phrases, *_saved_by_editors(phrases[0])]):
         try:
             return phrase, open_vault(data, phrase)
-        except WrongPassphrase as error:
+        except WrongPassphraseError as error:
             wrong = error
     assert wrong is not None
     raise wrong
@@ -195,7 +199,7 @@ def _by_tpm(sealed: Path, what: str) -> list[bytes]:
 
     try:
         return [unseal(sealed)]
-    except Unavailable as error:
+    except UnavailableError as error:
         if not sys.stdin.isatty():
             raise
         return _typed(f"{error}\nPassphrase of {what}: ")

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
 from node.wallet.vault import Secrets, close, open_vault
 from pipeline import durable
 
@@ -39,21 +39,21 @@ def update(file: Path, phrase: bytes | None, exported: Secrets) -> Secrets:
 
 def _with_new_account(old: Secrets) -> Secrets:
     if len(old.former) >= GENERATIONS_MAX:
-        raise Usage(f"the vault has had {GENERATIONS_MAX} accounts and takes no more")
+        raise UsageError(f"the vault has had {GENERATIONS_MAX} accounts and takes no more")
     return replace(old, account_key=os.urandom(32), former=(*old.former, old.account_key))
 
 
 def _with_new_master(old: Secrets) -> Secrets:
     if len(old.masters) >= GENERATIONS_MAX:
-        raise Usage(f"the vault has {GENERATIONS_MAX} master keys and takes no more")
+        raise UsageError(f"the vault has {GENERATIONS_MAX} master keys and takes no more")
     return replace(old, masters=(*old.masters, os.urandom(32)))
 
 
 def _merged(held: Secrets, exported: Secrets) -> Secrets:
     if exported.identity_seed != held.identity_seed:
-        raise Usage("this export has the keys of another node: import it into a new home with --home")
+        raise UsageError("this export has the keys of another node: import it into a new home with --home")
     if any(ours != theirs for ours, theirs in zip(held.masters, exported.masters, strict=False)):
-        raise Usage(
+        raise UsageError(
             "this export and this home were rotated separately, so each has a master key that the other cannot take: "
             "keep both, and import the export into a new home with --home to restore its sessions"
         )
@@ -72,7 +72,7 @@ def _rewrite(file: Path, phrase: bytes | None, change: Callable[[Secrets], Secre
         assert open_vault(data, phrase) == new
         durable.replace(file, data)
     except OSError as error:
-        raise Unavailable(f"{file} cannot be rewritten ({error.strerror}): it is as it was") from error
+        raise UnavailableError(f"{file} cannot be rewritten ({error.strerror}): it is as it was") from error
     finally:
         os.close(folder)
     return new

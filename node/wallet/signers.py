@@ -10,15 +10,15 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.config import Home
-from node.exits import Unavailable, Usage
-from node.parsing import line
+from node.exits import UnavailableError, UsageError
 from node.secp256k1 import HALF_ORDER, address_of, sign_digest
 from node.tron.addresses import parse, written
 from node.tron.transactions import signer_of, txid
-from node.wallet.ledger import ledger
+from node.value_parsers import line
+from node.wallet.ledger_device import ledger
 from node.wallet.passphrases import unlock
 
 
@@ -71,11 +71,11 @@ class DeviceSigner:
         s = int.from_bytes(said[32:64], "big")
         low = min(s, 2 * HALF_ORDER + 1 - s)
         for v in (0, 1):
-            with suppress(Malformed, OverflowError):
+            with suppress(MalformedError, OverflowError):
                 signature = said[:32] + low.to_bytes(32, "big") + bytes([v])
                 if signer_of(raw, signature) == self.address:
                     return signature
-        raise Unavailable("the device signed something else, or with another key: its signature was thrown away")
+        raise UnavailableError("the device signed something else, or with another key: its signature was thrown away")
 
 
 def sign_all(key: TronSigner, raws: Sequence[bytes], tell: Callable[[int], None]) -> tuple[bytes, ...]:
@@ -113,20 +113,20 @@ def signer(
         held = secrets.accounts
         account = parse(name) if name else suited(held, wanted)
         if account not in held:
-            raise Usage(f"the vault has no key of {written(account)}, but of {', '.join(map(written, held))}")
+            raise UsageError(f"the vault has no key of {written(account)}, but of {', '.join(map(written, held))}")
         yield VaultSigner(held[account])
     elif kind == "pkcs11" and name:
-        from node.wallet import tokens  # its library is loaded where there is a token
+        from node.wallet import pkcs11_token  # its library is loaded where there is a token
 
         place, _, label = name.partition("/")
-        with tokens.token(home, place) as session:
-            key = tokens.key(session, label)
+        with pkcs11_token.token(home, place) as session:
+            key = pkcs11_token.key(session, label)
             yield DeviceSigner(key.public, lambda raw: key.sign(txid(raw)))
     elif kind in {"ledger", "ledger-blind"} and (name or "0").isdecimal():
         with ledger(home.config().wallet_ledger, int(name or 0)) as device:
             yield DeviceSigner(device.public, device.sign if kind == "ledger" else device.sign_blindly)
     else:
-        raise Usage(
+        raise UsageError(
             f"{spec!r} names no signer: `vault` is the key of this home's account, `vault:T…` that of a former one, `pkcs11:TOKEN/KEY` one in a token, "
             "`ledger` the first account of a Ledger, `ledger:1` its second"
         )

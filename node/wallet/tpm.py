@@ -20,9 +20,9 @@ from nacl.bindings import (
 )
 from nacl.exceptions import CryptoError
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.records import Most, Size, pack, unpack
-from node.exits import Unavailable, reason
+from node.exits import UnavailableError, reason
 from pipeline import durable
 
 ANSWERS_S: Final = 60
@@ -70,15 +70,15 @@ def seal(file: Path, passphrase: bytes) -> None:
     try:
         durable.replace(file, pack(TpmSealed(public, private, nonce, sealed)))
     except OSError as error:
-        raise Unavailable(f"{file} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
 
 def unseal(file: Path) -> bytes:
     """The passphrase; raises Unavailable with what to do where the TPM does not give the key."""
     try:
         found = unpack(TpmSealed, file.read_bytes())
-    except (OSError, Malformed) as error:
-        raise Unavailable(f"{file} cannot be read ({error}): {_AGAIN}") from error
+    except (OSError, MalformedError) as error:
+        raise UnavailableError(f"{file} cannot be read ({error}): {_AGAIN}") from error
     with TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "public").write_bytes(found.public)
@@ -94,7 +94,7 @@ def unseal(file: Path) -> bytes:
     try:
         return crypto_aead_xchacha20poly1305_ietf_decrypt(found.sealed, _LABEL, found.nonce, key)
     except (CryptoError, ValueError) as error:
-        raise Unavailable(f"{file} is damaged: {_AGAIN}") from error
+        raise UnavailableError(f"{file} is damaged: {_AGAIN}") from error
 
 
 def _storage_key(folder: Path) -> None:
@@ -110,14 +110,14 @@ def _tool(folder: Path, name: str, *words: str, typed: bytes = b"") -> bytes:
         if name in _FILLING:
             subprocess.run(["tpm2_flushcontext", "-t"], cwd=folder, capture_output=True, timeout=ANSWERS_S, check=False)
     except FileNotFoundError as error:
-        raise Unavailable(
+        raise UnavailableError(
             "the programs that speak to a TPM are not installed: `sudo apt install tpm2-tools`"
         ) from error
     except subprocess.TimeoutExpired as error:
-        raise Unavailable("the TPM does not answer: restart the machine, or give the passphrase") from error
+        raise UnavailableError("the TPM does not answer: restart the machine, or give the passphrase") from error
     if ran.returncode:
         said = ran.stderr.decode(errors="replace").strip()
         known = next((words for part, words in _SAID.items() if part in said), None)
         why = next((line for line in said.splitlines() if " - tpm:" in line), said[-200:] or str(ran.returncode))
-        raise Unavailable(known or f"the TPM refused tpm2_{name} ({why}): {_AGAIN}")
+        raise UnavailableError(known or f"the TPM refused tpm2_{name} ({why}): {_AGAIN}")
     return ran.stdout

@@ -21,11 +21,11 @@ from nacl.bindings import (
 from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as NoMemory
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Address, SessionId, keccak256
 from consensus.records import Between, Most, Size, from_value, pack, unpack
 from consensus.signing import KeyPair
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
 from pipeline.sealing.seal import expand, extract
 
 OPS: Final = 3
@@ -94,7 +94,9 @@ class Secrets:
     def session_secret(self, generation: int, session: SessionId) -> bytes:
         """The 32-byte secret of a session; raises Unavailable where the vault lacks that generation."""
         if generation >= len(self.masters):
-            raise Unavailable(f"the vault has no master key of generation {generation}: import a newer export of it")
+            raise UnavailableError(
+                f"the vault has no master key of generation {generation}: import a newer export of it"
+            )
         return expand(extract(session, self.masters[generation]), b"lucid/session/v1", 32)
 
 
@@ -168,12 +170,12 @@ def _key(vault: _Vault, passphrase: bytes) -> bytes:
             crypto_pwhash_alg(32, passphrase, vault.salt, vault.ops, vault.memory, crypto_pwhash_ALG_ARGON2ID13)
         )
     except NoMemory as error:
-        raise Unavailable(
+        raise UnavailableError(
             f"the key vault takes {vault.memory >> 20} MB of memory for a moment, and there is less: end other programs"
         ) from error
 
 
-class WrongPassphrase(Unavailable):
+class WrongPassphraseError(UnavailableError):
     """It is not what the vault was closed with."""
 
 
@@ -201,7 +203,7 @@ def is_vault(data: bytes) -> bool:
     """Return whether bytes have the form of a vault or an export."""
     try:
         _parse(data)
-    except Usage:
+    except UsageError:
         return False
     return True
 
@@ -209,13 +211,15 @@ def is_vault(data: bytes) -> bool:
 def _parse(data: bytes) -> _Vault:
     try:
         vault = unpack(_Vault, data)
-    except Malformed as error:
-        raise Usage(f"this is not a key vault that this program reads ({error}); restore it from an export") from error
+    except MalformedError as error:
+        raise UsageError(
+            f"this is not a key vault that this program reads ({error}); restore it from an export"
+        ) from error
     known = {PLAINTEXT: (0, 0), ARGON2ID: (16, 24)}
     if vault.kdf not in known or known[vault.kdf] != (len(vault.salt), len(vault.nonce)):
-        raise Usage("this key vault is damaged; restore it from an export")
+        raise UsageError("this key vault is damaged; restore it from an export")
     if vault.kdf == ARGON2ID and not (vault.ops >= 1 and vault.memory >= 8192):
-        raise Usage("this key vault is damaged; restore it from an export")
+        raise UsageError("this key vault is damaged; restore it from an export")
     return vault
 
 
@@ -225,14 +229,14 @@ def open_vault(data: bytes, passphrase: bytes | None) -> Secrets:
     plain = vault.sealed
     if vault.kdf == ARGON2ID:
         if passphrase is None:
-            raise Unavailable("the key vault is closed: give its passphrase in a file with --passphrase-file")
+            raise UnavailableError("the key vault is closed: give its passphrase in a file with --passphrase-file")
         try:
             plain = crypto_aead_xchacha20poly1305_ietf_decrypt(
                 vault.sealed, vault.associated(), vault.nonce, _key(vault, passphrase)
             )
         except CryptoError:
-            raise WrongPassphrase("the passphrase is wrong, or the key vault was changed; try again") from None
+            raise WrongPassphraseError("the passphrase is wrong, or the key vault was changed; try again") from None
     try:
         return _read(plain)
-    except Malformed as error:
-        raise Usage(f"this key vault is damaged ({error}); restore it from an export") from error
+    except MalformedError as error:
+        raise UsageError(f"this key vault is damaged ({error}); restore it from an export") from error

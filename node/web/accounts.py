@@ -23,7 +23,7 @@ from urllib.parse import quote
 import nacl.exceptions
 from nacl import pwhash
 
-from node.exits import Refuted, Unavailable, Usage, reason
+from node.exits import CheckFailedError, UnavailableError, UsageError, reason
 from pipeline import durable
 
 
@@ -77,7 +77,7 @@ class Accounts:
         secret = base64.b32encode(secrets.token_bytes(20)).decode()
         facts = {"role": role, "passphrase": _hashed(passphrase), "secret": secret}
         if (self._folder / "accounts" / name).exists():
-            raise Usage(f"there is an account {name} already: `lucid-node web account remove {name}` removes it")
+            raise UsageError(f"there is an account {name} already: `lucid-node web account remove {name}` removes it")
         self._write("accounts", name, facts)
         return secret
 
@@ -100,7 +100,7 @@ class Accounts:
             (self._folder / "links" / _digest(link)).unlink()
             if facts is not None and facts["until"] > self._now():
                 return self._issue("logins", {"name": "", "role": facts["role"], "until": self._now() + LOGIN_S})
-        raise Refuted("this link was used, or is over 15 minutes old: `lucid-node web link` makes another one")
+        raise CheckFailedError("this link was used, or is over 15 minutes old: `lucid-node web link` makes another one")
 
     def link_proof(self, session: str) -> str:
         """A secret that opens one session's proof for a week, and nothing else."""
@@ -110,7 +110,9 @@ class Accounts:
         """The session whose proof a secret opens; raises Refuted."""
         facts = self._read("proofs", _digest(link))
         if facts is None or facts["until"] <= self._now():
-            raise Refuted("this link is over a week old, or was taken back: ask whoever gave it to you for another one")
+            raise CheckFailedError(
+                "this link is over a week old, or was taken back: ask whoever gave it to you for another one"
+            )
         return str(facts["session"])
 
     def proof_links(self, session: str) -> list[str]:
@@ -133,7 +135,7 @@ class Accounts:
         except nacl.exceptions.InvalidkeyError:
             is_right = False
         if facts is None or not is_right or not self._takes(name, facts["secret"], code):
-            raise Refuted("name, passphrase and code do not fit together; each code is good once")
+            raise CheckFailedError("name, passphrase and code do not fit together; each code is good once")
         until = self._now() + LOGIN_S
         return self._issue("logins", {"name": name, "of": _digest(facts["secret"]), "until": until})
 
@@ -141,9 +143,11 @@ class Accounts:
         """A second look before something that cannot be taken back; raises Refuted."""
         facts = self._read("accounts", visitor.name) if visitor.name else None
         if facts is None:
-            raise Refuted("this asks for a code, which takes an account: `lucid-node web account add NAME` makes one")
+            raise CheckFailedError(
+                "this asks for a code, which takes an account: `lucid-node web account add NAME` makes one"
+            )
         if not self._takes(visitor.name, facts["secret"], code):
-            raise Refuted("this code is wrong, or was used: type the one that your app shows next")
+            raise CheckFailedError("this code is wrong, or was used: type the one that your app shows next")
 
     @property
     def was_used(self) -> bool:
@@ -169,7 +173,7 @@ class Accounts:
     def issue_token(self, name: str, scopes: frozenset[Scope]) -> str:
         """A token for a program, which nobody can look up later; raises Usage."""
         if any(facts["name"] == _named(name) for _, facts in self._each("tokens")):
-            raise Usage(f"there is a token {name} already: `lucid-node web token revoke {name}` revokes it")
+            raise UsageError(f"there is a token {name} already: `lucid-node web token revoke {name}` revokes it")
         return self._issue("tokens", {"name": _named(name), "scopes": sorted(scopes), "made": int(self._now())})
 
     def revoke(self, name: str) -> None:
@@ -215,7 +219,7 @@ class Accounts:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             durable.replace(folder / key, json.dumps(facts).encode(), 0o600)
         except OSError as error:
-            raise Unavailable(f"{folder} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"{folder} cannot be written: {reason(error)}") from error
 
     def _read(self, kind: str, key: str) -> dict[str, Any] | None:
         try:
@@ -234,7 +238,7 @@ class Accounts:
         try:
             (self._folder / kind / key).unlink()
         except FileNotFoundError:
-            raise Usage(otherwise) from None
+            raise UsageError(otherwise) from None
 
 
 def code_at(secret: str, step: int) -> str:
@@ -252,7 +256,7 @@ def otpauth(name: str, secret: str) -> str:
 def _named(name: str) -> str:
     name = name.strip().lower()
     if not NAME.fullmatch(name):
-        raise Usage(
+        raise UsageError(
             f"{name!r} is no name: it has 1 to 32 of a-z, 0-9, dot, dash and underscore, a letter or digit first"
         )
     return name

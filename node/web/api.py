@@ -15,15 +15,15 @@ from fastapi.responses import HTMLResponse, Response, StreamingResponse
 from fastapi.security import HTTPBearer
 from pydantic import ConfigDict, create_model
 
-from node.alerts.watched import watched
-from node.control.metrics import exposition
-from node.exits import Refuted, Usage
+from node.alerts.state import watched
+from node.exits import CheckFailedError, UsageError
+from node.health.metrics import exposition
 from node.sessions.proof_page import page_with
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Signed, named, needs, still_may
+from node.web.daemon_client import Asked
 from node.web.events import KINDS, Changes, EventStream
 from node.web.proofs import bundled
-from node.web.visits import Signed, named, needs, still_may
 
 PAGE_MAX: Final = 1_000
 
@@ -72,7 +72,9 @@ router: Final = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(aut
 async def _program(who: Signed) -> None:
     """Only a token moves money here: a browser's login would be without a second look."""
     if who.csrf:
-        raise Refuted("money moves by this page's forms, which ask for a code, or by a token with the right pay")
+        raise CheckFailedError(
+            "money moves by this page's forms, which ask for a code, or by a token with the right pay"
+        )
 
 
 def _offer(name: str, scope: Scope, does: str, arguments: Arguments, *, reads: bool) -> None:
@@ -136,6 +138,6 @@ async def events(request: Request, who: Signed, since: str = "", only: str = "")
     last = request.headers.get("last-event-id") or since
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
-        raise Usage(f"only names kinds of events: {', '.join(sorted(KINDS))}")
+        raise UsageError(f"only names kinds of events: {', '.join(sorted(KINDS))}")
     told = changes.told(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
     return EventStream(told, changes.watching, named(who))

@@ -16,9 +16,9 @@ import trio
 from fastapi.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from node.exits import Ended
-from node.web.asking import Asking
-from node.web.visits import TooMany
+from node.exits import CommandError
+from node.web.auth import RateLimitError
+from node.web.daemon_client import Asking
 
 KINDS: Final = frozenset({"session", "node", "desk"})
 LOOK_S: Final = 2.0
@@ -88,7 +88,7 @@ class Changes:
         listed = 0
         while may():
             if "session" in kinds and max(listed, seen) < self._dropped:
-                with suppress(Ended):  # the listing starts again when the daemon answers
+                with suppress(CommandError):  # the listing starts again when the daemon answers
                     dropped = self._dropped
                     async for row in self._unchanged(may):
                         yield self._event(seen, "session", row)
@@ -135,7 +135,7 @@ class Changes:
             await self._older.take(self._look_at_older, self._look_s / 2, ROTATION_REST)
 
     async def _look_at_desks(self) -> None:
-        with suppress(Ended):  # the node's own look tells of that
+        with suppress(CommandError):  # the node's own look tells of that
             self._note_all("desk", {one["session"]: _steady(one) for one in (await self._ask("desks"))["desks"]})
 
     async def _look_at_node(self) -> None:
@@ -143,7 +143,7 @@ class Changes:
             rows = (await self._ask("sessions", limit=PAGE))["sessions"]
             status = await self._ask("status")
             self._note("node", "", {name: status[name] for name in NODE_FACTS} | {"answers": True})
-        except Ended as error:
+        except CommandError as error:
             self._note("node", "", {"answers": False, "error": str(error)})
             return
         for row in rows:
@@ -157,7 +157,7 @@ class Changes:
 
     async def _look_at_older(self) -> None:
         before, self._rotated_to = self._rotated_to or self._oldest_new, None
-        with suppress(Ended):  # the node's own look reports that
+        with suppress(CommandError):  # the node's own look reports that
             rows = (await self._ask("sessions", limit=PAGE, before=before))["sessions"]
             for row in rows:
                 self._note_session(row, is_news=self._knows_all)
@@ -208,7 +208,9 @@ class EventStream(StreamingResponse):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """ASGI's own way to answer; raises TooMany."""
         if self._watching[self._whose] >= STREAMS_MAX:
-            raise TooMany(LOOK_S, f"{STREAMS_MAX} event streams are open for you already: close one of them first")
+            raise RateLimitError(
+                LOOK_S, f"{STREAMS_MAX} event streams are open for you already: close one of them first"
+            )
         self._watching[self._whose] += 1
         try:
             await super().__call__(scope, receive, send)

@@ -6,10 +6,10 @@ import trio
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.parsing import line
+from node.value_parsers import line
 from node.web.accounts import LOGIN_S
+from node.web.auth import Form, accounts, cookie, visitor
 from node.web.rendering import page, see_other
-from node.web.visits import Form, accounts, cookie, visitor
 
 router: Final = APIRouter(include_in_schema=False)
 ONE: Final = trio.CapacityLimiter(1)

@@ -14,16 +14,16 @@ from typing import Final
 
 import trio
 
-from node.carrier import onion_seed
 from node.config import Home
 from node.control.client import short_name
-from node.exits import Unavailable, reason
+from node.exits import UnavailableError, reason
 from node.log import EventLog
 from node.net.endpoints import Endpoint, parse_endpoint, spelled
 from node.settings import Config
-from node.supervision import Supervision
+from node.supervisor import Supervision
 from node.tor.interface import OnionService, Tor
 from node.tor.onion import SUFFIX, onion_of
+from node.transport_setup import onion_seed
 from node.web.accounts import Accounts
 from pipeline.child import Child, child
 
@@ -63,7 +63,7 @@ class PageProcess:
                 async with child(command, pass_fds=(listener.fileno(),), stderr=sys.stderr.fileno()) as running:
                     self.worker = running
                     status = await running.wait()
-                raise Unavailable(f"the process of the page ended (status {status})")
+                raise UnavailableError(f"the process of the page ended (status {status})")
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._parts.keep, "web", live)
@@ -82,7 +82,7 @@ class PageProcess:
             except OSError as error:
                 if places and error.errno == errno.EADDRINUSE:
                     continue
-                raise Unavailable(
+                raise UnavailableError(
                     f"the page cannot listen at {spelled(place)} ({reason(error)}): name another place in the setting web.listen"
                 ) from error
             if place != wanted:

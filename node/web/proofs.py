@@ -8,19 +8,19 @@ from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, Response
 
 from node.config import Home
-from node.control.repairing import repair_session
-from node.exits import Refuted
-from node.sessions.deletions.deleted import DELETIONS
+from node.exits import CheckFailedError
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.onchain.verdict import anchors_of
 from node.sessions.proof_bundle import bundle, check_records, intact_chunk
 from node.sessions.proof_page import page_with
 from node.sessions.read_home import closed_session, reading, which
+from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import accounts, needs
+from node.web.daemon_client import Asked
 from node.web.process import places
 from node.web.rendering import page, see_other
-from node.web.visits import accounts, needs
 from pipeline.proofs.archive import ADDED
 
 router: Final = APIRouter(include_in_schema=False)
@@ -33,7 +33,7 @@ def bundled(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterab
         anchors, _ = anchors_of(home, kept.opening.session, reader)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     if with_chunks and deletion is not None:
-        raise Refuted("the chunks of this session were deleted: ask for its proof without them")
+        raise CheckFailedError("the chunks of this session were deleted: ask for its proof without them")
     added = {key: data for key, data in zip(ADDED, (anchors, deletion), strict=False) if data is not None}
     check_records(home, kept, anchors, deletion)
     files, repair = chunks_of(home), partial(repair_session, home, kept.opening.session)

@@ -8,7 +8,7 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from node.web.pages.wording import Wording, commands, iso, zone
+from node.web.pages.i18n import Wording, commands, iso, zone
 
 HERE: Final = Path(__file__).parent
 TEMPLATES: Final = Environment(
@@ -39,7 +39,7 @@ def page(request: Request, template: str, *, status: int = 200, **facts: Any) ->
 
 def anew(request: Request, path: str, **facts: Any) -> Response:
     """A page that leads on to another one once the node has begun anew: by a script, or without one after a while."""
-    answer = page(request, "anew.html", **{"joined": "", "next": path, **facts})
+    answer = page(request, "starting.html", **{"joined": "", "next": path, **facts})
     answer.headers["refresh"] = f"45; url={path}"
     return answer
 

@@ -2,7 +2,7 @@
 
 import argparse
 
-from node.parsing import since
+from node.value_parsers import since
 from node.words import Add
 
 

@@ -1,6 +1,6 @@
 """Making a home, and checking it."""
 
-from node.parsing import quota
+from node.value_parsers import quota
 from node.words import Add
 
 

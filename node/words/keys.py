@@ -1,6 +1,6 @@
 """The keys of a home, and a second device."""
 
-from node.parsing import account, coins
+from node.value_parsers import account, coins
 from node.words import Add
 
 

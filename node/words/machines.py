@@ -1,6 +1,6 @@
 """Other machines that become nodes."""
 
-from node.parsing import quota
+from node.value_parsers import quota
 from node.words import Add
 
 

@@ -3,7 +3,7 @@
 from argparse import ArgumentParser, ArgumentTypeError
 from functools import partial
 
-from node.parsing import dollars, dollars_or_all, whole
+from node.value_parsers import dollars, dollars_or_all, whole
 from node.words import Add
 
 USDT = 1_000_000

@@ -1,6 +1,6 @@
 """Making, joining and showing networks, and beginning at a checkpoint."""
 
-from node.parsing import quota, session, setting, signer
+from node.value_parsers import quota, session, setting, signer
 from node.words import Add
 
 

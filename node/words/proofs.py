@@ -1,6 +1,6 @@
 """Verifying, exporting, playing and scrubbing what was recorded."""
 
-from node.parsing import duration, signer
+from node.value_parsers import duration, signer
 from node.words import Add
 
 

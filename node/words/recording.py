@@ -3,8 +3,8 @@
 import argparse
 from typing import Any, Final
 
-from node.hosting.rights import RIGHTS
-from node.parsing import chunk_bytes, duration, file_name, fps, line, screen
+from node.sharing.permissions import RIGHTS
+from node.value_parsers import chunk_bytes, duration, file_name, fps, line, screen
 from node.words import Add
 
 NAME_CHARACTERS_MAX: Final = 40

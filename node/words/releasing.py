@@ -2,7 +2,7 @@
 
 import argparse
 
-from node.parsing import stages
+from node.value_parsers import stages
 from node.words import Add
 
 

@@ -4,7 +4,7 @@ import argparse
 from functools import partial
 from typing import Final
 
-from node.parsing import duration, port, since, whole
+from node.value_parsers import duration, port, since, whole
 from node.words import Add
 
 ROLES = ("observer", "auditor", "operator")

@@ -3,7 +3,7 @@
 import argparse
 from typing import Final
 
-from node import parsing
+from node import value_parsers
 from node.words import Add
 
 STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
@@ -32,23 +32,26 @@ def sessions(add: Add) -> None:
 def _choosing(made: argparse.ArgumentParser) -> None:
     """Which sessions are listed; all that is given has to be so."""
     only = made.add_argument_group("which sessions (on a terminal the youngest 20, else all)")
-    only.add_argument("--last", type=parsing.count, metavar="N", help="the youngest N")
+    only.add_argument("--last", type=value_parsers.count, metavar="N", help="the youngest N")
     only.add_argument("--all", action="store_true", help="all of them, on a terminal too")
     only.add_argument(
         "--on",
-        type=parsing.span,
+        type=value_parsers.span,
         metavar="DATE",
         help="begun on a day or in a month: 2026-12-31, 2026-12, yesterday, FROM..TO",
     )
     only.add_argument(
-        "--since", type=parsing.since, metavar="DATE", help="begun then or later: 2026-12-31, 2026-12-31 14:30, 7 days"
+        "--since",
+        type=value_parsers.since,
+        metavar="DATE",
+        help="begun then or later: 2026-12-31, 2026-12-31 14:30, 7 days",
     )
-    only.add_argument("--until", type=parsing.until, metavar="DATE", help="begun then or before")
-    only.add_argument("--longer-than", type=parsing.duration, metavar="TIME", help="90s, 5 min, 1h30m")
-    only.add_argument("--shorter-than", type=parsing.duration, metavar="TIME", help="likewise")
+    only.add_argument("--until", type=value_parsers.until, metavar="DATE", help="begun then or before")
+    only.add_argument("--longer-than", type=value_parsers.duration, metavar="TIME", help="90s, 5 min, 1h30m")
+    only.add_argument("--shorter-than", type=value_parsers.duration, metavar="TIME", help="likewise")
     only.add_argument(
         "--state",
-        type=parsing.words_of(*STATES),
+        type=value_parsers.words_of(*STATES),
         action="extend",
         metavar="STATE",
         help=f"any of {', '.join(STATES)}; several are parted by commas",

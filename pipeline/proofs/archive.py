@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from pipeline.proofs.manifest import Chunk
 
 VERSION_NAME: Final = "lucid-bundle"
@@ -94,19 +94,19 @@ def entries(archive: memoryview) -> Iterator[Entry]:
         start, stop = at + _BLOCK, at + _BLOCK + size
         at = stop + len(padding(size))
         if at > len(archive):
-            raise Malformed(f"the bundle ends inside {name}: {len(archive) - start} of its {size} bytes are there")
+            raise MalformedError(f"the bundle ends inside {name}: {len(archive) - start} of its {size} bytes are there")
         yield Entry(name, archive[start:stop])
         if archive[stop:at] != padding(size):
-            raise Malformed(f"the padding behind {name} was changed")
+            raise MalformedError(f"the padding behind {name} was changed")
     if archive[at:] != _END:
-        raise Malformed(f"the bundle does not end as it should at byte {at}: cut short, appended to or changed")
+        raise MalformedError(f"the bundle does not end as it should at byte {at}: cut short, appended to or changed")
 
 
 def _name_and_size(block: bytes, at: int) -> tuple[str, int]:
     try:
         name, size = block[:100].rstrip(b"\0").decode("ascii"), int(block[124:135].decode("ascii"), 8)
     except ValueError:
-        raise Malformed(f"the entry at byte {at} was changed") from None
+        raise MalformedError(f"the entry at byte {at} was changed") from None
     if size < 0 or block != header(name, size):
-        raise Malformed(f"the entry at byte {at} ({name!r}) was changed")
+        raise MalformedError(f"the entry at byte {at} ({name!r}) was changed")
     return name, size

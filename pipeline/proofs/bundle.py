@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 from blake3 import blake3
 
 from consensus import merkle
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, session_id
 from consensus.records import unpack
 from consensus.signing import verify as verify_signature
@@ -161,7 +161,7 @@ class _Findings:
     def parsed(self, part: str, reader: Callable[[], Found]) -> Found | None:
         try:
             return reader()
-        except Malformed as error:
+        except MalformedError as error:
             self.say(part, f"the {part} was changed or is damaged: {error}")
             return None
 
@@ -214,7 +214,7 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
             if entry.name in found:
                 findings.say("bundle", f"{entry.name} is in the bundle twice")
             found[entry.name] = entry.data
-    except Malformed as error:
+    except MalformedError as error:
         findings.say("bundle", str(error))
     version = bytes(found.get(VERSION_NAME, b""))
     added = added_by(version)
@@ -293,7 +293,7 @@ def _policy_of(opening: Opening, manifest: Manifest) -> Policy | None:
         return None
     signed = spelled_policy(manifest.incidents)
     if signed is None and manifest.closer is Closer.EPHEMERAL:
-        raise Malformed("the manifest lacks it")
+        raise MalformedError("the manifest lacks it")
     return None if signed is None else checked_policy(signed, opening.policy, opening.identity, opening.network)
 
 
@@ -377,7 +377,7 @@ def _wrong(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | No
     if Digest(blake3(data).digest()) != chunk.file:
         try:
             other = parse(data)[0]
-        except Malformed:
+        except MalformedError:
             other = None
         if other and other.session != opening.session:
             return "these are bytes of another session"
@@ -388,7 +388,7 @@ def _wrong(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | No
         return f"its {'bytes were' if other else 'header was'} changed"
     try:
         header, _ = parse(data)
-    except Malformed as error:
+    except MalformedError as error:
         return str(error)
     stated = (
         opening.network,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated, Any, ClassVar, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import KeyPair, verify
@@ -61,9 +61,9 @@ def checked_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Del
     """The deletion of a session whose records hold together; raises Malformed for one that its signer did not make."""
     found, outer = read_deletion(signed), unpack(Signed, signed)
     if (found.session, found.manifest) != (opening.session, identity(manifest, opening.network)):
-        raise Malformed("it is another session's, or of another manifest")
+        raise MalformedError("it is another session's, or of another manifest")
     if found.by != opening.identity or not verify(found.by, outer.signature, NAME, opening.network, outer.body):
-        raise Malformed("the session's signer did not sign it")
+        raise MalformedError("the session's signer did not sign it")
     return found
 
 

@@ -10,7 +10,7 @@ sealed stands in node/wallet/handover.
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import SessionId
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, verify
@@ -51,8 +51,8 @@ def read_handover(data: bytes, opening: Opening) -> Handover:
     """What `handover.cbor` says; raises Malformed unless the session's own identity signed it for this session."""
     signed = unpack(Signed, data)
     if not verify(opening.identity, signed.signature, "handover", opening.network, signed.body):
-        raise Malformed("its signature does not match the session's identity")
+        raise MalformedError("its signature does not match the session's identity")
     handover = unpack(Handover, signed.body)
     if handover.session != opening.session or not handover.recipients:
-        raise Malformed("it belongs to another session, or is for nobody")
+        raise MalformedError("it belongs to another session, or is for nobody")
     return handover

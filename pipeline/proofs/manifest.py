@@ -18,7 +18,7 @@ from enum import IntEnum
 from typing import Annotated, ClassVar, Final
 
 from consensus import merkle
-from consensus.encoding import Malformed, Value, encode
+from consensus.encoding import MalformedError, Value, encode
 from consensus.ids import NO_NETWORK, Address, Digest, Millis, Network, NodeId, SessionId
 from consensus.records import Between, Most, Size, from_value, pack, to_value, unpack
 from consensus.signing import KeyPair, digest, verify
@@ -235,7 +235,7 @@ def pack_heads(heads: Sequence[Signed]) -> bytes:
 def unpack_heads(value: Value) -> tuple[Signed, ...]:
     """The heads that a decoded array spells; raises Malformed."""
     if not isinstance(value, list):
-        raise Malformed("the heads are not an array")
+        raise MalformedError("the heads are not an array")
     return tuple(from_value(Signed, item) for item in value)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, digest, verify
@@ -58,7 +58,7 @@ class Policy:
 
     VERSION: ClassVar = 1
     rights: Annotated[tuple[Annotated[str, Most(32)], ...], Most(32)]
-    """Those that can be given at all, by the words of node/hosting/rights."""
+    """Those that can be given at all, by the words of node/sharing/rights."""
     begin: Annotated[tuple[Annotated[str, Most(32)], ...], Most(32)]
     """Those that guests have from the start."""
     files: Patterns
@@ -100,9 +100,9 @@ def checked_policy(signed: bytes, named: bytes, signer: NodeId, network: Network
     """The policy that a session names; raises Malformed for another one, or one that the session's signer did not sign."""
     outer = unpack(Signed, signed)
     if digest(NAME, network, outer.body) != named:
-        raise Malformed("it is another one than the opening names")
+        raise MalformedError("it is another one than the opening names")
     if not verify(signer, outer.signature, NAME, network, outer.body):
-        raise Malformed("the session's signer did not sign it")
+        raise MalformedError("the session's signer did not sign it")
     return unpack(Policy, outer.body)
 
 
@@ -125,8 +125,8 @@ def spelled_policy(incidents: Iterable[Incident]) -> bytes | None:
     if not parts:
         return None
     if [part[1] for part in parts] != [f"{number}/{len(parts)}" for number in range(1, len(parts) + 1)]:
-        raise Malformed("a part of it is missing")
+        raise MalformedError("a part of it is missing")
     try:
         return b64decode("".join([part[-1] for part in parts]), validate=True)
     except ValueError:
-        raise Malformed("it is no base64") from None
+        raise MalformedError("it is no base64") from None

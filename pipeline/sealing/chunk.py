@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import zstandard
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import MB
 from pipeline.sealing.sealed_file import PLAIN_BYTES_MAX
 from pipeline.stream import Stream
@@ -125,10 +125,10 @@ def decompress(packed: bytes, size: int) -> bytes:
         parameters = zstandard.get_frame_parameters(packed)
         # A frame of nothing is never sealed, and the library would not look at what follows its header.
         if parameters.content_size != size or not size:
-            raise Malformed("the compressed payload announces another length than its header")
+            raise MalformedError("the compressed payload announces another length than its header")
         plain = zstandard.ZstdDecompressor().decompress(packed, max_output_size=size, allow_extra_data=False)
     except zstandard.ZstdError as error:
-        raise Malformed("the payload is not a Zstandard frame") from error
+        raise MalformedError("the payload is not a Zstandard frame") from error
     if len(plain) != size:
-        raise Malformed("the compressed payload has another length than its header")
+        raise MalformedError("the compressed payload has another length than its header")
     return plain

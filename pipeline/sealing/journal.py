@@ -23,12 +23,12 @@ from typing import Final
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack, unpack
 from pipeline.durable import sync
 from pipeline.proofs.manifest import GapNote
-from pipeline.sealing.seal import SessionKeys, Unauthentic, decrypt, encrypt_into
+from pipeline.sealing.seal import ChunkAuthenticationError, SessionKeys, decrypt, encrypt_into
 from pipeline.sealing.sealed_file import TAG_BYTES
 from pipeline.stream import Stream
 
@@ -208,7 +208,7 @@ def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[t
         due = number + 1
         try:
             yield kind, decrypt(key, _nonce(head), raw[start:at], header + head)
-        except Unauthentic:
+        except ChunkAuthenticationError:
             yield f"record {number} does not authenticate"
 
 
@@ -227,6 +227,6 @@ def find(folder: Path) -> Sequence[tuple[Stream, int, Path]]:
     for file in sorted(folder.glob("*.journal")):
         named = _NAME.fullmatch(file.name)
         if not named:
-            raise Malformed(f"{file.name} is not the name of a journal")
+            raise MalformedError(f"{file.name} is not the name of a journal")
         found.append((Stream(int(named[1])), int(named[2]), file))
     return found

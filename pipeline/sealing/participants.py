@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.records import from_value, to_value
 from consensus.signing import verify
 from pipeline.durable import replace
@@ -26,11 +26,11 @@ def kept(folder: Path, opening: Opening) -> tuple[Participant, ...]:
     except FileNotFoundError:
         return ()
     if not isinstance(found, list):
-        raise Malformed("the participants are not an array")
+        raise MalformedError("the participants are not an array")
     said = consent(opening.session, opening.policy, opening.started)
     participants = [from_value(Participant, one) for one in found]
     if not all(verify(one.key, one.signature, "consent", opening.network, said) for one in participants):
-        raise Malformed("a participant did not sign")
+        raise MalformedError("a participant did not sign")
     return tuple(participants)
 
 

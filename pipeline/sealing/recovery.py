@@ -18,7 +18,7 @@ import trio
 from blake3 import blake3
 
 from consensus import merkle
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis
 from consensus.records import unpack
 from consensus.signing import KeyPair
@@ -27,8 +27,8 @@ from pipeline.proofs.manifest import Chunk, Closer, GapNote, Head, Incident, Lis
 from pipeline.proofs.manifest import identity as identity_of
 from pipeline.proofs.policy import POLICY_FILE, checked_policy, policy_incidents
 from pipeline.sealing import journal, participants
-from pipeline.sealing.restore import Damaged, holds, open_chunk
-from pipeline.sealing.seal import SessionKeys, Unauthentic, open_sealed
+from pipeline.sealing.restore import DamagedChunkError, holds, open_chunk
+from pipeline.sealing.seal import ChunkAuthenticationError, SessionKeys, open_sealed
 from pipeline.sealing.sealed_file import Flags
 from pipeline.sealing.writer import listed, seal_chunk, sealing_buffer
 from pipeline.session import Places
@@ -89,7 +89,7 @@ async def close(
         await _seal_rest(stream, entries, heads, keys, places, rest, now)
     try:
         guests = await trio.to_thread.run_sync(participants.kept, places.journals, opening)
-    except Malformed as error:
+    except MalformedError as error:
         guests = ()
         rest.incidents.append(Incident(now(), True, f"who took part cannot be read any more: {error}"))
     chunks = order(rest.chunks)
@@ -129,7 +129,7 @@ async def close(
 
 def _policy(folder: Path, opening: Opening) -> list[Incident]:
     """The policy that the recorder left beside its journals, if it is the one that the opening names."""
-    with suppress(OSError, Malformed):
+    with suppress(OSError, MalformedError):
         signed = (folder / POLICY_FILE).read_bytes()
         checked_policy(signed, opening.policy, opening.identity, opening.network)
         return policy_incidents(signed, opening.started)
@@ -192,7 +192,7 @@ def _described(
     try:
         data = places.sink.read(name)
         header, plain = open_sealed(key.key, data)
-    except (KeyError, OSError, Unauthentic, Malformed):
+    except (KeyError, OSError, ChunkAuthenticationError, MalformedError):
         return None
     is_it = (header.network, header.session, header.stream, header.index) == (keys.network, keys.session, *place)
     is_whole = book is None or (plain.startswith(book.data) and header.gaps - noted >= len(book.gaps))
@@ -209,7 +209,7 @@ def _unvouched(found: Interrupted, heads: Sequence[Head], keys: SessionKeys, pla
         if chunk.leaf() not in vouched:
             try:
                 open_chunk(found.opening, chunk, places.sink.read(chunk.file), keys)
-            except Damaged as error:
+            except DamagedChunkError as error:
                 wrong.append(str(error))
             except (KeyError, OSError):
                 wrong.append(f"{chunk.name} is in the records, its file is not there")

@@ -5,9 +5,10 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from pipeline.proofs.manifest import Chunk, Opening, Tail
-from pipeline.sealing.seal import SessionKeys, Unauthentic, open_sealed
+from pipeline.sealing.seal import ChunkAuthenticationError, SessionKeys, open_sealed
 from pipeline.sealing.sealed_file import Flags
 from pipeline.stream import Stream
 
@@ -15,7 +16,7 @@ Repair = Callable[[], str]
 """Tries to replace a session's damaged or missing chunks, and returns what to tell the user if one is still bad."""
 
 
-class Damaged(Exception):
+class DamagedChunkError(LucidError):
     """A chunk cannot be played: it is missing, was changed, or does not open under the session's key."""
 
     def __init__(self, chunk: str, reason: str) -> None:
@@ -26,17 +27,17 @@ class Damaged(Exception):
 def open_chunk(opening: Opening, chunk: Chunk, sealed: bytes | memoryview, keys: SessionKeys) -> bytes:
     """The plain bytes of one chunk; raises Damaged unless it is the listed one, in its place, under its own key."""
     if blake3(sealed).digest() != chunk.file:
-        raise Damaged(chunk.name, "its bytes are not those that were sealed")
+        raise DamagedChunkError(chunk.name, "its bytes are not those that were sealed")
     key = keys.chunk(chunk.stream, chunk.index)
     if key.committed != chunk.commitment:
-        raise Damaged(chunk.name, "it was sealed under another session's key")
+        raise DamagedChunkError(chunk.name, "it was sealed under another session's key")
     try:
         header, plain = open_sealed(key.key, sealed)
-    except (Unauthentic, Malformed) as error:
-        raise Damaged(chunk.name, str(error) or "it does not open under the session's key") from error
+    except (ChunkAuthenticationError, MalformedError) as error:
+        raise DamagedChunkError(chunk.name, str(error) or "it does not open under the session's key") from error
     stated = (opening.network, opening.session, chunk.stream, chunk.index, chunk.flags, chunk.gaps, chunk.plain)
     if (header.network, header.session, header.stream, header.index, header.flags, header.gaps, header.plain) != stated:
-        raise Damaged(chunk.name, "its header says otherwise than the listing")
+        raise DamagedChunkError(chunk.name, "its header says otherwise than the listing")
     return plain
 
 
@@ -49,17 +50,17 @@ def read_chunk(
 ) -> bytes:
     """The same of a chunk that has to be fetched first; raises Damaged where it is missing, too."""
     if repair is not None:
-        with suppress(Damaged):
+        with suppress(DamagedChunkError):
             return read_chunk(opening, chunk, read, keys)
         advice = repair()
         try:
             return read_chunk(opening, chunk, read, keys)
-        except Damaged as error:
-            raise Damaged(error.chunk, f"{error.reason}; {advice}") from error
+        except DamagedChunkError as error:
+            raise DamagedChunkError(error.chunk, f"{error.reason}; {advice}") from error
     try:
         sealed = read(chunk)
     except (KeyError, OSError) as error:
-        raise Damaged(chunk.name, "it is missing") from error
+        raise DamagedChunkError(chunk.name, "it is missing") from error
     return open_chunk(opening, chunk, sealed, keys)
 
 
@@ -92,13 +93,19 @@ def stream_bytes(
     for chunk in chunks:
         if chunk.stream is stream:
             if ended or chunk.index != index:
-                raise Damaged(f"{stream.name.lower()}/{index}", f"{chunk.name} stands in its place")
+                raise DamagedChunkError(f"{stream.name.lower()}/{index}", f"{chunk.name} stands in its place")
             plain = read_chunk(opening, chunk, read, keys, repair)
             if not all(
                 holds(tail, plain, keys) for tail in tails if (tail.stream, tail.index) == (stream, chunk.index)
             ):
-                raise Damaged(chunk.name, "a head vouched for other bytes while it was being recorded")
+                raise DamagedChunkError(chunk.name, "a head vouched for other bytes while it was being recorded")
             yield plain
             index, ended = index + 1, bool(chunk.flags & Flags.LAST)
     if not ended and not so_far:
-        raise Damaged(f"{stream.name.lower()}/{index}", "it is missing: the chunk before it is not the stream's last")
+        raise DamagedChunkError(
+            f"{stream.name.lower()}/{index}", "it is missing: the chunk before it is not the stream's last"
+        )
+
+
+# Names of earlier releases.
+Damaged = DamagedChunkError

@@ -32,6 +32,7 @@ from cryptography.hazmat.primitives.hashes import BLAKE2b
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
+from consensus.errors import LucidError
 from consensus.ids import Digest, Network, SessionId
 from pipeline.sealing.chunk import Plain, decompress, in_memory, pack
 from pipeline.sealing.sealed_file import HEADER_BYTES, OVERHEAD, TAG_BYTES, Flags, Header, parse
@@ -47,7 +48,7 @@ PIECE_BYTES: Final = 256 << 10
 """What is sealed at a time: it stays in the cache of one core while it is worked on."""
 
 
-class Unauthentic(Exception):
+class ChunkAuthenticationError(LucidError):
     """The chunk does not open under its key: it was changed, or it belongs to another place or session."""
 
 
@@ -151,7 +152,7 @@ def decrypt(key: bytes, nonce: bytes, sealed: memoryview | bytes, associated: by
     try:
         return cipher.decrypt(short, sealed, associated)
     except InvalidTag:
-        raise Unauthentic from None
+        raise ChunkAuthenticationError from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +185,7 @@ class RecordKey:
         try:
             cipher.decrypt_into(short, memoryview(sealed)[_NONCE_BYTES:], associated, plain)
         except InvalidTag:
-            raise Unauthentic from None
+            raise ChunkAuthenticationError from None
         return plain
 
 
@@ -286,3 +287,7 @@ __all__ = [
     "seal",
     "seal_into",
 ]
+
+
+# Names of earlier releases.
+Unauthentic = ChunkAuthenticationError

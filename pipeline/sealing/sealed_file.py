@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from enum import IntFlag
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, SessionId
 from consensus.merkle import segment_root
 from pipeline.stream import Stream
@@ -91,18 +91,18 @@ class Header:
 def parse(sealed: memoryview | bytes) -> tuple[Header, bytes]:
     """The header of a sealed chunk and its nonce; raises Malformed for anything that no sealer wrote."""
     if len(sealed) < OVERHEAD:
-        raise Malformed(f"{len(sealed)} bytes are too few for a sealed chunk")
+        raise MalformedError(f"{len(sealed)} bytes are too few for a sealed chunk")
     magic, version, stream, flags, zero, gaps, index, plain, network, session, nonce = _HEADER.unpack_from(sealed)
     if magic != MAGIC:
-        raise Malformed("not a sealed chunk: its first bytes are wrong")
+        raise MalformedError("not a sealed chunk: its first bytes are wrong")
     if not 1 <= version <= VERSION:
-        raise Malformed(f"sealed chunk of version {version}; this program reads up to version {VERSION}")
+        raise MalformedError(f"sealed chunk of version {version}; this program reads up to version {VERSION}")
     if zero or stream not in tuple(Stream) or flags & ~_KNOWN_FLAGS or plain > PLAIN_BYTES_MAX:
-        raise Malformed("a field of the chunk's header is out of its range")
+        raise MalformedError("a field of the chunk's header is out of its range")
     if flags & Flags.RAW:
         if len(sealed) != OVERHEAD + plain:
-            raise Malformed("the chunk's size is not that of its raw payload")
+            raise MalformedError("the chunk's size is not that of its raw payload")
     elif len(sealed) >= OVERHEAD + plain:  # also what bounds the size of every sealed chunk
-        raise Malformed("the chunk's compressed payload is not shorter than its plain bytes")
+        raise MalformedError("the chunk's compressed payload is not shorter than its plain bytes")
     header = Header(Network(network), SessionId(session), Stream(stream), index, Flags(flags), gaps, plain, version)
     return header, nonce

@@ -20,13 +20,14 @@ from typing import Final, TypeVar
 import trio
 from blake3 import blake3
 
+from consensus.errors import LucidError
 from consensus.ids import Digest, Millis
 from pipeline.proofs.manifest import GAPS_MAX, Chunk, GapNote, Tail
 from pipeline.sealing.chunk import Bounds, Cutter, Plain, in_memory
 from pipeline.sealing.journal import Journal
 from pipeline.sealing.seal import ChunkKey, SessionKeys, seal
 from pipeline.sealing.sealed_file import OVERHEAD, Header, parse
-from pipeline.stores import ChunkSink, Ledger, NoRoom
+from pipeline.stores import ChunkSink, Ledger, NoSpaceError
 from pipeline.stream import Fragment, Gap, Piece, Stream
 
 FLUSH_SECONDS: Final = 0.25
@@ -36,11 +37,11 @@ _NEVER: Final = Millis(0)
 Made = TypeVar("Made")
 
 
-class SourceShrank(Exception):
+class SourceShrankError(LucidError):
     """The input became shorter while it was being recorded."""
 
 
-class TooManyGaps(Exception):
+class TooManyGapsError(LucidError):
     """The source died more often than a manifest can list."""
 
 
@@ -237,7 +238,7 @@ class Writer:
 
     def _note(self, gap: Gap) -> None:
         if len(self.gaps) >= GAPS_MAX:
-            raise TooManyGaps(
+            raise TooManyGapsError(
                 f"{GAPS_MAX} gaps in the {self.stream.name.lower()}, the limit of a session: start a new one"
             )
         note = GapNote(self.stream, self.offset, gap.first, gap.last, gap.reason[:200])
@@ -335,7 +336,7 @@ class Writer:
             self.desk.stored(chunk)
             if book is not None:
                 self._discard(book)
-        except (OSError, NoRoom, SourceShrank) as error:
+        except (OSError, NoSpaceError, SourceShrankError) as error:
             self.desk.failed(error)
             await before.wait()  # what comes before this chunk is stored all the same
             self.unstored += max(1, opened.size)
@@ -353,7 +354,7 @@ class Writer:
     async def _sealed(self, seal: "_Seal", before: trio.Event) -> Chunk:
         try:
             return await self.desk.bench.work(seal)
-        except NoRoom as error:
+        except NoSpaceError as error:
             self.desk.failed(error)
             await before.wait()  # the room that is left is for the chunk before, without which this one is of no use
             if self.unstored:
@@ -395,7 +396,7 @@ def _in_file(fd: int, start: int, size: int) -> Plain:
         while filled != size:  # which is negative when the file ends before this part of it
             count = os.preadv(fd, [held[filled:size]], start + at + filled)
             if not count:
-                raise SourceShrank("the input became shorter while it was being recorded")
+                raise SourceShrankError("the input became shorter while it was being recorded")
             filled += count
         return held[:size]
 

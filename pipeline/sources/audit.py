@@ -33,7 +33,7 @@ from Xlib.ext import record
 from Xlib.protocol import rq
 
 from consensus.ids import Millis
-from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.ownership import Hidden
 from pipeline.sources.properties import title as title_of
 from pipeline.sources.selection import has_identity
@@ -176,7 +176,7 @@ async def audit(
     connections: _Connections | None = None
     try:
         connections = await _connected(display)
-    except NoDisplay as error:
+    except NoDisplayError as error:
         if not patient:
             raise
         hearing.lose(str(error))
@@ -259,7 +259,7 @@ async def _reconnected(display: str, stop: trio.Event, wait: float) -> _Connecti
         nursery.start_soon(_cancel_when, stop, nursery.cancel_scope)
         await trio.sleep(wait)
         while found is None:
-            with contextlib.suppress(NoDisplay):
+            with contextlib.suppress(NoDisplayError):
                 found = await _connected(display)
                 break
             await trio.sleep(RETRY_S[0])

@@ -19,15 +19,16 @@ from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.child import GRACE_S, Child, child
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS, Encoder
 from pipeline.sources.encoders import encoder as named
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, Inbox, MessageKind, ScreenMessage
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import STILL_MS, frame
-from pipeline.video.fmp4 import MalformedVideo
+from pipeline.video.fmp4 import MalformedVideoError
 
 PROBE_S: Final = 15.0
 READ_BYTES: Final = 1 << 18
@@ -39,15 +40,15 @@ LAST_MS: Final = 1
 """How long the last picture is said to last: the recording ends with it."""
 
 
-class NoEncoder(Exception):
+class NoEncoderError(LucidError):
     """No way to encode video here; the message says what was tried and what to install."""
 
 
-class NoPicture(NoDisplay):
+class CaptureUnavailableError(NoDisplayError):
     """The display is there, and what it shows cannot be recorded."""
 
 
-class CaptureLost(Exception):
+class CaptureLostError(LucidError):
     """There was no picture for too long; what was recorded before it is kept and the session ends as an incident."""
 
 
@@ -100,7 +101,7 @@ class Viewing:
     window: str = ""
     """Its id, its title, or a part of it."""
     hidden: str = ""
-    """What nobody sees, as pipeline.sources.shield.Hidden says it."""
+    """What nobody sees, as pipeline.sources.redaction.Hidden says it."""
     seen: Callable[[Millis, bool], None] = lambda _at, _changed: None
     """Each picture: its time, and whether it differs from the one before."""
     missing: Callable[[str], None] = lambda _reason: None
@@ -118,12 +119,12 @@ async def probe(names: Sequence[str] | None = None) -> Encoder:
     known = [encoder.name for encoder in ENCODERS]
     for name in known if names is None else names:
         if (encoder := named(name)) is None:
-            raise NoEncoder(f"there is no encoder {name!r}: choose one of {', '.join(known)}")
+            raise NoEncoderError(f"there is no encoder {name!r}: choose one of {', '.join(known)}")
         status, _, said = await _ask("--encoder", name)
         if not status:
             return encoder
         reasons.append(f"{name}: {said}")
-    raise NoEncoder(f"FFmpeg cannot encode here ({'; '.join(reasons)}): choose one of {', '.join(known)}")
+    raise NoEncoderError(f"FFmpeg cannot encode here ({'; '.join(reasons)}): choose one of {', '.join(known)}")
 
 
 async def screen_size(display: str, view: Viewing | None = None) -> tuple[int, int]:
@@ -141,10 +142,10 @@ async def resolve(display: str, view: Viewing) -> Viewing:
 async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
     try:
         status, told, said = await _ask("--display", display, *_of(view))
-    except NoEncoder as error:
-        raise NoDisplay(str(error)) from error
+    except NoEncoderError as error:
+        raise NoDisplayError(str(error)) from error
     if status:
-        raise (NoDisplay if status == NO_SERVER else NoPicture)(said)
+        raise (NoDisplayError if status == NO_SERVER else CaptureUnavailableError)(said)
     width, height, *identity = json.loads(told)
     return width, height, identity[0] if identity else ""
 
@@ -152,7 +153,7 @@ async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
 def _command(*words: str) -> list[str]:
     """Our own Python, which imports nothing from the folder that we are in."""
     if shutil.which("setpriv") is None:
-        raise NoEncoder("setpriv is not installed: apt-get install util-linux")
+        raise NoEncoderError("setpriv is not installed: apt-get install util-linux")
     return [sys.executable, "-P", "-m", "pipeline.sources.screen", *words]
 
 
@@ -212,7 +213,7 @@ async def capture(
         since_when, most = (outlet.seen, bounds.away_s) if outlet.away else (failing, bounds.failing_s)
         if trio.current_time() - since_when >= most:
             await outlet.close()
-            raise CaptureLost(f"there is no picture of {display} any more: {reason}")
+            raise CaptureLostError(f"there is no picture of {display} any more: {reason}")
         with trio.move_on_after(backoff):
             await stop.wait()
             break
@@ -332,10 +333,10 @@ async def _read(stdout: trio.abc.ReceiveStream, inbox: Inbox, outlet: _Outlet, b
         try:
             for message in inbox.feed(bytes(data)):
                 await outlet.take(message)
-        except MalformedVideo as problem:
+        except MalformedVideoError as problem:
             return str(problem)
         if outlet.away and not outlet.sent and not outlet.patient:
-            raise NoDisplay(outlet.reason)
+            raise NoDisplayError(outlet.reason)
         if outlet.away and trio.current_time() - outlet.seen >= bounds.away_s:
             return outlet.reason
 

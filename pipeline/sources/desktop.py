@@ -18,12 +18,12 @@ from typing import Final
 import trio
 
 from pipeline.child import child
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplay, authority
-from pipeline.sources.sound import NoSound
+from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, authority
+from pipeline.sources.sound import NoSoundError
 
 START_S: Final = 15.0
 
-__all__ = ["NoDisplay", "virtual_display", "virtual_speaker", "x_server"]
+__all__ = ["NoDisplayError", "virtual_display", "virtual_speaker", "x_server"]
 
 
 @asynccontextmanager
@@ -41,7 +41,7 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
     """The same of any X server: the command for it, the package that brings it, and NAME=VALUE for its environment."""
     for program, source in ((command[0], package), ("setpriv", "util-linux")):
         if shutil.which(program) is None:
-            raise NoDisplay(f"{os.path.basename(program)} is not installed: apt-get install {source}")
+            raise NoDisplayError(f"{os.path.basename(program)} is not installed: apt-get install {source}")
     cookie = secrets.token_bytes(16)
     with tempfile.TemporaryDirectory(prefix="lucid-x-") as place:
         door, complaints = os.path.join(place, "door"), os.path.join(place, "complaints")
@@ -76,7 +76,7 @@ async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str)
         with open(complaints, "rb") as log:
             lines = log.read()[-4096:].decode(errors="replace").replace("(EE)", "").split("\n")
         last = next((text.strip() for text in reversed(lines) if text.strip()), "it says nothing")
-        raise NoDisplay(f"{server} did not start: {last}")
+        raise NoDisplayError(f"{server} did not start: {last}")
     return said.strip()
 
 
@@ -109,7 +109,7 @@ def _named(variable: str, value: str) -> Iterator[None]:
 async def virtual_speaker() -> AsyncIterator[None]:
     """What we and our children play goes to nobody's ears, and can be recorded. Raises NoSound."""
     if shutil.which("pulseaudio") is None:
-        raise NoSound("a desktop of its own has no sound without pulseaudio: apt-get install pulseaudio")
+        raise NoSoundError("a desktop of its own has no sound without pulseaudio: apt-get install pulseaudio")
     with tempfile.TemporaryDirectory(prefix="lucid-sound-") as place:
         door = os.path.join(place, "native")
         command = ["env", f"HOME={place}", f"XDG_RUNTIME_DIR={place}", "pulseaudio", "-n", "--daemonize=no"]
@@ -120,7 +120,7 @@ async def virtual_speaker() -> AsyncIterator[None]:
                 while not os.path.exists(door):  # noqa: ASYNC110 - it tells nobody that it listens
                     await trio.sleep(0.05)
             if not os.path.exists(door):
-                raise NoSound("pulseaudio did not start: `pulseaudio -n --daemonize=no` says why")
+                raise NoSoundError("pulseaudio did not start: `pulseaudio -n --daemonize=no` says why")
             with _named("PULSE_SERVER", f"unix:{door}"):
                 yield
 

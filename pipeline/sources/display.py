@@ -18,6 +18,8 @@ from Xlib.display import Display
 from Xlib.protocol import event
 from Xlib.support import connect
 
+from consensus.errors import LucidError
+
 COOKIE: Final = b"MIT-MAGIC-COOKIE-1"
 FAMILY_LOCAL: Final = 256
 FAMILY_WILD: Final = 65535
@@ -25,7 +27,7 @@ FAMILY_WILD: Final = 65535
 _LOCAL: Final = re.compile(r"(unix/?|localhost|127\.0\.0\.1|)(:[0-9]{1,5}(?:\.[0-9]{1,3})?)")
 
 
-class NoDisplay(Exception):
+class NoDisplayError(LucidError):
     """The X display is missing, refuses us or could not be started; the message says which and what to do."""
 
 
@@ -76,7 +78,7 @@ def cookie(known: Sequence[AuthEntry], host: bytes, number: bytes) -> bytes | No
 def open_display(display: str) -> Any:
     """A connection of python-xlib's to a display of this machine; blocking. Raises NoDisplay."""
     if not (named := _LOCAL.fullmatch(display)):
-        raise NoDisplay(f"{display!r} is no display of this machine: those are called :0, :1 and so on")
+        raise NoDisplayError(f"{display!r} is no display of this machine: those are called :0, :1 and so on")
     host, name = named.groups()
     # A bare ":0" lets python-xlib fall back to TCP when there is no socket of that name; we go there for ssh's displays alone.
     local = f"{'unix/' if host[:4] in {'', 'unix'} else host}{name}"
@@ -84,7 +86,7 @@ def open_display(display: str) -> Any:
         connection = Display(local)
     except (error.DisplayError, error.ConnectionClosedError, error.XauthError, OSError) as problem:
         _close_leftovers(problem)
-        raise NoDisplay(f"the display {display} cannot be opened ({_reason(problem)}): {_mend(name)}") from problem
+        raise NoDisplayError(f"the display {display} cannot be opened ({_reason(problem)}): {_mend(name)}") from problem
     # Errors of requests without a reply concern windows that have just closed; the default handler prints them.
     connection.set_error_handler(lambda *_: None)
     return connection

@@ -9,6 +9,7 @@ import subprocess
 from collections import deque
 from typing import Any, Final
 
+from consensus.errors import LucidError
 from pipeline.sources.encoders import Encoder
 
 KEY_PICTURES: Final = 60
@@ -19,7 +20,7 @@ _PATIENCE_S: Final = 0.05
 READ_BYTES: Final = 1 << 18
 
 
-class ProgramFailed(Exception):
+class FfmpegError(LucidError):
     """FFmpeg's program is missing or ended; the message is its last line."""
 
 
@@ -44,7 +45,7 @@ class Program:
                 command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._said, bufsize=0
             )
         except FileNotFoundError as error:
-            raise ProgramFailed("ffmpeg is not installed: apt-get install ffmpeg") from error
+            raise FfmpegError("ffmpeg is not installed: apt-get install ffmpeg") from error
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._in, self._out = self._process.stdin.fileno(), self._process.stdout.fileno()
@@ -65,11 +66,11 @@ class Program:
                 try:
                     left = left[os.write(self._in, left) :]
                 except BrokenPipeError as error:
-                    raise ProgramFailed(self._complaint()) from error
+                    raise FfmpegError(self._complaint()) from error
             if readable:
                 data = os.read(self._out, READ_BYTES)
                 if not data:
-                    raise ProgramFailed(self._complaint())
+                    raise FfmpegError(self._complaint())
                 self._pending += data
                 ready += [(self._times.popleft(), stream) for stream in self._pictures()]
             if not (left or readable):

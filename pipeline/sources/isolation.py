@@ -14,7 +14,7 @@ from typing import Any, Final
 from Xlib import X, error
 from Xlib.ext import damage
 
-from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.rectangles import SCREEN, Rect, paint
 from pipeline.sources.viewport import Explaining
 
@@ -29,7 +29,7 @@ class IsolatedWindow:
         self._name, connection = display, open_display(display)
         if missing := [name for name in ("Composite", "DAMAGE") if not connection.has_extension(name)]:
             connection.close()
-            raise NoDisplay(
+            raise NoDisplayError(
                 f"without the {missing[0]} extension, {display} cannot show a window apart from those in front of it: "
                 "enable the extension, or record a monitor"
             )

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from enum import IntEnum, IntFlag
 from typing import Final, NamedTuple
 
-from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideo
+from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 
 KEYFRAME: Final = 0
 NO_SERVER: Final = 3
@@ -68,7 +68,7 @@ class Inbox:
         while len(self._pending) >= _HEAD.size:
             kind, flags, ms, length = _HEAD.unpack_from(self._pending)
             if kind not in _KINDS or length > PIECE_BYTES_MAX or ms >= 1 << 63:
-                raise MalformedVideo("the process that sees the screen told nonsense")
+                raise MalformedVideoError("the process that sees the screen told nonsense")
             end = _HEAD.size + length
             if end > len(self._pending):
                 return

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 
 
 class Monitor(NamedTuple):
@@ -50,6 +50,8 @@ def chosen(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
         return found[0]
     if found:
         names = ", ".join(one.name for one in found)
-        raise NoDisplay(f"{len(found)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name")
+        raise NoDisplayError(
+            f"{len(found)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name"
+        )
     there = ", ".join(f"{number} {one.name} ({one.width}×{one.height})" for number, one in enumerate(known, 1))
-    raise NoDisplay(f"{display} has no monitor “{wanted}”; there is {there or 'none'}")
+    raise NoDisplayError(f"{display} has no monitor “{wanted}”; there is {there or 'none'}")

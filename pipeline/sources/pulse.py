@@ -17,6 +17,8 @@ from contextlib import suppress
 from ctypes import POINTER, byref, c_char_p, c_int, c_size_t, c_uint32, c_void_p
 from typing import Any, Final
 
+from consensus.errors import LucidError
+
 RATE: Final = 48_000
 _FRAGMENT_BYTES: Final = RATE // 50 * 4
 """20 ms. Without a size the server delivers sound when two seconds are full."""
@@ -42,7 +44,7 @@ _SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {
 }
 
 
-class PulseError(Exception):
+class PulseError(LucidError):
     """The device cannot be recorded; the message says why."""
 
 

@@ -26,14 +26,14 @@ import av
 from av.filter import Graph
 from av.video.frame import PictureType
 
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import Encoder, encoder
-from pipeline.sources.ffmpeg import Program, ProgramFailed
+from pipeline.sources.ffmpeg import FfmpegError, Program
 from pipeline.sources.isolation import IsolatedWindow
 from pipeline.sources.messages import KEYFRAME, NO_SERVER, Flag, MessageKind, ScreenMessage
-from pipeline.sources.shield import Hidden, Shield
-from pipeline.sources.viewport import X_SESSION, Area, NoServer, Portion, Viewport
-from pipeline.sources.wayland import Compositor, NoPictures, Pixels, place
+from pipeline.sources.redaction import Hidden, Shield
+from pipeline.sources.viewport import X_SESSION, Area, NoXServerError, Portion, Viewport
+from pipeline.sources.wayland import Compositor, Pixels, ScreencopyUnavailableError, place
 from pipeline.video.boxes import STILL_MS, beginning, parameters_and_picture
 
 KEY_MS, KEY_PICTURES = 20_000, 120
@@ -117,7 +117,9 @@ class XScreen(Viewport):
 
     def __init__(self, display: str, part: Portion, hidden: Hidden) -> None:
         if part.window and hidden != Hidden():
-            raise NoDisplay("one window alone cannot be recorded while others are covered: record the whole screen")
+            raise NoDisplayError(
+                "one window alone cannot be recorded while others are covered: record the whole screen"
+            )
         self._shield: Shield | IsolatedWindow | None = None  # closed as well where the screen is refused
         super().__init__(display, part)
         try:
@@ -203,10 +205,12 @@ def opened(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScre
     """The screen of a name. An X server that belongs to a Wayland session has nothing but its own windows: then it is that one's."""
     session = None if hidden != Hidden() else place(display)  # whose windows nobody could cover
     if ":" not in display and hidden != Hidden():
-        raise NoDisplay(f"nothing can be covered on {display}, a Wayland session, as the policy wants it: {X_SESSION}")
+        raise NoDisplayError(
+            f"nothing can be covered on {display}, a Wayland session, as the policy wants it: {X_SESSION}"
+        )
     if ":" not in display:
         if session is None:
-            raise NoServer(f"there is no display {display}: X displays are called :0, :1 and so on")
+            raise NoXServerError(f"there is no display {display}: X displays are called :0, :1 and so on")
         return WaylandScreen(session, part)
     screen = XScreen(display, part, hidden)
     try:
@@ -217,9 +221,9 @@ def opened(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScre
         raise
     screen.close()
     if session is not None:
-        with suppress(NoPictures):
+        with suppress(ScreencopyUnavailableError):
             return WaylandScreen(session, part)
-    raise NoDisplay(f"{display} belongs to a Wayland session, whose windows no X program can see: {X_SESSION}")
+    raise NoDisplayError(f"{display} belongs to a Wayland session, whose windows no X program can see: {X_SESSION}")
 
 
 class Library:
@@ -348,9 +352,9 @@ class Camera:
             try:
                 with closing(opened(self._display, self._part, self._hidden)) as view:
                     self._watch(view)
-            except (NoDisplay, ProgramFailed, av.FFmpegError) as problem:
+            except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
                 # That it cannot be reached either is no news about a server that has gone.
-                self._lose(self._why if self._lost and isinstance(problem, NoServer) else str(problem))
+                self._lose(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
                 wait = BACKOFF_S[0] if self._at > before else min(2 * wait, BACKOFF_S[1])
                 self._wishes.wait(wait)
 
@@ -459,10 +463,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
         else:
             wishes = Wishes(options.wishes, options.fps)
             Camera(options.display, part, chosen, wishes, _tell, hidden).run()
-    except NoServer as problem:
+    except NoXServerError as problem:
         sys.stderr.write(f"{problem}\n")
         sys.exit(NO_SERVER)
-    except (NoDisplay, ProgramFailed, av.FFmpegError, OSError) as problem:
+    except (NoDisplayError, FfmpegError, av.FFmpegError, OSError) as problem:
         sys.exit(str(problem))
 
 

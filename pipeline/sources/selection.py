@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from Xlib import X, Xatom, error
 
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 from pipeline.sources.properties import title, window_class
 
 _MARK: Final = "_LUCID_WINDOW_MARK"
@@ -37,8 +37,10 @@ def find_window(connection: Any, wanted: str, display: str) -> Any:
     more = f" and {len(names) - _LISTED} more" if len(names) > _LISTED else ""
     listed = ", ".join(names[:_LISTED]) + more
     if found:
-        raise NoDisplay(f"{len(found)} windows match “{wanted}” on {display}: {listed}; give --window one of these IDs")
-    raise NoDisplay(f"no window is called “{wanted}” on {display}; there is {listed or 'none'}")
+        raise NoDisplayError(
+            f"{len(found)} windows match “{wanted}” on {display}: {listed}; give --window one of these IDs"
+        )
+    raise NoDisplayError(f"no window is called “{wanted}” on {display}; there is {listed or 'none'}")
 
 
 def identify(connection: Any, window: Any) -> str:

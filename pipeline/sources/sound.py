@@ -21,6 +21,7 @@ from typing import Final
 
 import trio
 
+from consensus.errors import LucidError
 from consensus.ids import Millis
 from pipeline.child import child
 from pipeline.sources.pulse import RATE
@@ -51,7 +52,7 @@ _HEADER: Final = 7
 _MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 
 
-class NoSound(Exception):
+class NoSoundError(LucidError):
     """There is no sound to record; the message says why and what to do."""
 
 
@@ -59,12 +60,12 @@ def server(named: str | None, runtime: str | None) -> str:
     """The sound server's socket: the one that PULSE_SERVER names, else the user's, else the system's. Raises NoSound."""
     places = [one.rpartition("}")[2].removeprefix("unix:") for one in (named or "").split()]
     if named and not any(place.startswith("/") for place in places):
-        raise NoSound(f"PULSE_SERVER={named} is not on this machine: sound is recorded where it is played")
+        raise NoSoundError(f"PULSE_SERVER={named} is not on this machine: sound is recorded where it is played")
     user = os.path.join(runtime or f"/run/user/{os.getuid()}", "pulse/native")
     for place in [place for place in places if place.startswith("/")] or [user, "/run/pulse/native"]:
         if os.path.exists(place):
             return place
-    raise NoSound(
+    raise NoSoundError(
         f"no sound server runs for this user ({places[0] if named else user} is missing): log in on the desktop, or start pipewire-pulse or pulseaudio"
     )
 
@@ -250,7 +251,7 @@ async def check(place: str, source: str) -> str:
                 reason = await _run(command(place, device), out, stop)
                 nursery.cancel_scope.cancel()
     if not stop.is_set():
-        raise NoSound(f"the sound server gives no sound ({reason or 'it does not answer'}): see `pactl info`")
+        raise NoSoundError(f"the sound server gives no sound ({reason or 'it does not answer'}): see `pactl info`")
     return device
 
 

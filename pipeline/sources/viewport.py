@@ -13,7 +13,7 @@ from typing import Any, Final
 from Xlib import X, error
 from Xlib.ext import damage, randr
 
-from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import chosen, monitors
 from pipeline.sources.selection import find_window, has_identity, identify, window_id
 
@@ -26,7 +26,7 @@ X_SESSION: Final = (
 )
 
 
-class NoServer(NoDisplay):
+class NoXServerError(NoDisplayError):
     """There is no X server at the moment; it may come back."""
 
 
@@ -63,8 +63,8 @@ class Viewport:
         self._pointer = (0, 0)
         try:
             self._connection = open_display(display)
-        except NoDisplay as problem:
-            raise NoServer(str(problem)) from problem
+        except NoDisplayError as problem:
+            raise NoXServerError(str(problem)) from problem
         try:
             self._screen = self._connection.screen()
             self._root = self._screen.root
@@ -74,7 +74,7 @@ class Viewport:
             self._listen()
         except error.XError as problem:
             self.close()
-            raise NoDisplay(f"what {display} shows cannot be looked at: {problem}") from problem
+            raise NoDisplayError(f"what {display} shows cannot be looked at: {problem}") from problem
         except BaseException:
             self.close()
             raise
@@ -137,7 +137,7 @@ class Viewport:
         """Refuses colours that cannot be grabbed."""
         screen = self._screen
         if screen.root_depth not in DEPTHS:
-            raise NoDisplay(
+            raise NoDisplayError(
                 f"{self.name} has colours of {screen.root_depth} bits, which cannot be recorded: start its X server with "
                 "24 (`DefaultDepth 24` in the Screen section of /etc/X11/xorg.conf, `-depth 24` for Xvnc and Xvfb)"
             )
@@ -177,12 +177,12 @@ class Viewport:
         shape = self._drawn.get_geometry()
         window = 0 if self._window is None else int(self._window.id)
         if window and self._window.get_attributes().map_state != X.IsViewable:
-            raise NoDisplay(f"the window “{self._part.window}” is hidden or minimised: bring it back")
+            raise NoDisplayError(f"the window “{self._part.window}” is hidden or minimised: bring it back")
         return self._sized(Area(0, 0, shape.width, shape.height, window))
 
     def _sized(self, area: Area) -> Area:
         if min(area.width, area.height) < SIDE_MIN:
-            raise NoDisplay(
+            raise NoDisplayError(
                 f"{self.name} shows {area.width}×{area.height} pixels, which is no picture: connect a screen or a viewer, "
                 f"or set a size with `xrandr -display {self.name}`"
             )
@@ -194,7 +194,7 @@ class Viewport:
         for one in known:
             if one.name == self._identity:
                 return self._sized(Area(one.x, one.y, one.width, one.height))
-        raise NoDisplay(f"the monitor {self._identity} is disconnected or switched off")
+        raise NoDisplayError(f"the monitor {self._identity} is disconnected or switched off")
 
     def _chosen_window(self) -> Any:
         if not self._part.window:
@@ -209,8 +209,8 @@ class Viewport:
             raise self._closed()
         return window
 
-    def _closed(self) -> NoDisplay:
-        return NoDisplay(f"the window “{self._part.window}” was closed")
+    def _closed(self) -> NoDisplayError:
+        return NoDisplayError(f"the window “{self._part.window}” was closed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,6 +224,6 @@ class Explaining:
 
     def __exit__(self, _kind: object, problem: BaseException | None, _trace: object) -> None:
         if isinstance(problem, error.ConnectionClosedError | OSError):
-            raise NoServer(f"the X server of {self.display} has gone") from problem
+            raise NoXServerError(f"the X server of {self.display} has gone") from problem
         if isinstance(problem, error.XError):
-            raise NoDisplay(f"what {self.display} showed is gone: {type(problem).__name__}") from problem
+            raise NoDisplayError(f"what {self.display} showed is gone: {type(problem).__name__}") from problem

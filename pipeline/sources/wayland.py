@@ -13,8 +13,8 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from pipeline.sources.display import NoDisplay
-from pipeline.sources.viewport import X_SESSION, Area, NoServer, Portion
+from pipeline.sources.display import NoDisplayError
+from pipeline.sources.viewport import X_SESSION, Area, NoXServerError, Portion
 
 SHM, OUTPUT, SCREENCOPY = "wl_shm", "wl_output", "zwlr_screencopy_manager_v1"
 VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3}
@@ -32,7 +32,7 @@ _FDS_MAX: Final = 28
 """That libwayland sends at once."""
 
 
-class NoPictures(NoDisplay):
+class ScreencopyUnavailableError(NoDisplayError):
     """The compositor keeps its pictures to itself."""
 
 
@@ -84,8 +84,8 @@ class WaylandSession:
             self._begin()
         except OSError as problem:
             self.close()
-            raise NoServer(f"the Wayland session {self._name} cannot be opened: {problem.strerror}") from problem
-        except NoDisplay:
+            raise NoXServerError(f"the Wayland session {self._name} cannot be opened: {problem.strerror}") from problem
+        except NoDisplayError:
             self.close()
             raise
 
@@ -115,12 +115,12 @@ class WaylandSession:
 
     def _chosen(self, portion: Portion) -> int:
         if portion.window:
-            raise NoDisplay("a Wayland session does not show single windows: record a monitor")
+            raise NoDisplayError("a Wayland session does not show single windows: record a monitor")
         outputs = {name or str(number): new for number, (new, (name, _)) in enumerate(self._outputs.items(), 1)}
         wanted = portion.monitor
         if portion.identity:
             if portion.identity not in outputs:
-                raise NoDisplay(f"the monitor {portion.identity} is disconnected or switched off")
+                raise NoDisplayError(f"the monitor {portion.identity} is disconnected or switched off")
             return outputs[portion.identity]
         if wanted.isdigit() and 1 <= int(wanted) <= len(outputs):
             return list(outputs.values())[int(wanted) - 1]
@@ -128,7 +128,7 @@ class WaylandSession:
             return outputs.get(wanted) or next(iter(outputs.values()))
         there = ", ".join(f"{number} {name}" for number, name in enumerate(outputs, 1)) or "none"
         what = f"has no monitor “{wanted}”" if wanted else "shows one monitor at a time: choose it with --monitor"
-        raise NoDisplay(f"the Wayland session {self._name} {what}; there is {there}")
+        raise NoDisplayError(f"the Wayland session {self._name} {what}; there is {there}")
 
     def _new(self) -> int:
         self._objects += 1
@@ -154,7 +154,7 @@ class WaylandSession:
             except ConnectionError:
                 data, fds = b"", []
             if not data:
-                raise NoServer(f"the Wayland session {self._name} has gone")
+                raise NoXServerError(f"the Wayland session {self._name} has gone")
             self._pending, wait = self._pending + data, False
             self._files += fds
             while len(self._pending) >= 8:
@@ -167,7 +167,7 @@ class WaylandSession:
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         if thing == _DISPLAY and opcode == 0:
-            raise NoDisplay(f"the compositor of {self._name} refuses: {text_in(body, 8)}")
+            raise NoDisplayError(f"the compositor of {self._name} refuses: {text_in(body, 8)}")
         if thing == _REGISTRY and opcode == 0 and (name := text_in(body, 4)) in self._globals:
             self._globals[name].append(struct.unpack_from("=I", body)[0])
         elif thing == self._awaited:
@@ -177,7 +177,7 @@ class WaylandSession:
             if opcode == 0:
                 transform = struct.unpack_from("=I", body, len(body) - 4)[0]
                 if transform >= len(TURNS):
-                    raise NoDisplay(f"the Wayland session {self._name} is mirrored and turned: undo one of them")
+                    raise NoDisplayError(f"the Wayland session {self._name} is mirrored and turned: undo one of them")
             elif opcode == 4:
                 name = text_in(body, 0)
             self._outputs[thing] = name, transform
@@ -229,7 +229,7 @@ class Compositor(WaylandSession):
 
     def _bind(self) -> None:
         if not self._globals[SCREENCOPY]:
-            raise NoPictures(f"the compositor of {self._name} hands out no pictures: {X_SESSION}")
+            raise ScreencopyUnavailableError(f"the compositor of {self._name} hands out no pictures: {X_SESSION}")
         self._shm, self._manager = (self._bound(name, self._globals[name][0]) for name in (SHM, SCREENCOPY))
 
     def _begin(self) -> None:
@@ -244,7 +244,7 @@ class Compositor(WaylandSession):
         """The compositor has said how large a picture is: give it the room."""
         form, width, height, stride = self._shape
         if form not in FORMATS:
-            raise NoDisplay(f"the compositor of {self._name} hands out pictures in a form that cannot be recorded")
+            raise NoDisplayError(f"the compositor of {self._name} hands out pictures in a form that cannot be recorded")
         if self._shape != self._made:
             size, self._made = stride * height, self._shape
             for thing in filter(None, (self._buffer, self._pool)):
@@ -275,7 +275,7 @@ class Compositor(WaylandSession):
             self._send(self._frame, 1)
             self._ready, self._failures = opcode == 2, 0 if opcode == 2 else self._failures + 1
             if self._failures > FAILURES:
-                raise NoDisplay(f"the monitor of {self._name} shows nothing: it is switched off")
+                raise NoDisplayError(f"the monitor of {self._name} shows nothing: it is switched off")
             if self._failures:  # the output has another size by now
                 self._ask()
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from pipeline.video.fmp4 import MalformedVideo
+from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescaled
 
 H264: Final = {b"avc1", b"avc3"}
@@ -49,7 +49,7 @@ def cut_video(
     data = _reencode(b"".join(mux(source)), start - begins, end - begins, blank=blank)
     head = read([data], {})
     if not head.sizes:
-        raise MalformedVideo("the frames at the start of the clip cannot be decoded")
+        raise MalformedVideoError("the frames at the start of the clip cannot be decoded")
     samples.keep(resume, until)
     samples.prepend(head, len(data), (start, end))
     return data
@@ -79,5 +79,5 @@ def _reencode(mp4: bytes, start: int, end: int, *, blank: bool) -> bytes:
     done = subprocess.run(command, input=mp4, capture_output=True, check=False)
     if done.returncode:
         reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or f"status {done.returncode}"
-        raise MalformedVideo(f"the frames at the start of the clip cannot be decoded ({reason})")
+        raise MalformedVideoError(f"the frames at the start of the clip cannot be decoded ({reason})")
     return done.stdout

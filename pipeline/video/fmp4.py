@@ -8,6 +8,8 @@ size u64 be when the first is 1). An *epoch* is the output of one encoder, from 
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Final
 
+from consensus.errors import LucidError
+
 PIECE_BYTES_MAX: Final = 64 << 20
 """A piece above this is garbage from a dying encoder: 500 ms of video are far below 1 MiB."""
 
@@ -16,7 +18,7 @@ _LONG: Final = 16
 _USUAL: Final = {b"ftyp", b"moov", b"moof", b"mdat"}
 
 
-class MalformedVideo(Exception):
+class MalformedVideoError(LucidError):
     """The bytes are not fragmented MP4; the encoder that wrote them is broken or died while writing."""
 
 
@@ -56,7 +58,7 @@ class Splitter:
                     pieces.append(bytes(self._pending[: self._at]))
                     del self._pending[: self._at]
                     self._at, self._fragment = 0, False
-        except MalformedVideo:
+        except MalformedVideoError:
             if not pieces:
                 raise
         return pieces
@@ -122,5 +124,5 @@ def _header(data: bytearray, at: int, size_max: int = PIECE_BYTES_MAX) -> tuple[
         size, least = int.from_bytes(head[8:], "big"), _LONG
     # Size 0, "to the end of the file", is legal in a file and useless in a stream: FFmpeg does not write it.
     if not least <= size <= size_max or not (name in _USUAL or all(0x20 <= letter <= 0x7E for letter in name)):
-        raise MalformedVideo(f"no box of fragmented MP4 has type {name!r} and {size} bytes here")
+        raise MalformedVideoError(f"no box of fragmented MP4 has type {name!r} and {size} bytes here")
     return name, size

@@ -24,7 +24,7 @@ from typing import Final
 
 from pipeline.video.boxes import MATRIX, box
 from pipeline.video.clips import H264, cut_sound, cut_video
-from pipeline.video.fmp4 import MalformedVideo, epochs
+from pipeline.video.fmp4 import MalformedVideoError, epochs
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescaled
 
 _VIDEO: Final = b"vide"
@@ -117,14 +117,14 @@ def _tracks(takes: Sequence[Take], span: tuple[int, int] | None) -> "list[_Track
     indexed = [(read(take.parts(), take.starts, span), take) for take in takes]
     held = [(samples, take) for samples, take in indexed if samples.sizes]
     if not held:
-        raise MalformedVideo("it holds no whole picture")
+        raise MalformedVideoError("it holds no whole picture")
     for samples, take in held:
         samples.lengthen(take.ends)
     if span is not None:
         zero = min(samples.origin for samples, _ in held)
         held = [(samples, _cut(samples, take, (zero + span[0], zero + span[1]))) for samples, take in held]
     if not any(samples.sizes for samples, _ in held):
-        raise MalformedVideo("it ends before the part that is asked for")
+        raise MalformedVideoError("it ends before the part that is asked for")
     return [_Track(samples, take) for samples, take in held if samples.sizes]
 
 
@@ -358,7 +358,7 @@ def _parameter_sets(entry: bytes) -> bytes:
     """The parameter sets of an H.264 sample entry as units of a picture, each after its length."""
     at = entry.find(b"avcC", _AVCC_AT) + 4
     if at < _AVCC_AT or at + 6 > len(entry) or entry[at + 4] & 3 != 3:
-        raise MalformedVideo("the settings of its pictures are not those of H.264 with lengths of 4 bytes")
+        raise MalformedVideoError("the settings of its pictures are not those of H.264 with lengths of 4 bytes")
     units, at = list[bytes](), at + 5
     for mask in (0x1F, 0xFF):
         count, at = entry[at] & mask, at + 1

@@ -15,8 +15,9 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise, takewhile
 from typing import Final, NamedTuple
 
+from consensus.errors import LucidError
 from pipeline.video.boxes import BRAND, frame
-from pipeline.video.fmp4 import MalformedVideo, boxes
+from pipeline.video.fmp4 import MalformedVideoError, boxes
 
 SAMPLES_MAX: Final = 10_000_000
 """Held in one table: 46 hours at 60 pictures a second. Any part of a longer recording can be read."""
@@ -76,7 +77,7 @@ class TrackRun(NamedTuple):
     """How much later each is shown than decoded; empty where none is."""
 
 
-class _PartReadError(Exception):
+class _PartReadError(LucidError):
     """The table is full, and holds all of the part that was asked for."""
 
 
@@ -214,7 +215,7 @@ class Samples:
                 raise _PartReadError
             self._drop_before(self.key_before(since))
         if len(self.sizes) + count > SAMPLES_MAX:
-            raise MalformedVideo(
+            raise MalformedVideoError(
                 f"it has more than {SAMPLES_MAX:,} frames, the most that one index holds; "
                 "`lucid-node play` with --from and --to writes any shorter part"
             )
@@ -355,10 +356,10 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
                 moof = place, body
             elif name == b"mdat" and moof[1]:
                 if not samples.epochs:
-                    raise MalformedVideo("a fragment comes before any settings")
+                    raise MalformedVideoError("a fragment comes before any settings")
                 for time, run, at in _runs(moof[1], moof[0], began, samples.epochs[-1].defaults):
                     if at < place or at + sum(run.sizes) > place + size:
-                        raise MalformedVideo("a fragment names bytes that it does not hold")
+                        raise MalformedVideoError("a fragment names bytes that it does not hold")
                     samples.make_room(len(run.sizes))
                     samples.add(time, run, at)
                 moof = 0, b""
@@ -376,7 +377,7 @@ def _bounded() -> Iterator[None]:
     try:
         yield
     except (struct.error, IndexError, OverflowError) as error:
-        raise MalformedVideo("one of its boxes is too short, or has a number beyond its range") from error
+        raise MalformedVideoError("one of its boxes is too short, or has a number beyond its range") from error
 
 
 def _children(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int]]:
@@ -384,7 +385,7 @@ def _children(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, i
     while start + 8 <= end:
         size, name = struct.unpack_from(">I4s", data, start)
         if size < 8 or start + size > end:
-            raise MalformedVideo(f"a box of {size} bytes where {end - start} are left")
+            raise MalformedVideoError(f"a box of {size} bytes where {end - start} are left")
         yield name, start + 8, start + size
         start += size
 
@@ -403,14 +404,14 @@ def _settings(moov: bytes, first: int) -> tuple[bytes, Epoch]:
     tracks = sum(name == b"trak" for name, _, _ in _children(moov, 8, len(moov)))
     found = {name: (start, end) for name, start, end in _leaves(moov, 8, len(moov))}
     if tracks != 1 or not {b"mdhd", b"hdlr", b"stsd", b"trex"} <= found.keys():
-        raise MalformedVideo(
+        raise MalformedVideoError(
             f"it has {tracks} tracks where one can be played" if tracks > 1 else "it is not fragmented"
         )
     (mdhd, _), (hdlr, _), (stsd, end), (trex, _) = (found[name] for name in (b"mdhd", b"hdlr", b"stsd", b"trex"))
     (scale,) = struct.unpack_from(">I", moov, mdhd + (20 if moov[mdhd] else 12))
     (size,) = struct.unpack_from(">I", moov, stsd + 8)
     if not 36 <= size <= end - stsd - 8 or not scale:
-        raise MalformedVideo("its settings are cut short")
+        raise MalformedVideoError("its settings are cut short")
     edit = _edit(moov, *found[b"elst"]) if b"elst" in found else 0
     defaults = Defaults(*_ONE.unpack_from(moov, trex + 12))
     return moov[hdlr + 8 : hdlr + 12], Epoch(first, moov[stsd + 8 : stsd + 8 + size], scale, edit, defaults)
@@ -452,7 +453,7 @@ def _run(moof: bytes, start: int, defaults: Defaults) -> tuple[int | None, Track
     """A `trun` box: where its data begins if it says so, and its samples."""
     flags, count = struct.unpack_from(">II", moof, start)
     if count > SAMPLES_MAX:
-        raise MalformedVideo(f"a fragment of {count} samples")
+        raise MalformedVideoError(f"a fragment of {count} samples")
     head = struct.unpack_from(f">{'i' * (flags & 1)}{'I' * (flags >> 2 & 1)}", moof, start + 8)
     given = [column for column in range(4) if flags & (0x100 << column)]
     values = struct.unpack_from(f">{count * len(given)}I", moof, start + 8 + 4 * len(head))

@@ -27,12 +27,12 @@ from node.chain.execution.evm import Evm, Grant
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import sign
 from node.chain.executor import Executor
-from node.control.client import NoDaemon, ask
-from node.exits import Ended
+from node.control.client import NoDaemonError, ask
+from node.exits import CommandError
+from node.network_spec.membership import joined
+from node.network_spec.network_file import Carrier
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
-from node.terms.joined import joined
-from node.terms.network_file import Carrier
 from node.testbed.devnet import devnet
 from node.wallet.vault import open_vault
 from pipeline.proofs.manifest import Opening
@@ -115,7 +115,7 @@ async def _asked(home: Path) -> dict[str, Any]:
     while True:
         try:
             return await trio.to_thread.run_sync(ask, home, "anchors")
-        except (NoDaemon, Ended):
+        except (NoDaemonError, CommandError):
             await trio.sleep(0.5)
 
 

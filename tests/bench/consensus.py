@@ -36,7 +36,7 @@ from consensus.members.tally import Credit, HourCredits, Work, advance, recomput
 from consensus.params import MAINNET, USUAL_HOURS, LeaderRule
 from consensus.records import pack
 from consensus.signing import verify_as_is
-from netsim.consensus.society import Society
+from netsim.consensus.network import Society
 from tests.bench.measure import spread, table
 
 ENTITIES: Final = 10_000

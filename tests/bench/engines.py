@@ -21,7 +21,7 @@ import simpy
 
 from consensus.ids import Millis
 from netsim.engine.checks import judge
-from netsim.engine.tape import Recipe
+from netsim.engine.replay import Recipe
 from node.overlay.machine import Command, Event, Persist, Received, Send, SetTimer, TimerFired
 from tests.bench.measure import answer_of, spread, table
 from tests.netsim.toys import STEADY, Gossiper, Publish, gossip_world, gossipers, node_id

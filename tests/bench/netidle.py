@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from node.terms.network_file import TIMINGS, Carrier, Mode
+from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.testbed.devnet import Devnet, devnet
 from tests.bench.measure import cpu_of, run, spread, table
 

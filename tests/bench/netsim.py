@@ -18,8 +18,8 @@ from typing import Any, Final, NamedTuple
 from netsim.__main__ import perform
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
-from netsim.engine.tape import Recipe
-from netsim.peers.stage import stage
+from netsim.engine.replay import Recipe
+from netsim.peers.setup import stage
 from netsim.results.chart import Axis, Figure, Panel
 from netsim.results.chart import Series as Drawn
 from netsim.results.run import drawn

@@ -11,11 +11,11 @@ from typing import Final
 import trio
 
 from netsim.blocks import BLOCK_BYTES
-from netsim.consensus.trials import stage
+from netsim.consensus.scenarios import stage
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
 from netsim.scenarios import named, recipe
-from node.terms.network_file import Carrier, Timing
+from node.network_spec.network_file import Carrier, Timing
 from node.testbed.devnet import devnet
 from tests.bench.measure import table
 

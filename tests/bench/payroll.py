@@ -20,13 +20,13 @@ from node.chain.execution import index
 from node.chain.execution.evm import _Layer
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.index import EmittedLog, TransactionReceipt
-from node.payroll.closing import Closing
-from node.payroll.month import read_payroll
-from node.terms.network_file import Timing
+from node.network_spec.network_file import Timing
+from node.payouts.month_close import Closing
+from node.payouts.payroll import read_payroll
 from tests.bench.measure import spread, table
+from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import LAW, ME
-from tests.node.control.test_governing import Hall
-from tests.node.payroll.test_closing import CALENDAR, GENESIS, TERMS, Paid
+from tests.node.payouts.test_month_close import CALENDAR, GENESIS, TERMS, Paid
 
 HOLDERS: Final = 10_000
 SLOTS: Final = 21_600

@@ -21,7 +21,7 @@ from Xlib.ext import xtest
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplay, open_display, screen_size
+from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
 from tests.bench.desk import SIDE, SQUARES, told
 from tests.system.homes import free_port
 
@@ -137,7 +137,7 @@ async def _listening(port: int, name: str, log: Path) -> None:
                     return
             except OSError:
                 await trio.sleep(0.1)
-    raise NoDisplay(f"{name} does not listen: {log.read_text(errors='replace')[-500:]}")
+    raise NoDisplayError(f"{name} does not listen: {log.read_text(errors='replace')[-500:]}")
 
 
 @asynccontextmanager
@@ -262,7 +262,7 @@ async def _xorg(place: Path) -> AsyncIterator[str]:
         with trio.move_on_after(START_S):
             number = bytes(await said.receive_some(32)).strip()
         if not number:
-            raise NoDisplay(f"Xorg did not start: {(place / 'xorg.log').read_text()[-500:]}")
+            raise NoDisplayError(f"Xorg did not start: {(place / 'xorg.log').read_text()[-500:]}")
         yield f":{number.decode()}"
 
 

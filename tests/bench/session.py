@@ -24,7 +24,7 @@ import trio
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 from tests.bench.line import Line, line, onions
 from tests.bench.measure import cpu_of, table
 from tests.bench.remotes import NOTHING, PEERS, SIZE, Guest, Host, Remote, let_in
@@ -93,7 +93,7 @@ async def _working(display: str, load: str) -> AsyncIterator[None]:
     async with trio.lowlevel.FdStream(reading) as said, child(command, stdout=writing, stderr=2):
         os.close(writing)
         if not await said.receive_some(64):
-            raise NoDisplay(f"nobody can work on {display}")
+            raise NoDisplayError(f"nobody can work on {display}")
         yield
 
 
@@ -143,7 +143,7 @@ async def _visit(remote: Remote, host: Host, kind: str, over: Lines, own: dict[s
             async with _working(host.display, load):
                 guest = guest or await until.enter_async_context(host.visit(way.port))
                 if not await _until(guest, 0):
-                    raise NoDisplay(f"{remote.name} shows nothing")
+                    raise NoDisplayError(f"{remote.name} shows nothing")
                 first = guest.seen[0].at - way.opened
                 await trio.sleep(SETTLE_S)
                 frames, down, cpu, at = len(guest.seen), way.down, _cpu(pids), time.monotonic()

@@ -22,7 +22,7 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from node.config import Home
 from node.control.client import answers
-from node.sessions.index.dossier import Dossier, rows
+from node.sessions.index.metadata_archive import Dossier, rows
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.sessions.replicas.placement import DOSSIERS, Placement

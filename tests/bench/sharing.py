@@ -19,10 +19,10 @@ import trio
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.signing import KeyPair
 from node.control.client import short_name
-from node.hosting.invitation import Invitation, read
-from node.hosting.messages import GUESTS, DeskMessage, DeskMessages, Said
-from node.terms.network_file import TIMINGS, Carrier, Mode
-from node.testbed.as_user import command
+from node.network_spec.network_file import TIMINGS, Carrier, Mode
+from node.sharing.invitation import Invitation, read
+from node.sharing.protocol import GUESTS, DeskMessage, DeskMessages, Said
+from node.testbed.cli_runner import command
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.proofs.manifest import consent

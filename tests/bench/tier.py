@@ -16,7 +16,7 @@ from blake3 import blake3
 
 from consensus.ids import Digest, Millis, SessionId
 from node.config import Home
-from node.sessions.chunk_moving import ChunkMoving
+from node.sessions.offload import ChunkMoving
 from node.sessions.open_home import open_store
 from node.sessions.summaries import Summary
 from node.sessions.tier_marker import TierRegistration

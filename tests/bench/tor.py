@@ -19,7 +19,7 @@ from node.tor.control import open_control
 from node.tor.interface import ManagedTor, OnionService, Tor, TorLimits, TorState, TorStatus
 from node.tor.network import tor_network
 from node.tor.onion import Onion
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor
 from tests.bench.measure import spread, table
 from tests.node.tor.echo import echo_at, echoed
@@ -54,7 +54,7 @@ async def _answered(tor: Tor, onion: Onion, isolation: str) -> None:
             async with await tor.dial(onion, 80, isolation) as stream:
                 await echoed(stream)
                 return
-        except DialFailed as failed:
+        except DialFailedError as failed:
             print(f"  again, because {failed}", flush=True)
 
 

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Network, NodeId
 from consensus.members.admission import (
     DIFFICULTY_MAX,
@@ -190,15 +190,15 @@ def test_a_registration_is_signed_by_its_node_read_back_and_within_its_size() ->
     ],
 )
 def test_a_registration_beyond_its_limits_has_no_bytes(changed: dict[str, object]) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         pack(replace(REGISTRATION, **changed))  # type: ignore[arg-type]
 
 
 def test_what_is_no_registration_is_malformed() -> None:
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         read_registration(bytes(REGISTRATION_BYTES_MAX + 1))
     for data in (b"", pack(REGISTRATION), pack(SignedRegistration(REGISTRATION, bytes(64)))[:-1]):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             read_registration(data)
 
 
@@ -245,18 +245,18 @@ def test_the_largest_pool_is_read_back_and_within_its_size() -> None:
     ],
 )
 def test_a_pool_of_another_shape_is_malformed(pool: PoolRegistration, why: str) -> None:
-    with pytest.raises(Malformed, match=why):
+    with pytest.raises(MalformedError, match=why):
         read_pool(pack(sign_pool(pool, [0])))
 
 
 def test_what_is_no_pool_is_malformed() -> None:
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         read_pool(bytes(POOL_BYTES_MAX + 1))
     for data in (b"", pack(POOL), pack(sign_pool(POOL, [0, 1]))[:-1]):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             read_pool(data)
     for beyond in (replace(POOL, threshold=0), replace(POOL, threshold=17), replace(POOL, keys=POOL.keys * 6)):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             pack(beyond)
 
 

@@ -32,7 +32,7 @@ from consensus.blocks.block import (
     vrf_input,
 )
 from consensus.blocks.finality import DoubleVote, SignedVote, Vote
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Network, NodeId
 from consensus.members.admission import (
     POOL_KEYS_MAX,
@@ -173,11 +173,11 @@ def test_the_fullest_block_that_can_be_made_fits() -> None:
 
 
 def test_what_is_too_long_or_has_another_body_is_malformed() -> None:
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         read_block(bytes(BLOCK_BYTES_MAX + 1))
-    with pytest.raises(Malformed, match="another body"):
+    with pytest.raises(MalformedError, match="another body"):
         read_block(pack(Block(made(BODY).signed, BlockBody())))
-    with pytest.raises(Malformed, match="fields of a Block"):
+    with pytest.raises(MalformedError, match="fields of a Block"):
         read_block(pack(SIGNED))
 
 
@@ -191,7 +191,7 @@ def test_what_is_too_long_or_has_another_body_is_malformed() -> None:
     ],
 )
 def test_a_block_with_a_part_of_another_shape_is_malformed(body: BlockBody, why: str) -> None:
-    with pytest.raises(Malformed, match=why):
+    with pytest.raises(MalformedError, match=why):
         read_block(pack(made(body)))
 
 
@@ -210,7 +210,7 @@ def test_a_block_with_a_part_of_another_shape_is_malformed(body: BlockBody, why:
     ids=lambda changed: str(*changed),
 )
 def test_a_body_beyond_its_counts_has_no_bytes(changed: dict[str, object]) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         pack(replace(BODY, **changed))  # type: ignore[arg-type]
 
 
@@ -228,7 +228,7 @@ def test_a_block_with_one_bit_changed_is_refused_or_spells_another(place: int, b
     data[place] ^= 1 << bit
     try:
         read = read_block(bytes(data))
-    except Malformed:
+    except MalformedError:
         return
     assert pack(read) == bytes(data)
     assert read.body == HONEST.body
@@ -242,7 +242,7 @@ def test_bytes_cut_out_put_in_or_doubled_are_no_block(data: st.DataObject) -> No
     changed = BYTES[:low] + put_in + BYTES[high:]
     try:
         read = read_block(changed)
-    except Malformed:
+    except MalformedError:
         return
     assert pack(read) == changed
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.blocks.block import BLOCK_BYTES_MAX
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history.ancestry import REMEMBERED, Ancestry, key_of
 from consensus.history.catchup import (
     ANSWER_BLOCKS,
@@ -59,7 +59,7 @@ def test_an_answer_follows_the_newest_block_that_both_know() -> None:
 def test_a_stranger_is_answered_nothing() -> None:
     assert told(pack(BlockQuestion(())), OURS) == []
     assert told(pack(BlockQuestion((theirs(0),))), OURS) == []
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         reply(b"\xff", OURS, lambda name: name)
 
 

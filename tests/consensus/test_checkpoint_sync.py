@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from consensus.blocks.actions import FetchBlocks, Keep
 from consensus.blocks.block import read_block
 from consensus.blocks.checkpoint import Constitution
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.history import prover
 from consensus.history.ancestry import key_of
 from consensus.history.checkpoint_sync import MAGIC, SECTION_BYTES_MAX, Offered, accept, sections, spell, split
-from consensus.history.proof import HAND_OVERS_MAX, PROOF_BYTES_MAX, Finality, HandOver, ProofWrong, read_proof
+from consensus.history.proof import HAND_OVERS_MAX, PROOF_BYTES_MAX, Finality, HandOver, InvalidProofError, read_proof
 from consensus.history.snapshot import SNAPSHOT_HOURS, VERSION, credits_row
 from consensus.history.succession import NEWEST, Succession, stored_hand_overs, with_hand_overs
 from consensus.ids import Network
@@ -187,7 +187,7 @@ def test_of_what_is_damaged_nothing_is_offered(stay: Stay, table: str) -> None:
                     )
                 ] == []
             elif (found := sections(stored)) is not None:
-                with pytest.raises((Malformed, ProofWrong)):
+                with pytest.raises((MalformedError, InvalidProofError)):
                     accept(stay.law, found, verify)
 
 
@@ -214,40 +214,40 @@ def test_a_file_is_its_sections(stay: Stay) -> None:
     assert split(data) == stay.last
     assert data.startswith(b"lucid-checkpoint\x03")
     for cut in (len(MAGIC), len(MAGIC) + 3, len(data) // 2, len(data) - 1):
-        with pytest.raises(Malformed, match="cut off"):
+        with pytest.raises(MalformedError, match="cut off"):
             split(data[:cut])
-    with pytest.raises(Malformed, match="no checkpoint file"):
+    with pytest.raises(MalformedError, match="no checkpoint file"):
         split(b"lucid-something\x02")
-    with pytest.raises(Malformed, match="another version"):
+    with pytest.raises(MalformedError, match="another version"):
         split(b"lucid-checkpoint\x01" + data[len(MAGIC) :])
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         split(MAGIC + b"\xff\xff\xff\xff")
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         split(MAGIC + bytes(4) * 70_000)
 
 
 def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
     hours = sorted(stay.offers)
     early, late = stay.offers[hours[0]], stay.last
-    with pytest.raises(ProofWrong, match="another state than the header names"):
+    with pytest.raises(InvalidProofError, match="another state than the header names"):
         accept(stay.law, [late[0], *early[1:]], verify)
-    with pytest.raises(ProofWrong, match="another state than the header names"):
+    with pytest.raises(InvalidProofError, match="another state than the header names"):
         accept(stay.law, [early[0], *late[1:]], verify)
-    with pytest.raises(ProofWrong, match="begins at another point"):
+    with pytest.raises(InvalidProofError, match="begins at another point"):
         accept(replace(stay.law, network=Network(bytes(32))), late, verify)
-    with pytest.raises(Malformed, match="not all there"):
+    with pytest.raises(MalformedError, match="not all there"):
         accept(stay.law, late[:-1], verify)
-    with pytest.raises(Malformed, match="not all there"):
+    with pytest.raises(MalformedError, match="not all there"):
         accept(stay.law, [*late[:-1], credits_row(HourCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
     wordy = rehashed(
         encode([body[0], [*body[1], body[1][0]], *body[2:]])
     )  # the same state, with a registry that nobody needs
-    with pytest.raises(Malformed, match="another spelling"):
+    with pytest.raises(MalformedError, match="another spelling"):
         accept(stay.law, [late[0], wordy, *late[2:]], verify)
     assert accept(stay.law, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
     proof = read_proof(late[0])
-    with pytest.raises(ProofWrong):
+    with pytest.raises(InvalidProofError):
         accept(stay.law, [pack(replace(proof, headers=proof.headers[1:])), *late[1:]], verify)
 
 
@@ -267,7 +267,7 @@ def test_no_mutation_of_a_file_passes_for_another_state(stay: Stay, data: st.Dat
     parts[place] = bytes(part) if place == 0 else rehashed(bytes(part))
     if parts == stay.last:
         return
-    with pytest.raises((Malformed, ProofWrong)):
+    with pytest.raises((MalformedError, InvalidProofError)):
         accept(stay.law, parts, verify)
 
 
@@ -285,14 +285,14 @@ def test_values_of_any_shape_in_a_snapshot_are_refused(stay: Stay, data: st.Data
     at[data.draw(st.integers(0, len(at) - 1))] = data.draw(st.sampled_from(others))
     if encode(body) == before:
         return
-    with pytest.raises((Malformed, ProofWrong)):
+    with pytest.raises((MalformedError, InvalidProofError)):
         accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
 
 
 def test_a_snapshot_that_lags_too_far_behind_is_not_taken(stay: Stay) -> None:
     body: Any = decode(stay.last[1][33:])
     body[3][1] = 0  # its oldest checkpoint passes for the final one
-    with pytest.raises(ProofWrong, match="older than what the header tells of"):
+    with pytest.raises(InvalidProofError, match="older than what the header tells of"):
         accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
 
 

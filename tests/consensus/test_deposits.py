@@ -10,7 +10,7 @@ from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.merkle import SEGMENT, segment_root
 from consensus.records import pack
@@ -106,7 +106,7 @@ def test_stored_records_are_read_and_written_for_ever() -> None:
     ],
 )
 def test_a_deposit_that_commits_to_less_is_malformed(change: dict[str, Any], sentence: str) -> None:
-    with pytest.raises(Malformed, match=sentence):
+    with pytest.raises(MalformedError, match=sentence):
         read_deposit(pack(replace(DEPOSIT, **change)), NETWORK)
 
 
@@ -115,14 +115,14 @@ def test_a_deposit_that_commits_to_less_is_malformed(change: dict[str, Any], sen
     [({"network": OTHER}, "another network"), ({"until": RECEIPT.since}, "no time"), ({"until": 0}, "no time")],
 )
 def test_a_receipt_for_elsewhere_or_for_no_time_is_malformed(change: dict[str, Any], sentence: str) -> None:
-    with pytest.raises(Malformed, match=sentence):
+    with pytest.raises(MalformedError, match=sentence):
         read_receipt(pack(replace(RECEIPT, **change)), NETWORK)
 
 
 @pytest.mark.parametrize("size", [0, REPLICA_BYTES_MAX + 1])
 def test_replicas_of_no_or_absurd_size_have_no_records(size: int) -> None:
     for record in (DEPOSIT, RECEIPT):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             pack(replace(record, size=size))
 
 
@@ -133,7 +133,7 @@ def test_the_largest_records_fit_their_caps_and_longer_ones_are_not_looked_at() 
     long = replace(RECEIPT, j=2, since=most - 1, until=most, size=REPLICA_BYTES_MAX)
     assert read_receipt(pack(long), NETWORK) == long
     for read in (read_deposit, read_receipt):
-        with pytest.raises(Malformed, match="too long"):
+        with pytest.raises(MalformedError, match="too long"):
             read(bytes(513), NETWORK)
 
 
@@ -144,7 +144,7 @@ def test_damaged_records_are_malformed_or_say_something_else(data: st.DataObject
         packed[data.draw(st.integers(0, len(packed) - 1))] ^= 1 << data.draw(st.integers(0, 7))
         try:
             found: Deposit | Receipt = read(bytes(packed), NETWORK)
-        except Malformed:
+        except MalformedError:
             continue
         assert pack(found) == packed
         assert found != record

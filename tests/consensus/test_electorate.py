@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from consensus.blocks.block import BlockBody
 from consensus.blocks.payload import UNTOLD, credits_list, facts_of
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Address, NodeId
 from consensus.members.registry import Member, Pool, Registry, registry_of
 from consensus.members.tally import Credit, HourCredits, Tally
@@ -98,7 +98,7 @@ def test_a_month_and_the_rest_are_spelled_and_read(month: dict[NodeId, int]) -> 
     assert read_month(spell_month(month)) == month
     known = Electorate((month, {}), frozenset(ACCOUNTS.values()), {ACCOUNTS[A]: True, ACCOUNTS[B]: False})
     assert read_rest(known.months, decode(encode(spell_rest(known)))) == known
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read_month(spell_month(month) + b"\0")
 
 

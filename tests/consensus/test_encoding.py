@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from consensus.encoding import DEPTH_MAX, Malformed, Value, decode, encode
+from consensus.encoding import DEPTH_MAX, MalformedError, Value, decode, encode
 from tests.vectors.stored import vector
 
 VECTORS = vector("cbor")
@@ -61,7 +61,7 @@ def test_examples_of_the_rfc_that_we_use_go_both_ways(example: dict[str, Any]) -
 
 @pytest.mark.parametrize("example", VECTORS["rejected"] + VECTORS["uncanonical"], ids=lambda example: example["hex"])
 def test_every_other_spelling_is_malformed(example: dict[str, Any]) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         decode(bytes.fromhex(example["hex"]))
 
 
@@ -89,7 +89,7 @@ def accepted(data: bytes) -> bool:
     """Whether the bytes decode, in which case they have to be the encoding of what they decode to."""
     try:
         value = decode(data)
-    except Malformed:
+    except MalformedError:
         return False
     assert encode(value) == data
     return True
@@ -155,24 +155,24 @@ def nested(depth: int) -> Value:
 
 def test_nesting_ends_at_its_limit_both_ways() -> None:
     assert decode(encode(nested(DEPTH_MAX))) == nested(DEPTH_MAX)
-    with pytest.raises(Malformed, match="deeper than 16"):
+    with pytest.raises(MalformedError, match="deeper than 16"):
         encode(nested(DEPTH_MAX + 1))
     deeper = b"\x81" + encode(nested(DEPTH_MAX))
     assert cbor2.loads(deeper) == [nested(DEPTH_MAX)]
-    with pytest.raises(Malformed, match="deeper than 16"):
+    with pytest.raises(MalformedError, match="deeper than 16"):
         decode(deeper)
 
 
 @pytest.mark.parametrize("opening", [b"\x81", b"\xa1\x00", b"\xa1", b"\x82\x00", b"\xc0"])
 def test_a_hundred_thousand_levels_are_malformed_and_exhaust_nothing(opening: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         decode(opening * 100_000 + b"\x00")
 
 
 def test_a_value_inside_itself_is_malformed() -> None:
     loop: list[Value] = []
     loop.append(loop)
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         encode(loop)
 
 
@@ -184,7 +184,7 @@ def test_an_announced_length_reserves_nothing(major: int, size: int) -> None:
     )
     tracemalloc.start()
     try:
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             decode(head + bytes(1000))
         assert tracemalloc.get_traced_memory()[1] < 100_000
     finally:
@@ -202,7 +202,7 @@ def test_an_announced_length_reserves_nothing(major: int, size: int) -> None:
     ids=lambda value: type(value).__name__,
 )
 def test_a_value_without_an_encoding_is_malformed(value: Any) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         encode(value)
 
 

@@ -25,7 +25,7 @@ from consensus.blocks.finality import (
     vote_slot,
     voters_root,
 )
-from consensus.encoding import Malformed, decode
+from consensus.encoding import MalformedError, decode
 from consensus.ids import Digest, NodeId
 from consensus.params import DEVNET, ERA_LOT, MAINNET, SMALL, Params
 from consensus.records import pack
@@ -284,13 +284,13 @@ def test_votes_and_what_proves_two_of_them_are_records_of_their_first_version() 
     ],
 )
 def test_what_is_no_vote_is_malformed(data: bytes, why: str) -> None:
-    with pytest.raises(Malformed, match=why):
+    with pytest.raises(MalformedError, match=why):
         read_vote(data)
 
 
 @given(st.binary(max_size=300))
 def test_noise_is_no_vote(noise: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read_vote(noise)
 
 
@@ -300,7 +300,7 @@ def test_a_vote_with_one_byte_changed_is_refused_or_says_something_else(one: Vot
     data[place % len(data)] ^= change
     try:
         read = read_vote(bytes(data))
-    except Malformed:
+    except MalformedError:
         return
     assert pack(read) == bytes(data)
     assert read != SignedVote(one, bytes(64))

@@ -7,7 +7,15 @@ import pytest
 from consensus.blocks.block import BlockBody
 from consensus.blocks.checkpoint import Included
 from consensus.blocks.finality import sign_vote
-from consensus.blocks.inclusion import Invalid, Rules, check_header, check_report, check_uncle, check_vote, era_keys
+from consensus.blocks.inclusion import (
+    InvalidBlockError,
+    Rules,
+    check_header,
+    check_report,
+    check_uncle,
+    check_vote,
+    era_keys,
+)
 from consensus.blocks.state import State, leaders
 from consensus.ids import NodeId
 from consensus.params import DEVNET, SERVER_RANK, UNCLE_SLOTS
@@ -95,12 +103,12 @@ def test_the_header_alone_is_judged_before_anything_else() -> None:
 
     rules = Rules(V.law, verify, proven)
     assert check_header(rules, NOW, signed, drawn, NOW.seed) is not None
-    with pytest.raises(Invalid, match="has not signed"):
+    with pytest.raises(InvalidBlockError, match="has not signed"):
         check_header(rules, NOW, replace(signed, signatures=V.block(FIRST, 6).signed.signatures), drawn, NOW.seed)
-    with pytest.raises(Invalid, match="another's"):
+    with pytest.raises(InvalidBlockError, match="another's"):
         check_header(rules, NOW, signed, drawn[1:], NOW.seed)
     assert len(asked) == 1  # the dear check is the last
-    with pytest.raises(Invalid, match="VRF proof is wrong"):
+    with pytest.raises(InvalidBlockError, match="VRF proof is wrong"):
         check_header(rules, NOW, signed, drawn, named(1))
 
 

@@ -55,7 +55,7 @@ from consensus.members.admission import SignedRegistration
 from consensus.params import DEVNET, EARLY_MS, OMISSION_SLOTS, SERVER_RANK, Params
 from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, unpack
-from node.control.chain import chain_status
+from node.daemon.chain_status import chain_status
 from tests.consensus.test_transition import pool, sign_pool
 from tests.consensus.towns import BEGAN, EMPTY, LASTING, SLOT, Dweller, Town, kept, verify, verify_proof
 from tests.consensus.worlds import FULL, NETWORK, Village, key, named, sign_registration

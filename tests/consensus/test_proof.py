@@ -16,7 +16,7 @@ from consensus.blocks.checkpoint import Checkpoint, Constitution
 from consensus.blocks.finality import Point, SignedVote, Vote, Voter, sign_vote, voters_root
 from consensus.blocks.state import State, at_slot, genesis_state, parts_of
 from consensus.blocks.transition import extend
-from consensus.encoding import Malformed, encode
+from consensus.encoding import MalformedError, encode
 from consensus.history.proof import (
     FROM_GENESIS,
     PROOF_BYTES_MAX,
@@ -25,7 +25,7 @@ from consensus.history.proof import (
     ChainVerdict,
     Finality,
     HandOver,
-    ProofWrong,
+    InvalidProofError,
     TrustPoint,
     check,
     checkpoint_trust,
@@ -42,8 +42,8 @@ from consensus.members.tally import Work
 from consensus.params import DEVNET, MAINNET
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair, verify_as_is
-from netsim.consensus.society import Citizen, Society
-from netsim.consensus.trials import LINKS
+from netsim.consensus.network import Citizen, Society
+from netsim.consensus.scenarios import LINKS
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import World
 from tests.vectors.stored import vector
@@ -207,7 +207,7 @@ def parts_at(society: Society, chain: Chain, block: Block) -> tuple[Digest, ...]
 
 def refusal(proof: ChainProof, trust: TrustPoint) -> str:
     """The sentence with which a proof is refused."""
-    with pytest.raises(ProofWrong) as caught:
+    with pytest.raises(InvalidProofError) as caught:
         check(proof, trust, verify)
     return str(caught.value)
 
@@ -713,7 +713,7 @@ def judged(data: bytes, told: Story) -> ChainVerdict | None:
     """What bytes show; None when they are refused."""
     try:
         return check(read_proof(data), told.trust, verify)
-    except (Malformed, ProofWrong):
+    except (MalformedError, InvalidProofError):
         return None
 
 
@@ -735,7 +735,7 @@ def test_bytes_of_a_proof_that_are_cut_and_put_elsewhere_are_refused(data: st.Da
 
 
 def test_a_proof_that_is_too_long_is_not_read() -> None:
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         read_proof(bytes(PROOF_BYTES_MAX + 1))
 
 
@@ -761,12 +761,12 @@ def test_a_part_of_another_state_or_place_is_refused() -> None:
     part = encode([bytes(one) for one in state.checkpoint.credit_digests])
     joined = Digest(parts[0] + parts[1])
     for others in (parts[:-1], (*parts, parts[0]), (joined, *parts[2:]), parts[::-1]):
-        with pytest.raises(ProofWrong, match="those of another state"):
+        with pytest.raises(InvalidProofError, match="those of another state"):
             part_of(header.state, network, others, 6, part)
-    with pytest.raises(ProofWrong, match="those of another state"):
+    with pytest.raises(InvalidProofError, match="those of another state"):
         part_of(header.body, network, parts, 6, part)
     for place, data in ((5, part), (-6, part), (12, part), (6, part + b"\0")):
-        with pytest.raises(ProofWrong, match=f"not those of part {place}"):
+        with pytest.raises(InvalidProofError, match=f"not those of part {place}"):
             part_of(header.state, network, parts, place, data)
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
 from consensus.records import Between, Most, Size, from_value, pack, to_value, unpack
 
@@ -201,7 +201,7 @@ def test_a_field_takes_what_fits_up_to_the_edge_and_nothing_else(name: str) -> N
         assert pack(unpack(Whole, data)) == data
     kinds = {type(value) for value in FITTING[name]}
     for value in UNFIT.get(name, []) + [value for value in OF_EVERY_TYPE if type(value) not in kinds]:
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             unpack(Whole, spelling(name, value))
 
 
@@ -221,47 +221,47 @@ def test_every_field_is_tried() -> None:
     ],
 )
 def test_a_record_that_breaks_its_own_limits_is_not_packed(name: str, value: Any) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         pack(replace(SAMPLE, **{name: value}))
 
 
 @pytest.mark.parametrize("name", ["v", *FITTING])
 def test_a_missing_field_is_malformed(name: str) -> None:
     whole: Any = to_value(SAMPLE)
-    with pytest.raises(Malformed, match="not the fields of a Whole"):
+    with pytest.raises(MalformedError, match="not the fields of a Whole"):
         unpack(Whole, encode({key: value for key, value in whole.items() if key != name}))
 
 
 @pytest.mark.parametrize("extra", ["extra", "V", "", 0, 3, -1])
 def test_an_extra_field_is_malformed(extra: int | str) -> None:
     whole: Any = to_value(SAMPLE)
-    with pytest.raises(Malformed, match="not the fields of a Whole"):
+    with pytest.raises(MalformedError, match="not the fields of a Whole"):
         unpack(Whole, encode({**whole, extra: None}))
 
 
 @pytest.mark.parametrize("version", [0, 2, 4, -3, UINT64_MAX, "3", b"\x03", None, [3], b"x" * 10_000])
 def test_another_version_is_malformed_in_a_short_sentence(version: Value) -> None:
-    with pytest.raises(Malformed, match="version") as caught:
+    with pytest.raises(MalformedError, match="version") as caught:
         unpack(Whole, spelling("v", version))
     assert len(str(caught.value)) < 200
 
 
 def test_true_is_not_version_1() -> None:
     assert unpack(Part, encode({"v": 1, "n": 0})) == Part(0)
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         unpack(Part, encode({"v": True, "n": 0}))
 
 
 @pytest.mark.parametrize("value", [*OF_EVERY_TYPE[:-1], {"n": 1}, {"v": 1}, {0: 1, 1: 1}])
 def test_what_is_not_a_map_of_the_fields_is_malformed(value: Value) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         unpack(Part, encode(value))
 
 
 def test_a_record_of_another_class_is_malformed() -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         unpack(Whole, pack(Part(1)))
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         unpack(Part, pack(SAMPLE))
 
 
@@ -269,7 +269,7 @@ def survives(data: bytes) -> bool:
     """Whether the bytes unpack, in which case they have to be the packing of what they unpack to."""
     try:
         record = unpack(Whole, data)
-    except Malformed:
+    except MalformedError:
         return False
     assert pack(record) == data
     return True

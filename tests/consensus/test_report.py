@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, NodeId
 from consensus.members.report import (
     MB_MAX,
@@ -200,22 +200,22 @@ def test_a_full_report_is_read_back_and_within_its_size() -> None:
     ],
 )
 def test_a_report_of_another_shape_is_malformed(report: HourReport, why: str) -> None:
-    with pytest.raises(Malformed, match=why):
+    with pytest.raises(MalformedError, match=why):
         read_report(pack(SignedReport(report, bytes(64))))
 
 
 def test_what_is_too_long_or_no_report_is_malformed() -> None:
-    with pytest.raises(Malformed, match="too long"):
+    with pytest.raises(MalformedError, match="too long"):
         read_report(bytes(REPORT_BYTES_MAX + 1))
     for data in (b"", bytes(9), pack(said(FULL)), pack(signed(said(FULL))) + b"\0"):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             read_report(data)
     for broken in (
         replace(said(), mask=1 << WITNESSES),
         replace(said(), said=bytes(9 * 72 + 1)),
         replace(said(), node=NodeId(bytes(31))),
     ):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             pack(broken)
 
 
@@ -226,7 +226,7 @@ def test_a_report_with_one_byte_changed_is_refused_or_spells_another(place: int,
     data[place % len(data)] ^= change
     try:
         read = read_report(bytes(data))
-    except Malformed:
+    except MalformedError:
         return
     assert pack(read) == bytes(data)
     signable = report_signable(read.report, NETWORK)

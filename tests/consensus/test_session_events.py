@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.blocks.block import BlockBody, read_block
-from consensus.encoding import Malformed, Value, encode
+from consensus.encoding import MalformedError, Value, encode
 from consensus.ids import Address, Digest, SessionId
 from consensus.records import pack
 from consensus.replicas.session_events import (
@@ -52,7 +52,7 @@ def test_other_payloads_say_nothing_and_bytes_that_spell_no_news_are_malformed(d
     assert split(b"") == ((), b"")
     try:
         events, block = split(b"\2" + data)
-    except Malformed:
+    except MalformedError:
         return
     assert told(events, block) == b"\2" + data
 
@@ -93,7 +93,7 @@ def spelled(*items: Value) -> bytes:
     ],
 )
 def test_news_have_one_form(wrong: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         split(wrong)
 
 
@@ -102,7 +102,7 @@ def test_a_block_whose_news_are_malformed_is_none() -> None:
     good = village.block(village.genesis, 1, BlockBody(payload=spelled([0, S, A]) + b"block"))
     assert read_block(pack(good)).body.payload == spelled([0, S, A]) + b"block"
     wrong = village.block(village.genesis, 1, BlockBody(payload=spelled([0, S, A])[:-1]))
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read_block(pack(wrong))
 
 

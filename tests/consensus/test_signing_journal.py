@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from consensus.blocks.block import BlockHeader, contradict_headers, header_signable, sign_header
 from consensus.blocks.finality import SignedVote, Vote, contradict, sign_vote, vote_signable
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.machine.signing_journal import FRESH, Signer, SigningJournal, journal_key
 from consensus.signing import verify_as_is
@@ -55,7 +55,7 @@ def test_what_is_signed_verifies_and_the_journal_says_so() -> None:
     assert begun(signer.row).journal == signer.journal
     assert verify_as_is(KEYS.public, signer.sign(b"statement"), b"statement")
     assert begun(signer.row).row == signer.row
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         begun(b"no journal")
 
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.members.tally import (
     LIVE_MIN_PPM,
@@ -98,10 +98,10 @@ def test_what_spells_no_credits_is_refused() -> None:
     data = spell(settled(7, [(A, Credit(1, 0)), (B, Credit(2, 0))]))
     assert data == bytes(7) + b"\7" + A + bytes(7) + b"\1" + bytes(20) + B + bytes(7) + b"\2" + bytes(20)
     for wrong in (b"", data[:-1], data[:7], data + b"\0"):
-        with pytest.raises(Malformed, match="no whole number"):
+        with pytest.raises(MalformedError, match="no whole number"):
             read_spelled(wrong)
     for names in ((B, A), (A, A)):
-        with pytest.raises(Malformed, match="not ascending"):
+        with pytest.raises(MalformedError, match="not ascending"):
             read_spelled(data[:8] + b"".join(name + bytes(28) for name in names))
 
 

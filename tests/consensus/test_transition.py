@@ -19,7 +19,7 @@ from consensus.blocks.block import (
     sign_header,
 )
 from consensus.blocks.finality import DoubleVote, Point, SignedVote, sign_vote
-from consensus.blocks.inclusion import Invalid, Rules, check_registration
+from consensus.blocks.inclusion import InvalidBlockError, Rules, check_registration
 from consensus.blocks.state import State, leaders
 from consensus.blocks.transition import extend
 from consensus.ids import Address, Digest, NodeId
@@ -309,7 +309,7 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
 def test_a_broken_rule_is_named_and_changes_nothing(place: Place, name: str) -> None:
     sentence, made = BROKEN[name]
     block, before = made(place), deepcopy(place.parent)
-    with pytest.raises(Invalid, match=sentence):
+    with pytest.raises(InvalidBlockError, match=sentence):
         extend(place.rules, place.parent, block)
     assert place.parent == before
 
@@ -337,16 +337,16 @@ def test_what_breaks_no_rule_is_taken_in(place: Place) -> None:
     assert [*state.happened.pools] == [pool_id(pool(), NETWORK)]
     assert state.happened.expelled == (place.village.nodes[5], block.header.entity)
     assert next(one for one in state.published if one.slot == 5).uncles == (1, 0)
-    with pytest.raises(Invalid, match="a second uncle"):
+    with pytest.raises(InvalidBlockError, match="a second uncle"):
         extend(place.rules, state, place.village.block(state, 11, BlockBody(uncles=(late(place, 1),))))
     for slot in (11, 13):  # in this HOUR and in the next, and whatever says it
         for body in (BlockBody(registrations=(joins(place),)), BlockBody(pools=(sign_pool(pool()),))):
-            with pytest.raises(Invalid, match="a second registration"):
+            with pytest.raises(InvalidBlockError, match="a second registration"):
                 extend(place.rules, state, place.village.block(state, slot, body, SERVER_RANK))
-        with pytest.raises(Invalid, match="a second report"):
+        with pytest.raises(InvalidBlockError, match="a second report"):
             again = BlockBody(reports=(report(place),))
             extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
-        with pytest.raises(Invalid, match="expelled before"):
+        with pytest.raises(InvalidBlockError, match="expelled before"):
             again = BlockBody(double_votes=(found,))
             extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
 
@@ -364,7 +364,7 @@ SHAMED: dict[str, tuple[str, Callable[[Place, State], BlockBody]]] = {
 def test_who_was_expelled_has_no_part_any_more(shamed: Place, what: str) -> None:
     sentence, body = SHAMED[what]
     block = shamed.village.block(shamed.parent, 13, body(shamed, shamed.village.at(shamed.parent, 13)), SERVER_RANK)
-    with pytest.raises(Invalid, match=sentence):
+    with pytest.raises(InvalidBlockError, match=sentence):
         extend(shamed.rules, shamed.parent, block)
 
 
@@ -372,7 +372,7 @@ def test_who_was_expelled_publishes_nothing_though_it_was_drawn(shamed: Place) -
     outcast = shamed.village.nodes[6]
     drawn = {slot: leaders(shamed.village.law, shamed.village.at(shamed.parent, slot), slot) for slot in range(13, 20)}
     slot = next(slot for slot, who in drawn.items() if outcast in who)
-    with pytest.raises(Invalid, match="nobody registered"):
+    with pytest.raises(InvalidBlockError, match="nobody registered"):
         shamed.village.after(shamed.parent, slot, rank=drawn[slot].index(outcast))
     after = shamed.village.at(shamed.parent, 24)
     assert outcast not in after.checkpoint.weights
@@ -382,13 +382,13 @@ def test_who_was_expelled_publishes_nothing_though_it_was_drawn(shamed: Place) -
 def test_a_pool_that_was_expelled_does_not_come_back(place: Place) -> None:
     at = replace(place.now.checkpoint, expelled={pool_id(pool(), NETWORK): 1})
     parent = replace(place.parent, recent=(*place.parent.recent[:-1], at))
-    with pytest.raises(Invalid, match="was expelled"):
+    with pytest.raises(InvalidBlockError, match="was expelled"):
         extend(place.rules, parent, place.block(pools=(sign_pool(pool()),)))
 
 
 def test_a_registration_takes_work_and_a_stale_checkpoint_none() -> None:
     place = place_of(difficulty=1 << 30)
-    with pytest.raises(Invalid, match="with less work than any ERA asks for"):
+    with pytest.raises(InvalidBlockError, match="with less work than any ERA asks for"):
         extend(place.rules, place.parent, place.block(registrations=(joins(place),)))
 
 
@@ -411,7 +411,7 @@ def test_with_three_founders_no_other_rank_is_anybodys() -> None:
     village = Village(3, LASTING)
     block = village.block(village.genesis, 1)
     header = replace(block.header, rank=3)
-    with pytest.raises(Invalid, match="rank 3 of slot 1"):
+    with pytest.raises(InvalidBlockError, match="rank 3 of slot 1"):
         extend(village.rules, village.genesis, resigned(header, header.entity, block.body))
 
 
@@ -438,7 +438,7 @@ def test_a_block_costs_no_more_checks_than_it_carries(place: Place) -> None:
         assert len(asked) == 1 + cost, name
     spam = tuple(DoubleVote(vote(place), sign_vote(vote(place, head=named(n)).vote, key(5), NETWORK)) for n in range(9))
     asked.clear()
-    with pytest.raises(Invalid):
+    with pytest.raises(InvalidBlockError):
         extend(rules, place.parent, place.block(double_votes=spam))
     assert len(asked) == 3  # the first one that is wrong ends it
 
@@ -530,7 +530,7 @@ def test_votes_of_the_hour_before_still_count_and_those_before_that_do_not() -> 
     late = village.after(part, 9, BlockBody(votes=votes[:1]))
     assert late.justified.hour == 1
     assert late.links == {(Point(0, village.genesis.id), Point(1, first.id)): frozenset(village.nodes)}
-    with pytest.raises(Invalid, match="another checkpoint"):
+    with pytest.raises(InvalidBlockError, match="another checkpoint"):
         village.after(part, 12, BlockBody(votes=votes[:1]))
 
 
@@ -560,7 +560,7 @@ def test_a_pool_leads_signs_with_its_keys_and_is_expelled_as_one() -> None:
         message = header_signable(one, NETWORK)
         return SignedHeader(one, SignatureList(mask, tuple(key(number).sign_as_is(message) for number in numbers)))
 
-    with pytest.raises(Invalid, match="proposer has not signed"):
+    with pytest.raises(InvalidBlockError, match="proposer has not signed"):
         extend(village.rules, state, Block(sign(header, 30), BlockBody()))
     led = extend(village.rules, state, Block(sign(header, 30, 31), BlockBody()))
     assert led.publishers[-1] == (slot, name)
@@ -568,7 +568,7 @@ def test_a_pool_leads_signs_with_its_keys_and_is_expelled_as_one() -> None:
     found = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 30, 31)),))
     assert village.after(led, slot + 1, found, SERVER_RANK).happened.expelled == (name,)
     half = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 31)),))
-    with pytest.raises(Invalid, match="accused has not signed"):
+    with pytest.raises(InvalidBlockError, match="accused has not signed"):
         village.after(led, slot + 1, half, SERVER_RANK)
 
 

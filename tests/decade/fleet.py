@@ -17,13 +17,14 @@ from consensus.ids import Digest, NodeId
 from consensus.reasons import Acceptance
 from consensus.replicas.deposits import Segment, show
 from node.config import Home
-from node.daemon import Daemon, build
+from node.daemon.wiring import Daemon, build
 from node.libp2p.swarm import Libp2pSwarm
 from node.log import EventLog
 from node.net.addresses import AddressBook
 from node.net.clock import SteadyClock
 from node.net.loopback import Loopback
 from node.net.multiaddrs import binary
+from node.network_spec.network_file import NetworkTerms
 from node.overlay.feeds.logs import Checked
 from node.overlay.machine import Action, Channel, Send, SetTimer
 from node.overlay.peer import Peer
@@ -33,7 +34,6 @@ from node.settings import Config
 from node.store import Store
 from node.store.files import ChunkFiles
 from node.store.replicas import ReplicaFiles
-from node.terms.network_file import NetworkTerms
 from node.wallet.vault import Secrets
 from tests.decade.chainless import without_chain
 from tests.decade.history import REPLICA_BYTES
@@ -92,9 +92,9 @@ async def _daemon(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: in
     swarm = Libp2pSwarm(identity, Loopback(port), book.locate, random.Random(identity.public))
     with (
         without_chain(),
-        patch("node.daemon.Peer", peer),
-        patch("node.daemon.SteadyClock", lambda: SteadyClock(wall=lambda: time.time_ns() // 1_000_000 - ago_ms)),
-        patch("node.daemon.ReplicaFiles", lambda folder: SeededReplicas(folder, desk.store)),
+        patch("node.daemon.wiring.Peer", peer),
+        patch("node.daemon.wiring.SteadyClock", lambda: SteadyClock(wall=lambda: time.time_ns() // 1_000_000 - ago_ms)),
+        patch("node.daemon.wiring.ReplicaFiles", lambda folder: SeededReplicas(folder, desk.store)),
     ):
         return await build(desk, terms, swarm, book, None, log)
 

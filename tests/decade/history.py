@@ -20,7 +20,7 @@ from consensus.replicas.placement import REPLICAS, REVEALED, Registrant, first_h
 from consensus.signing import KeyPair
 from node.overlay.replicas.custody import Custody, Holding
 from node.overlay.replicas.replica_frames import SignedReceipt
-from node.sessions.index import dossier
+from node.sessions.index import metadata_archive
 from node.sessions.records import Kept, Row
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Put, Store
@@ -100,10 +100,14 @@ class History:
         kept = self._records(generation, started, contents)
         opening, registry = kept.opening, self.registry[: self.size.nodes_at(number) - 1]
         placements = tuple(self._place(opening, data, registry) for data in contents)
-        sealed = dossier.seal(kept, placements, opening.session, self.owner.session_secret(generation, opening.session))
+        sealed = metadata_archive.seal(
+            kept, placements, opening.session, self.owner.session_secret(generation, opening.session)
+        )
         filed = self._place(opening, sealed, registry)
-        whole = dossier.Dossier(kept.opening_bytes, kept.manifest_bytes or b"", kept.rows, kept.heads, placements)
-        self.rows[self.me] += dossier.rows(whole, opening.session)
+        whole = metadata_archive.Dossier(
+            kept.opening_bytes, kept.manifest_bytes or b"", kept.rows, kept.heads, placements
+        )
+        self.rows[self.me] += metadata_archive.rows(whole, opening.session)
         self.rows[self.me] += [
             Put(DOSSIERS, (opening.session,), pack(filed)),
             Put(PLACEMENTS, (filed.chunk,), pack(filed)),

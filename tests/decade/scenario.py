@@ -24,15 +24,24 @@ from blake3 import blake3
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.params import LeaderRule
 from node.config import Home
-from node.daemon import Daemon, calendar_of
+from node.daemon.wiring import Daemon, calendar_of
 from node.log import EventLog
+from node.network_spec.network_file import (
+    TIMINGS,
+    BootstrapNode,
+    Carrier,
+    Genesis,
+    Mode,
+    NetworkTerms,
+    seal_terms,
+    write_file,
+)
 from node.sessions.open_home import opened
 from node.sessions.records import load
 from node.store import Store
 from node.store.files import ChunkFiles
 from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
-from node.terms.network_file import TIMINGS, BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, seal_terms, write_file
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets
 from pipeline.child import child

@@ -11,11 +11,11 @@ import trio
 
 from consensus.ids import Digest, Millis, Network, NodeId
 from node.control.client import ask
+from node.network_spec.network_file import Carrier
 from node.overlay.feeds.advert import Advert, write_advert
 from node.overlay.feeds.entries import LogEntry, LogName, seal_entry
 from node.overlay.kademlia.values import NamedValue, key_of, write
 from node.overlay.peer import DIRECTORY
-from node.terms.network_file import Carrier
 from node.testbed.devnet import Devnet, DevNode, devnet
 from tests.interop.js import JsNode, js_node
 from tests.node.net.swarms import keys_of

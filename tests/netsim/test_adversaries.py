@@ -13,7 +13,7 @@ from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
 from netsim.peers import adversaries
 from netsim.peers.adversaries import HOARD_MAX, KNOWN_MAX, Intruder, MeshSpam, Replayer, ground
-from netsim.peers.stage import Stage, stage
+from netsim.peers.setup import Stage, stage
 from netsim.scenarios import keys_of, named, recipe
 from node.overlay.feeds.logs import Learned
 from node.overlay.kademlia.routing import place

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
+from netsim.engine.fault_types import Crash, Freeze
 from netsim.engine.faults import Plan
-from netsim.engine.mishaps import Crash, Freeze
-from netsim.kinds import KINDS, Scrutiny
 from netsim.results import animation
 from netsim.results.animation import AWAY, FROZEN, UP, Animation
+from netsim.scenario_kinds import KINDS, Scrutiny
 from netsim.scenarios import named, recipe
 from node.overlay.feeds.logs import Learned
 

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from netsim.__main__ import main
-from netsim.kinds import KINDS, kind_of
 from netsim.results import batch
-from netsim.results.batch import FILE, MACHINE, Batch, SeedFailed, figures, merged, play
+from netsim.results.batch import FILE, MACHINE, Batch, SeedFailedError, figures, merged, play
+from netsim.results.batch_comparison import say, versus
 from netsim.results.comparison import leaves
-from netsim.results.versus import say, versus
+from netsim.scenario_kinds import KINDS, kind_of
 from tests.netsim.test_cli import QUICK, ROOT
 
 WORDS = ["bootstrap", *QUICK]
@@ -68,7 +68,7 @@ def test_a_seed_that_breaks_is_named_and_its_tape_is_in_its_folder(
 
 
 def test_a_run_without_a_result_fails_the_batch_with_what_it_said() -> None:
-    with pytest.raises(SeedFailed, match=r"seed 1 ended with 2: .*no scenario"):
+    with pytest.raises(SeedFailedError, match=r"seed 1 ended with 2: .*no scenario"):
         play(["nothing-like-it"], [1], 1, None, lambda _done, _of: None)
     assert main(["run", "bootstrap", "--seeds", "1", "--option", "what=1"]) in {2, 3}
 

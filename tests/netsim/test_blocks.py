@@ -20,7 +20,7 @@ from node.chain.contract_calls import (
 from node.chain.engine import Engine
 from node.chain.execution.evm import Evm
 from node.chain.execution.genesis import ChainLaw
-from node.chain.execution.verbs import of_terms
+from node.chain.execution.worker_protocol import of_terms
 from node.secp256k1 import address_of
 from node.store.chainrows import open_rows
 from tests.consensus.worlds import named

@@ -6,9 +6,9 @@ import pytest
 
 from consensus.ids import Millis
 from netsim.engine.checks import Broken, Check, Converges, FaultsTook, TimeForward, judge, running
+from netsim.engine.fault_injection import crash, step_clock
+from netsim.engine.fault_types import Crash, Cut
 from netsim.engine.faults import Plan, apply
-from netsim.engine.hazards import crash, step_clock
-from netsim.engine.mishaps import Crash, Cut
 from netsim.engine.world import World
 from node.overlay.machine import Action, Event
 from tests.netsim.toys import Puppet, Stage

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netsim.engine.hazards import crash, cut, freeze, heal, restart
+from netsim.engine.fault_injection import crash, cut, freeze, heal, restart
 from netsim.engine.links import TOR, LinkModel
-from netsim.engine.world import MachineRaised
+from netsim.engine.world import StateMachineError
 from node.overlay.machine import Channel, Drop, Failed, PeerLost, PeerUp, Received, Send
 from tests.netsim.toys import STEADY, Stage, node_id
 
@@ -103,7 +103,7 @@ def test_using_the_number_of_an_open_exchange_is_a_bug_of_the_machine() -> None:
     stage.connect(0, 1)
     stage.send(0, 1, b"", 1)
     stage.send(0, 1, b"", 1)
-    with pytest.raises(MachineRaised, match="exchange 1 is still open"):
+    with pytest.raises(StateMachineError, match="exchange 1 is still open"):
         stage.after(1)
 
 

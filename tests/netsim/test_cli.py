@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from netsim.__main__ import ORDERS, main
-from netsim.engine import tape
+from netsim.engine import replay
 from netsim.scenarios import from_file, named
 
 ROOT = Path(__file__).parent.parent.parent
@@ -169,7 +169,7 @@ def test_what_broke_is_kept_shrunk_and_breaks_again_exactly(
     assert all(one in (out / "report.md").read_text() for one in numbers["faults"])
     path = out / "bootstrap-1.tape"
     assert f"lucid-netsim replay {path}" in err
-    kept = tape.read(path, ORDERS)
+    kept = replay.read(path, ORDERS)
     assert [fault.name for fault in kept.recipe.plan.faults] == ["forever"]  # type: ignore[union-attr]
     assert main(["replay", str(path), "--json"]) == 1
     facts = json.loads(capsys.readouterr().out)

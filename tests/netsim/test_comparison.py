@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netsim.__main__ import main
-from netsim.results.comparison import NoResult, Pair, compare, read, say
-from netsim.results.versus import versus
+from netsim.results.batch_comparison import versus
+from netsim.results.comparison import InvalidResultError, Pair, compare, read, say
 
 A: dict[str, Any] = {
     "scenario": "bootstrap",
@@ -103,7 +103,7 @@ def test_swapping_the_sides_swaps_the_figures(numbers: dict[str, float]) -> None
 @pytest.mark.parametrize("text", ["[]", "{}", '{"scenario": "bootstrap", "seed": 1}', "no JSON", "\x00"])
 def test_what_is_no_result_is_refused(text: str, tmp_path: Path) -> None:
     (tmp_path / "result.json").write_text(text)
-    with pytest.raises(NoResult, match=r"result\.json is not"):
+    with pytest.raises(InvalidResultError, match=r"result\.json is not"):
         read(tmp_path)
 
 

@@ -8,12 +8,12 @@ import pytest
 
 from consensus.replicas.placement import REPLICAS
 from netsim.__main__ import BROKE, main
-from netsim.consensus.trials import stage as agreement_stage
+from netsim.consensus.scenarios import stage as agreement_stage
 from netsim.engine.checks import judge
-from netsim.engine.faults import Contradiction, Plan
-from netsim.engine.mishaps import Churn, Crash, Cut, Fault, Freeze, Gone, MissingDisk, Restart, RottenDisk
+from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Freeze, Gone, MissingDisk, Restart, RottenDisk
+from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.peers.report import LOST, result
-from netsim.peers.stage import stage as overlay_stage
+from netsim.peers.setup import stage as overlay_stage
 from netsim.replicas.census import Census
 from netsim.replicas.durability import DurabilityStage, stage
 from netsim.results.run import Run
@@ -163,7 +163,7 @@ def test_holders_that_restart_twice_a_day_still_replace_who_has_left() -> None:
 
 
 def test_disks_of_chunks_are_of_the_durability_world_alone() -> None:
-    with pytest.raises(Contradiction, match="no disks of chunks"):
+    with pytest.raises(InvalidPlanError, match="no disks of chunks"):
         recipe(named("agree-steady"), 5, 1, None, {}, Plan((MissingDisk(1, 60_000),)))
 
 

@@ -17,10 +17,10 @@ from netsim.__main__ import BROKE, HELD, main
 from netsim.engine.checks import judge
 from netsim.engine.faults import Plan
 from netsim.replicas import holder
+from netsim.replicas.adversaries import SERVED, SHOWN, THROWN, TURN_MS, Fickle, Forgetful, lot
 from netsim.replicas.census import YEAR_MS, Census, closed_form, poisson_bounds
-from netsim.replicas.durability import DurabilityStage, Senseless, stage
+from netsim.replicas.durability import DurabilityStage, InvalidOptionsError, stage
 from netsim.replicas.holder import Disk, corrupted, replica
-from netsim.replicas.liars import SERVED, SHOWN, THROWN, TURN_MS, Fickle, Forgetful, lot
 from netsim.replicas.population import MONTH_MS, PLACING_MS, exponential, lifetime_ms
 from netsim.scenarios import keys_of, named, recipe
 from node.exits import USAGE
@@ -244,13 +244,13 @@ def test_chunks_that_find_no_three_holders_break_the_run() -> None:
     ],
 )
 def test_options_that_make_no_world_are_told(options: dict[str, int]) -> None:
-    with pytest.raises(Senseless):
+    with pytest.raises(InvalidOptionsError):
         made(20, 10, **options)
 
 
 def test_a_run_that_ends_before_the_liars_can_be_found_out_is_refused() -> None:
     made(20, 2, departures=0, **TRUE)
-    with pytest.raises(Senseless, match="50 hours"):
+    with pytest.raises(InvalidOptionsError, match="50 hours"):
         made(20, 2, departures=0, liars=10)
 
 

@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netsim.engine.faults import Contradiction, Plan, apply, complaints, described, expand, parse
-from netsim.engine.mishaps import (
+from netsim.engine.fault_types import (
     KINDS,
     OF_CHUNKS,
     Churn,
@@ -24,6 +23,7 @@ from netsim.engine.mishaps import (
     Slow,
     StepClock,
 )
+from netsim.engine.faults import InvalidPlanError, Plan, apply, complaints, described, expand, parse
 from tests.examples import examples
 from tests.netsim.toys import Stage, digest_of
 
@@ -75,7 +75,7 @@ def test_a_plan_is_read_from_toml() -> None:
     ],
 )
 def test_what_is_no_plan_is_refused_with_a_sentence(text: str, sentence: str) -> None:
-    with pytest.raises(Contradiction) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         parse(text)
     assert sentence in str(caught.value)
 
@@ -111,7 +111,7 @@ def test_what_is_no_plan_is_refused_with_a_sentence(text: str, sentence: str) ->
 def test_a_contradiction_is_rejected_with_a_sentence(faults: list[Fault], sentence: str) -> None:
     assert sentence in "; ".join(complaints(Plan(tuple(faults)), NODES))
     stage = Stage(NODES)
-    with pytest.raises(Contradiction):
+    with pytest.raises(InvalidPlanError):
         apply(stage.world, Plan(tuple(faults)))
 
 

@@ -8,10 +8,10 @@ from typing import Any, Final
 import pytest
 
 from netsim.__main__ import main
-from netsim.kinds import KINDS
 from netsim.results.chart import Axis, Figure, Panel, Series, read, svg
 from netsim.results.comparison import leaves, spell
 from netsim.results.page import NAME, page, write
+from netsim.scenario_kinds import KINDS
 from netsim.scenarios import SCENARIOS
 from tests.browser import browser
 from tests.netsim.test_cli import QUICK

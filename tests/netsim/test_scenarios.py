@@ -12,15 +12,15 @@ from consensus.ids import Millis
 from netsim.__main__ import main
 from netsim.catalogue import SEEDS
 from netsim.engine.checks import Broken, judge
-from netsim.engine.faults import Contradiction, Plan
+from netsim.engine.fault_types import Crash, Cut, MassRestart, StepClock
+from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.engine.links import LOSSY
-from netsim.engine.mishaps import Crash, Cut, MassRestart, StepClock
 from netsim.engine.world import World
 from netsim.peers.desktops import HostsFound
 from netsim.peers.expectations import LinksTook, Trust
-from netsim.peers.measures import Measures
-from netsim.peers.stage import Stage, stage
-from netsim.scenarios import SCENARIOS, Unknown, from_file, named, recipe
+from netsim.peers.metrics import Measures
+from netsim.peers.setup import Stage, stage
+from netsim.scenarios import SCENARIOS, UnknownScenarioError, from_file, named, recipe
 from node.overlay.machine import Rejected
 from node.overlay.peer import Blocked, Peer
 from node.overlay.pubsub.topics import Graylisted
@@ -237,7 +237,7 @@ def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) ->
 def test_a_scenario_that_cannot_be_read_is_refused_with_a_sentence(tmp_path: Path, text: str, sentence: str) -> None:
     mine = tmp_path / "mine.toml"
     mine.write_text(text)
-    with pytest.raises((Unknown, Contradiction), match=sentence.replace("[", r"\[")):
+    with pytest.raises((UnknownScenarioError, InvalidPlanError), match=sentence.replace("[", r"\[")):
         from_file(mine)
 
 
@@ -256,10 +256,10 @@ def test_a_scenario_that_cannot_be_read_is_refused_with_a_sentence(tmp_path: Pat
 def test_what_makes_no_sense_is_refused(
     name: str, nodes: int, minutes: int | None, options: dict[str, str], sentence: str
 ) -> None:
-    with pytest.raises(Unknown, match=sentence):
+    with pytest.raises(UnknownScenarioError, match=sentence):
         recipe(named(name), nodes, 1, minutes, options, Plan())
 
 
 def test_a_plan_that_contradicts_itself_is_refused() -> None:
-    with pytest.raises(Contradiction, match="there is no node 9 among 9"):
+    with pytest.raises(InvalidPlanError, match="there is no node 9 among 9"):
         recipe(named("bootstrap"), 9, 1, None, {}, Plan((Crash(9, 1),)))

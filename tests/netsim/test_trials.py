@@ -9,12 +9,12 @@ import pytest
 
 from consensus.machine.signatory import Own
 from netsim.__main__ import BROKE, HELD, main
-from netsim.consensus import trials_report
-from netsim.consensus.trials import SITTINGS, AgreementStage, Filled, Finalises, stage
+from netsim.consensus import report
+from netsim.consensus.scenarios import SITTINGS, AgreementStage, Filled, Finalises, stage
 from netsim.engine.checks import judge
-from netsim.engine.tape import Recipe
-from netsim.law import hour_ms
-from netsim.scenarios import Unknown, named
+from netsim.engine.replay import Recipe
+from netsim.network_rules import hour_ms
+from netsim.scenarios import UnknownScenarioError, named
 
 SHORT = {"hour_slots": 10, "report_slots": 24}
 """HOURs of a third of mainnet's length, and reports of as many of them: what is judged is counted in HOURs."""
@@ -104,7 +104,7 @@ def test_where_too_many_are_dead_finality_stops_and_the_run_says_so(
     said = json.loads(capsys.readouterr().out.splitlines()[-1])
     assert said["broken"]["check"] == "Finalises"
     assert said["blocks"] > 0
-    assert "nothing became final" in trials_report.say(said)
+    assert "nothing became final" in report.say(said)
     assert [*tmp_path.iterdir()] == [tmp_path / "agree-dead-1.tape"]
 
 
@@ -124,7 +124,7 @@ def test_one_seed_is_one_trace(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_what_makes_no_world_is_told() -> None:
-    with pytest.raises(Unknown, match="an agreement takes 5 HOURs at least: --minutes 300"):
+    with pytest.raises(UnknownScenarioError, match="an agreement takes 5 HOURs at least: --minutes 300"):
         stage(Recipe("agree-steady", 1, 5, hour_ms({})))
-    with pytest.raises(Unknown, match="crooked is 100: per cent, below 100"):
+    with pytest.raises(UnknownScenarioError, match="crooked is 100: per cent, below 100"):
         stage(replace(Recipe("agree-equivocate", 1, 5, 9 * hour_ms({})), options=(("crooked", 100),)))

@@ -8,11 +8,11 @@ import pytest
 
 from consensus.blocks.actions import NewBlock
 from consensus.params import PER_MILLE, SERVER_RANK
-from netsim.consensus.society import Citizen
-from netsim.consensus.trials import stage
+from netsim.consensus.network import Citizen
+from netsim.consensus.scenarios import stage
 from netsim.engine.checks import judge
-from netsim.engine.tape import Recipe
-from netsim.law import hour_ms, law_of
+from netsim.engine.replay import Recipe
+from netsim.network_rules import hour_ms, law_of
 from netsim.rewards.economy import Economy
 from netsim.rewards.operators import Operator, Rig
 

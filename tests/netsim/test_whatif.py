@@ -16,9 +16,9 @@ from netsim.blocks import BLOCK_BYTES
 from netsim.engine.faults import Plan
 from netsim.replicas.census import YEAR_MS, closed_form
 from netsim.replicas.population import lifetime_ms
-from netsim.scenarios import SCENARIOS, Unknown, named, recipe
+from netsim.scenarios import SCENARIOS, UnknownScenarioError, named, recipe
 from netsim.whatif import WHOLE, Described, Part, assumed, example, lost_by_formula, parts, read
-from tests.netsim.test_law import network_file
+from tests.netsim.test_network_rules import network_file
 
 SMALL = "nodes = 10\nsessions = 60\ndeparture = 20\n"
 
@@ -45,7 +45,7 @@ def test_the_example_says_what_stands_for_a_line_that_is_left_out() -> None:
 def test_a_file_that_describes_no_network_is_refused_with_every_mistake(text: str, says: str, tmp_path: Path) -> None:
     file = tmp_path / "n.toml"
     file.write_text(text)
-    with pytest.raises(Unknown) as caught:
+    with pytest.raises(UnknownScenarioError) as caught:
         read(file)
     assert says in str(caught.value)
 
@@ -172,7 +172,7 @@ def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) 
     assert {"slot_ms=60000", "repair_h=48"} <= {*words["durability"]}  # a day is 48 HOURs of thirty minutes
     assert asdict(read(tmp_path / "ours.network")) == asdict(network) | {"slot_timeout_ms": 5_000}
     file.write_text("slot_s = 20\nslot_timeout_ms = 4000\n")
-    with pytest.raises(Unknown, match="six times rank_ms"):
+    with pytest.raises(UnknownScenarioError, match="six times rank_ms"):
         read(file)
     file.write_text("slot_s = 20\nslot_timeout_ms = 1500\n")
     assert assumed(read(file)) == [

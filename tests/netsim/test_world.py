@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from consensus.ids import Millis
-from netsim.engine.hazards import Crashed, crash, drift_clock, fill_disk, freeze, restart, step_clock
+from netsim.engine.fault_injection import Crashed, crash, drift_clock, fill_disk, freeze, restart, step_clock
 from netsim.engine.links import LinkModel
 from netsim.engine.nodes import Call, Make
-from netsim.engine.world import MachineRaised, Started, Stopped, World
+from netsim.engine.world import Started, StateMachineError, Stopped, World
 from node.overlay.machine import (
     Action,
     CancelTimer,
@@ -202,7 +202,7 @@ def test_a_machine_that_raises_ends_the_run_with_its_name() -> None:
     stage = Stage(3, make=Faulty)
     stage.after(10)
     stage.act(2)
-    with pytest.raises(MachineRaised, match="node 2 raised KeyError in Command: 'missing'") as caught:
+    with pytest.raises(StateMachineError, match="node 2 raised KeyError in Command: 'missing'") as caught:
         stage.after(10)
     assert (caught.value.node, caught.value.now) == (2, 10)
     assert isinstance(caught.value.__cause__, KeyError)
@@ -213,11 +213,11 @@ def test_a_machine_that_raises_at_its_start_and_a_call_that_raises_are_told_apar
         def start(self, now: Millis) -> Sequence[Action]:
             raise KeyError("missing")
 
-    with pytest.raises(MachineRaised, match=r"node 0 raised KeyError in World.start: 'missing'"):
+    with pytest.raises(StateMachineError, match=r"node 0 raised KeyError in World.start: 'missing'"):
         Stage(1, make=Stillborn)
     stage = Stage(1)
     stage.world.at(5, lambda: dict[str, int]()["nothing"])
-    with pytest.raises(MachineRaised, match=r"the simulation raised KeyError in .*lambda.*: 'nothing'") as caught:
+    with pytest.raises(StateMachineError, match=r"the simulation raised KeyError in .*lambda.*: 'nothing'") as caught:
         stage.after(10)
     assert caught.value.node == -1
 

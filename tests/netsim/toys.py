@@ -9,7 +9,7 @@ from netsim.engine.checks import Check, Converges
 from netsim.engine.faults import Plan, apply
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.nodes import Make
-from netsim.engine.tape import Recipe
+from netsim.engine.replay import Recipe
 from netsim.engine.world import World
 from node.overlay.machine import (
     Action,

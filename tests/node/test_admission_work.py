@@ -12,7 +12,7 @@ import trio.testing
 from consensus.blocks.actions import Prove
 from consensus.ids import Digest, Network, NodeId
 from consensus.members.admission import DIFFICULTY_MAX, is_proof
-from node.chain.admission_work import Admitting
+from node.chain.registration_pow import Admitting
 from node.log import EventLog
 from node.overlay.consensus.agreement import ProofFound
 from tests.system.waiting import PATIENCE_S

@@ -11,9 +11,9 @@ from consensus.signing import KeyPair
 from node.commands.again import invited
 from node.commands.recover import now
 from node.config import Home
-from node.exits import Ended, Refuted, Usage
-from node.hosting.agreements import DAY_MS, Agreements, GuestAgreement, SignedAgreement
-from node.wallet.phrase import pair
+from node.exits import CheckFailedError, CommandError, UsageError
+from node.sharing.reconnect_grants import DAY_MS, Agreements, GuestAgreement, SignedAgreement
+from node.wallet.reconnect_phrase import pair
 from pipeline.proofs.manifest import Role
 from tests.node.test_cli import Typed, home, passphrase, typed
 
@@ -60,20 +60,20 @@ def test_agreements_are_listed_and_ended_by_their_number_or_the_others_node(home
 def test_nothing_is_sent_without_the_phrase_and_a_host_that_is_meant(home: Path, tmp_path: Path) -> None:
     written = tmp_path / "phrase"
 
-    def refused(text: str, host: str = "") -> Ended:
+    def refused(text: str, host: str = "") -> CommandError:
         def ask(*_: Any) -> dict[str, Any]:
             raise AssertionError("something was sent")
 
         written.write_text(text)
-        with pytest.raises(Ended) as caught:
+        with pytest.raises(CommandError) as caught:
             invited(Namespace(again=host, passphrase_file=str(written)), Home(home), ask)
         return caught.value
 
     keep(home, "aa")
     assert "no agreement is with somebody" in str(refused(PHRASE))
     keep(home, "bb", entry=pair(KEY, PHRASE))
-    assert isinstance(refused("natag babad gutih tugad lusab"), Refuted)
-    assert isinstance(refused("correct horse battery"), Usage)
+    assert isinstance(refused("natag babad gutih tugad lusab"), CheckFailedError)
+    assert isinstance(refused("correct horse battery"), UsageError)
     keep(home, "cc", entry=pair(KEY, PHRASE))
     assert "2 agreements are with somebody" in str(refused(PHRASE))
-    assert isinstance(refused("natag babad gutih tugad lusab", "CC"), Refuted)
+    assert isinstance(refused("natag babad gutih tugad lusab", "CC"), CheckFailedError)

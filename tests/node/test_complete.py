@@ -13,7 +13,7 @@ import trio
 from consensus.records import pack, unpack
 from node.config import Home
 from node.control.server import Control, Request
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.sessions.open_home import open_store
 from node.sessions.records import Row
 from node.store import Delete, Put
@@ -77,7 +77,7 @@ async def test_export_play_and_the_api_have_the_daemon_repair_a_chunk_and_check_
     async def restore(request: Request) -> Mapping[str, Any]:
         asked.append(request.args)
         if daemon == "fails":
-            raise Unavailable("its holders are offline")
+            raise UnavailableError("its holders are offline")
         if daemon == "repairs":
             file.write_bytes(intact)
         return {"chunks": 1}

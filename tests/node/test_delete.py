@@ -10,8 +10,8 @@ import trio
 
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.sessions.deletions.deleted import DELETIONS
 from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.deletions.retention import NOTICE_MS, Retention
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import opened, recording

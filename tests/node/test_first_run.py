@@ -14,8 +14,8 @@ from node.commands.run import _say, joining
 from node.config import Home
 from node.console import Console
 from node.log import EventLog
+from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.settings import PAGE
-from node.terms.network_file import TIMINGS, Carrier, Mode
 from node.testbed.devnet import laid_out
 from node.web.accounts import Accounts
 from tests.node.web.test_process import free_port

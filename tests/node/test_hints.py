@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from node.cli import main, parser
-from node.exits import Usage
+from node.exits import UsageError
 from tests.node.hints import COMPUTED, ROOT, hints_in, source_hints
 
 TRON_ACCOUNT: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
@@ -27,8 +27,8 @@ PLACEHOLDERS: Final = {
 }
 COMPUTED_VALUES: Final = ("ab" * 32, "ab" * 20, TRON_ACCOUNT, "1")
 NOT_HINTS: Final = {
-    ("node/appliance/updates/units.py", "lucid-node update follow"): "says which command wrote a file",
-    ("node/testbed/as_user.py", f"lucid-node {COMPUTED}"): "quotes a command that failed",
+    ("node/updates/systemd_units.py", "lucid-node update follow"): "says which command wrote a file",
+    ("node/testbed/cli_runner.py", f"lucid-node {COMPUTED}"): "quotes a command that failed",
     ("node/commands/play.py", "lucid-node verify"): "names the command for the session that was just given",
     ("pipeline/video/samples.py", "lucid-node play"): "its options follow in the same sentence",
 }
@@ -47,7 +47,7 @@ def refusal(command: str) -> str:
     for value in COMPUTED_VALUES:
         try:
             PARSER.parse_args([PLACEHOLDERS.get(word, word).replace(COMPUTED, value) for word in words])
-        except Usage as error:
+        except UsageError as error:
             reason = str(error)
         except SystemExit as ended:  # --help
             return "" if ended.code == 0 else "it exits"

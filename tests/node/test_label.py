@@ -11,13 +11,13 @@ import trio
 
 from consensus.ids import Millis, SessionId
 from node.config import Home
-from node.control.annotating import Annotating
 from node.control.server import Control
+from node.sessions.index.annotation_api import Annotating
 from node.sessions.index.annotations import Annotations
 from node.sessions.open_home import OpenHome, opened
 from node.sessions.records import load_one
 from node.settings import Config
-from node.store import Delete, OnLegalHold
+from node.store import Delete, LegalHoldError
 from node.wallet.passphrases import unlock
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
 
@@ -122,7 +122,7 @@ async def test_nothing_deletes_the_chunks_of_a_session_on_hold(recorded: str, ty
         assert kept is not None
         files = [chunk.file for chunk in kept.chunks]
         for file in files:
-            with pytest.raises(OnLegalHold):
+            with pytest.raises(LegalHoldError):
                 desk.chunks.delete(file)
         await desk.store.commit([Delete("files", (file,)) for file in files])
     async with daemon(home) as desk:

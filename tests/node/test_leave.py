@@ -7,7 +7,7 @@ import pytest
 
 from node.cli import main
 from node.commands import leave
-from node.control.client import NoDaemon
+from node.control.client import NoDaemonError
 
 pytestmark = pytest.mark.component
 
@@ -23,7 +23,7 @@ BEGUN: dict[str, Any] = {
     "chunks_owed": 0,
     "replicas_owed": 0,
 }
-GONE = NoDaemon(Path("home"))
+GONE = NoDaemonError(Path("home"))
 DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarce_copies"), 0) | {"done": True}
 
 
@@ -41,7 +41,7 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
 )
 def test_it_is_said_what_others_would_lose_and_when_the_node_may_be_off(
     words: list[str],
-    standing: list[dict[str, Any] | NoDaemon],
+    standing: list[dict[str, Any] | NoDaemonError],
     code: int,
     said: str,
     monkeypatch: pytest.MonkeyPatch,
@@ -54,7 +54,7 @@ def test_it_is_said_what_others_would_lose_and_when_the_node_may_be_off(
 
     def ask(*_: object) -> dict[str, Any]:
         answer = next(answers)
-        if isinstance(answer, NoDaemon):
+        if isinstance(answer, NoDaemonError):
             raise answer
         return answer
 

@@ -7,8 +7,8 @@ import pytest
 
 from node import mounts
 from node.config import Home
-from node.control.ledger import HomeLedger
 from node.sessions.open_home import folder_of
+from node.sessions.recorder_api import HomeLedger
 from pipeline.proofs.manifest import sign
 from tests.node.test_cli import Typed, home, passphrase, typed
 from tests.pipeline.sessions import small

@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 
 from consensus.ids import NO_NETWORK
-from node.carrier import onion_keys
 from node.cli import main
 from node.config import Home
 from node.net.multiaddrs import written_out
-from node.terms.joined import joined
-from node.terms.network_file import PayingTerms, seal_terms, write_file
+from node.network_spec.membership import joined
+from node.network_spec.network_file import PayingTerms, seal_terms, write_file
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
+from node.transport_setup import onion_keys
 from node.wallet.eras import EraKeyFiles
 from node.wallet.vault import open_vault
-from tests.node.test_network_file import PAYOUTS
+from tests.node.network_spec.test_network_file import PAYOUTS
 
 pytestmark = pytest.mark.component
 

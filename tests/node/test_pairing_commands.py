@@ -10,7 +10,7 @@ import pytest
 from consensus.ids import Millis, NodeId
 from node.cli import main
 from node.config import Home
-from node.terms.joined import joined
+from node.network_spec.membership import joined
 from node.wallet.pairing import CODE_LETTERS, Offer, new_code, seal
 from node.wallet.passphrases import unlock
 from tests.node.test_network_commands import Typed, typed

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from consensus.records import pack
-from node.exits import Usage
+from node.exits import UsageError
 from node.wallet import passphrases, vault
 from node.wallet.passphrases import from_file, new_passphrase, open_data, open_typed, passphrase_of
-from node.wallet.vault import Secrets, WrongPassphrase, close
+from node.wallet.vault import Secrets, WrongPassphraseError, close
 
 PHRASE = "Grüße vom Pferd"
 SAVED = {
@@ -72,7 +72,7 @@ def test_it_opens_for_who_lost_the_file_and_knows_the_passphrase(
     old = close(secrets, SAVED[form].split(b"\n", 1)[0].rstrip(b"\r"))
     assert open_data(old, None, "a vault") == secrets
     monkeypatch.setattr(passphrases.getpass, "getpass", lambda _question: "Grüße vom Esel")  # type: ignore[attr-defined]
-    with pytest.raises(WrongPassphrase):
+    with pytest.raises(WrongPassphraseError):
         open_data(old, None, "a vault")
 
 
@@ -98,9 +98,9 @@ def test_a_passphrase_from_a_pipe_can_be_asked_for_twice(tmp_path: Path) -> None
 )  # fmt: skip
 def test_a_file_without_a_passphrase_is_named(data: bytes, part: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(data)
-    with pytest.raises(Usage, match=part):
+    with pytest.raises(UsageError, match=part):
         from_file(str(tmp_path / "file"))
-    with pytest.raises(Usage, match="is a folder"):
+    with pytest.raises(UsageError, match="is a folder"):
         from_file(str(tmp_path))
 
 
@@ -108,7 +108,7 @@ def test_a_passphrase_that_was_typed_on_a_page_opens_an_export_and_no_file_takes
     closed = close(secrets, PHRASE.encode())
     assert open_typed(closed, f" {PHRASE}\u00a0") == (PHRASE.encode(), secrets)
     assert open_typed(close(secrets, None), "whatever") == (None, secrets)
-    with pytest.raises(WrongPassphrase):
+    with pytest.raises(WrongPassphraseError):
         open_typed(closed, "another one")
-    with pytest.raises(Usage, match="3072 MB of memory"):
+    with pytest.raises(UsageError, match="3072 MB of memory"):
         open_typed(pack(replace(vault._parse(closed), memory=3 << 30)), PHRASE)

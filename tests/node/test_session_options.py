@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.cli import parser
-from node.exits import Usage
+from node.exits import UsageError
 from tests.node.test_cli import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]
@@ -31,7 +31,7 @@ def test_screen_options_are_refused_for_a_file(home: Path, typed: Typed, passphr
     ],
 )
 def test_a_value_that_cannot_be_obeyed_is_refused(words: list[str]) -> None:
-    with pytest.raises(Usage, match=words[1]):
+    with pytest.raises(UsageError, match=words[1]):
         parser().parse_args(words)
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.config import Home
-from node.exits import Usage
+from node.exits import UsageError
 from node.settings import TEMPLATE, Config, written
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
@@ -84,7 +84,7 @@ def test_how_many_blocks_are_kept(settings: str, blocks: int, tmp_path: Path) ->
     ],
 )  # fmt: skip
 def test_what_cannot_be_is_named_with_its_line(data: bytes | str, parts: list[str], tmp_path: Path) -> None:
-    with pytest.raises(Usage) as refused:
+    with pytest.raises(UsageError) as refused:
         read(tmp_path, data)
     assert [part for part in parts if part not in str(refused.value)] == [], str(refused.value)
 

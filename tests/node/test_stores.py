@@ -34,7 +34,7 @@ def test_a_home_whose_records_went_to_a_cluster_is_used_as_before(url: str, type
 def test_a_recording_waits_for_a_cluster_that_is_away(
     typed: Typed, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.control.ledger.PATIENCE_S", 0.0)
+    monkeypatch.setattr("node.sessions.recorder_api.PATIENCE_S", 0.0)
     with mongod.servers() as made:
         url = made.replica_set("rs", range(mongod.PORT, mongod.PORT + 1)).format("lucid")
         assert typed("store", "move", "--to", url)[0] == 0

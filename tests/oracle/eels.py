@@ -18,7 +18,7 @@ from eth_utils.exceptions import ValidationError
 from rlp.exceptions import RLPException
 
 from consensus.ids import Address, Digest
-from node.chain.execution.evm import Attributes, Evm, Executed, InvalidPayload
+from node.chain.execution.evm import Attributes, Evm, Executed, InvalidPayloadError
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, ChainLaw, GenesisAccount
 from tests.vectors.payloads import Recorded
 
@@ -134,7 +134,7 @@ class Comparison:
         try:
             if self._node.execute(self.head, attributes, payload) != done:
                 raise Disagreement(f"block {done.number} is another one when it is executed than when it is built")
-        except InvalidPayload as error:
+        except InvalidPayloadError as error:
             raise Disagreement(f"block {done.number} cannot be executed as it was built: {error}") from error
         left_out = _left_out(payload, offered)
         self._oracle.agree(payload, [(place, data) for place, data in left_out if not self._is_against_our_rules(data)])
@@ -147,7 +147,7 @@ class Comparison:
         """Whether Ethereum would have it and this chain would not."""
         try:
             self.builder._check(PragueTransactionBuilder().decode(data))
-        except InvalidPayload:
+        except InvalidPayloadError:
             return True
         except (ValidationError, RLPException, PyEVMError, ValueError, TypeError):
             return False

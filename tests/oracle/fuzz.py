@@ -5,7 +5,7 @@ from random import Random
 from typing import Any, Final
 
 from consensus.ids import Address, Digest
-from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayload, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import GenesisAccount
 from tests.contracts.world import BEGAN, LAW, SLOT_S
 from tests.oracle.bytecode import INITCODE_BYTES_MAX, Bytecode
@@ -26,7 +26,7 @@ class Lawless(Allotted):
 
     def _check(self, one: Any) -> None:
         if not one.to and len(one.data) > INITCODE_BYTES_MAX:  # which py-evm would see once the nonce is gone
-            raise InvalidPayload("a creation with more code than it may have")
+            raise InvalidPayloadError("a creation with more code than it may have")
 
 
 def calls(oracle: Oracle, seed: int, blocks: int, size: int) -> Tally:

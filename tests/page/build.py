@@ -17,7 +17,7 @@ from consensus.blocks.finality import Vote
 from consensus.history.proof import TrustPoint
 from consensus.records import Between, Most
 from node.chain.evidence import AnchorEvidence
-from node.terms.network_file import Genesis
+from node.network_spec.network_file import Genesis
 from pipeline.proofs.deletion import Deletion
 from pipeline.proofs.handover import Handover
 from pipeline.proofs.manifest import Head, Listing, Manifest, Opening, Signed

@@ -13,16 +13,16 @@ from typing import Any
 
 import pytest
 
-from consensus.encoding import Malformed, Value, decode, encode
-from consensus.history.proof import HEADER_ALONE, ProofWrong, TrustPoint, check, read_proof
+from consensus.encoding import MalformedError, Value, decode, encode
+from consensus.history.proof import HEADER_ALONE, InvalidProofError, TrustPoint, check, read_proof
 from consensus.ids import Millis
 from consensus.records import unpack
 from consensus.signing import KeyPair, verify_as_is
 from node.config import Home
-from node.hosting.policy import in_words
+from node.network_spec.membership import load
+from node.network_spec.network_file import qr_text, read_file
 from node.sessions.verification import verified
-from node.terms.joined import load
-from node.terms.network_file import qr_text, read_file
+from node.sharing.policy import in_words
 from pipeline.proofs.archive import ANCHORS, DELETION, HANDOVER, RECORDS, VERSION_NAME, entries, layout
 from pipeline.proofs.deletion import Cause, Deletion, sign_deletion
 from pipeline.proofs.manifest import Participant, Role, consent, identity
@@ -221,7 +221,7 @@ def shown(proof: bytes, trust: TrustPoint) -> list[str] | str:
     """What the program says that a proof shows, or what is wrong with it."""
     try:
         return [*check(read_proof(proof), trust, verify_as_is).proven]
-    except (Malformed, ProofWrong) as error:
+    except (MalformedError, InvalidProofError) as error:
         return str(error)
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from pipeline.proofs.archive import Entry, end, entries, header, padding
 from tests.pipeline.sessions import archived, small
 
@@ -45,7 +45,7 @@ def test_tarfile_reads_a_bundle() -> None:
 
 def test_a_file_that_ends_early_is_told_with_what_is_there() -> None:
     data = header("chunks/video-00000000.sealed", 2000) + bytes(700)
-    with pytest.raises(Malformed, match=r"ends inside chunks/video-00000000.sealed: 700 of its 2000 bytes"):
+    with pytest.raises(MalformedError, match=r"ends inside chunks/video-00000000.sealed: 700 of its 2000 bytes"):
         list(entries(memoryview(data)))
 
 
@@ -53,5 +53,5 @@ def test_a_file_that_ends_early_is_told_with_what_is_there() -> None:
 def test_bytes_that_are_no_archive_are_malformed_and_nothing_else(data: bytes) -> None:
     for prefix in (b"", header("a", 3) + b"abc" + padding(3)):
         if data != end():
-            with pytest.raises(Malformed):
+            with pytest.raises(MalformedError):
                 list[Entry](entries(memoryview(prefix + data)))

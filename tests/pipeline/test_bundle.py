@@ -13,7 +13,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
@@ -90,7 +90,7 @@ def test_every_flipped_byte_of_a_bundle_is_a_fault_and_those_in_a_chunk_name_it(
             if contents[at] in names:
                 assert [fault.chunk for fault in faults] == [names[contents[at]]], at
         else:  # the container's own; `verify_bundle` makes a fault of it, as the tests below show
-            with pytest.raises(Malformed):
+            with pytest.raises(MalformedError):
                 list(entries(memoryview(changed)))
         changed[at] ^= bit
     assert judged(changed).valid

@@ -16,16 +16,16 @@ from consensus.ids import Millis
 from pipeline.sources.capture import (
     LAST_MS,
     START_MS,
-    CaptureLost,
+    CaptureLostError,
     Limits,
-    NoEncoder,
+    NoEncoderError,
     Steering,
     Viewing,
     capture,
     probe,
     screen_size,
 )
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import frame
@@ -211,7 +211,7 @@ async def test_a_process_that_keeps_failing_ends_the_capture_after_telling_the_g
     send, receive = trio.open_memory_channel[Piece](10)
     now, stop = (lambda: Millis(0)), trio.Event()
     start = partial(capture, send, display=":7", encoder=ENCODERS[0], now=now, stop=stop, limits=Limits(failing_s=0.3))
-    with trio.fail_after(LIMIT_S), pytest.raises(CaptureLost, match=r"picture of :7 .* status 1: no codec"):
+    with trio.fail_after(LIMIT_S), pytest.raises(CaptureLostError, match=r"picture of :7 .* status 1: no codec"):
         await start()
     gap = receive.receive_nowait()
     assert isinstance(gap, Gap)
@@ -240,13 +240,13 @@ out(head, picture(1))
 while True:
     out(lost("its server has gone")); time.sleep(0.02)
 """)
-    with pytest.RaisesGroup(pytest.RaisesExc(CaptureLost, match="its server has gone")):
+    with pytest.RaisesGroup(pytest.RaisesExc(CaptureLostError, match="its server has gone")):
         await record(2, Limits(away_s=0.2))
 
 
 async def test_a_display_that_is_not_there_to_begin_with_is_told_at_once(fake: Fake) -> None:
     fake("out(lost('it belongs to a Wayland session')); until_stopped()")
-    with pytest.RaisesGroup(pytest.RaisesExc(NoDisplay, match="Wayland"), flatten_subgroups=True):
+    with pytest.RaisesGroup(pytest.RaisesExc(NoDisplayError, match="Wayland"), flatten_subgroups=True):
         await record(1)
 
 
@@ -305,20 +305,20 @@ if "h264_vaapi" not in sys.argv:
     sys.exit("noise\\nno such device\\n")
 """)
     assert (await probe()).name == "h264_vaapi"
-    with pytest.raises(NoEncoder, match="h264_nvenc: no such device"):
+    with pytest.raises(NoEncoderError, match="h264_nvenc: no such device"):
         await probe(["h264_nvenc"])
-    with pytest.raises(NoEncoder, match="there is no encoder 'divx': choose one of libx264"):
+    with pytest.raises(NoEncoderError, match="there is no encoder 'divx': choose one of libx264"):
         await probe(["divx"])
 
 
 async def test_a_screen_that_cannot_be_seen_is_refused_in_its_own_words(fake: Fake) -> None:
     fake("sys.exit(':7 has colours of 30 bits') if '--monitor=' in sys.argv else print('[640, 480]')")
     assert await screen_size(":7") == (640, 480)
-    with pytest.raises(NoDisplay, match=r"^:7 has colours of 30 bits$"):
+    with pytest.raises(NoDisplayError, match=r"^:7 has colours of 30 bits$"):
         await screen_size(":7", Viewing())
 
 
 async def test_a_missing_setpriv_names_its_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(NoEncoder, match="setpriv is not installed: apt-get install util-linux"):
+    with pytest.raises(NoEncoderError, match="setpriv is not installed: apt-get install util-linux"):
         await probe()

@@ -11,7 +11,7 @@ from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from pipeline.sealing.chunk import Bounds, Cutter, compress, decompress
 from pipeline.sealing.sealed_file import PLAIN_BYTES_MAX
 from pipeline.stream import Stream
@@ -229,7 +229,7 @@ def test_large_video_is_compressed_only_when_probes_gain() -> None:
     ],
 )
 def test_what_is_not_one_frame_of_that_length_is_malformed(packed: bytes, size: int) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         decompress(packed, size)
 
 
@@ -239,7 +239,7 @@ def test_a_frame_that_lies_about_its_length_is_malformed_and_never_inflates_past
     for size in (99_999, 100_001, 70_000, 200_000):
         packed[5:9] = size.to_bytes(4, "little")
         assert zstandard.get_frame_parameters(bytes(packed)).content_size == size
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             decompress(bytes(packed), size)
 
 
@@ -252,6 +252,6 @@ def test_damaged_frames_give_the_length_asked_for_or_are_malformed() -> None:
         packed[rng.randrange(len(packed))] ^= 1 << rng.randrange(8)
         try:
             opened += len(decompress(bytes(packed), 3000)) == 3000
-        except Malformed:
+        except MalformedError:
             continue
     assert 0 < opened < 2000  # a frame has no checksum: the AEAD around it is what authenticates

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
@@ -68,7 +68,7 @@ def test_the_signers_own_is_believed_and_told() -> None:
     ],
 )
 def test_anybody_elses_is_a_fault(signed: bytes, reason: str) -> None:
-    with pytest.raises(Malformed, match=reason):
+    with pytest.raises(MalformedError, match=reason):
         checked_deletion(signed, OPENING, MANIFEST)
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), signed)
     assert ([fault.part for fault in verdict.faults], verdict.deletion) == (["deletion"], None)
@@ -79,7 +79,7 @@ def test_anybody_elses_is_a_fault(signed: bytes, reason: str) -> None:
 def test_a_changed_byte_is_malformed_or_unsigned(at: int, by: int) -> None:
     changed = bytearray(SIGNED)
     changed[at] ^= by
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         checked_deletion(bytes(changed), OPENING, MANIFEST)
 
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from pipeline.child import child
-from pipeline.sources.desktop import NoDisplay, virtual_display
+from pipeline.sources.desktop import NoDisplayError, virtual_display
 from pipeline.sources.display import screen_size
 
 LIMIT_S = 20
@@ -26,7 +26,7 @@ async def test_a_desktop_is_reachable_by_us_alone_and_leaves_nothing_behind(monk
             assert door.exists()
             with monkeypatch.context() as stranger:
                 stranger.setenv("XAUTHORITY", os.devnull)
-                with pytest.raises(NoDisplay, match=f"display {first} cannot be opened"):
+                with pytest.raises(NoDisplayError, match=f"display {first} cannot be opened"):
                     await trio.to_thread.run_sync(screen_size, first)
             with trio.socket.socket() as plain, pytest.raises(ConnectionRefusedError):
                 await plain.connect(("127.0.0.1", 6000 + int(first[1:])))
@@ -36,7 +36,7 @@ async def test_a_desktop_is_reachable_by_us_alone_and_leaves_nothing_behind(monk
 
 @pytest.mark.component
 async def test_a_server_that_does_not_start_says_why() -> None:
-    with pytest.raises(NoDisplay, match="Xvfb did not start: Unrecognized option: -nonsense"):
+    with pytest.raises(NoDisplayError, match="Xvfb did not start: Unrecognized option: -nonsense"):
         async with virtual_display(320, 240, options=["-nonsense"]):
             pytest.fail("no desktop should open")
 
@@ -44,7 +44,7 @@ async def test_a_server_that_does_not_start_says_why() -> None:
 @pytest.mark.component
 async def test_a_missing_server_names_its_package(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(NoDisplay, match="Xvfb is not installed: apt-get install xvfb"):
+    with pytest.raises(NoDisplayError, match="Xvfb is not installed: apt-get install xvfb"):
         async with virtual_display(320, 240):
             pytest.fail("no desktop should open")
 

@@ -16,7 +16,7 @@ from pipeline.sources.display import (
     FAMILY_LOCAL,
     FAMILY_WILD,
     AuthEntry,
-    NoDisplay,
+    NoDisplayError,
     cookie,
     entries,
     open_display,
@@ -91,7 +91,7 @@ def test_a_file_comes_back_from_its_entries() -> None:
 
 @pytest.mark.parametrize("name", ["desk.example:0", "192.168.1.7:0", "tcp/desk:0", "0", "", ":x", "/tmp/x:0"])
 def test_a_display_elsewhere_is_not_asked(name: str) -> None:
-    with pytest.raises(NoDisplay, match="is no display of this machine"):
+    with pytest.raises(NoDisplayError, match="is no display of this machine"):
         open_display(name)
 
 
@@ -138,6 +138,6 @@ async def test_a_key_under_the_former_name_of_the_machine_is_named(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     with pytest.raises(
-        NoDisplay, match=r"under this machine's former name former-name; log in again, or type xauth add"
+        NoDisplayError, match=r"under this machine's former name former-name; log in again, or type xauth add"
     ):
         await _opened(monkeypatch, tmp_path, [FORMER], [FORMER])

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideo, Splitter, epochs
+from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError, Splitter, epochs
 
 
 def box(name: bytes, body: bytes = b"", *, long: bool = False) -> bytes:
@@ -58,7 +58,7 @@ def test_no_byte_is_lost_whatever_they_are(data: st.DataObject, garbage: bytes) 
         for portion in [*fed, b""]:
             try:
                 pieces += splitter.feed(portion)
-            except MalformedVideo:
+            except MalformedVideoError:
                 refused = True
         return pieces, splitter.finish(), refused
 
@@ -84,7 +84,7 @@ def test_garbage_is_refused_after_what_was_complete(garbage: bytes) -> None:
     good = box(b"ftyp") + box(b"moov") + box(b"moof") + box(b"mdat", b"frame")
     splitter = Splitter()
     assert splitter.feed(good + garbage) == [good]
-    with pytest.raises(MalformedVideo):
+    with pytest.raises(MalformedVideoError):
         splitter.feed(b"")
     assert splitter.finish() == garbage
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.records import pack
 from pipeline.proofs.manifest import GapNote
@@ -245,6 +245,6 @@ def test_journals_are_found_by_stream_and_index_and_other_names_are_refused() ->
         ):
             file = where / f"{name}.journal"
             file.touch()
-            with pytest.raises(Malformed, match="is not the name of a journal"):
+            with pytest.raises(MalformedError, match="is not the name of a journal"):
                 find(where)
             file.unlink()

@@ -5,7 +5,7 @@ from dataclasses import fields, replace
 
 import pytest
 
-from consensus.encoding import Malformed, Value, decode
+from consensus.encoding import MalformedError, Value, decode
 from consensus.ids import Network
 from consensus.records import pack, unpack
 from pipeline.proofs.manifest import (
@@ -37,9 +37,9 @@ def test_records_come_back_from_their_bytes_and_from_no_others(
     kind, data = type(record), pack(record)
     assert unpack(kind, data) == record
     for cut in range(len(data)):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             unpack(kind, data[:cut])
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         unpack(kind, data + b"\0")
 
 
@@ -78,7 +78,7 @@ def test_order_is_by_stream_and_index_and_heads_are_one_array() -> None:
     assert unpack_heads([]) == ()
     values: list[Value] = [None, 1, b"", {}, [1], [None], [pack_heads(signed)]]
     for value in values:
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             unpack_heads(value)
     assert unpack_heads(decode(pack_heads(signed))) == tuple(signed)
 
@@ -94,5 +94,5 @@ def test_the_rendering_is_json_with_every_field_and_bytes_in_hex() -> None:
 def test_an_opening_is_read_from_signed_bytes_only() -> None:
     signed = sign(MADE.opening, MADE.terms.identity, MADE.opening.network)
     assert open_opening(unpack(Signed, pack(signed))) == MADE.opening
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         open_opening(replace(signed, body=pack(MADE.manifest)))

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipeline.sources.messages import Flag, Inbox, MessageKind, ScreenMessage
-from pipeline.video.fmp4 import MalformedVideo
+from pipeline.video.fmp4 import MalformedVideoError
 
 messages = st.lists(
     st.builds(
@@ -37,10 +37,10 @@ def test_other_bytes_are_malformed_and_nothing_else(portions: list[bytes]) -> No
     for portion in portions:
         try:
             list(inbox.feed(portion))
-        except MalformedVideo:
+        except MalformedVideoError:
             return
 
 
 def test_a_claim_of_gigabytes_is_refused_before_they_are_waited_for() -> None:
-    with pytest.raises(MalformedVideo):
+    with pytest.raises(MalformedVideoError):
         list(Inbox().feed(b"\2\0" + bytes(8) + b"\xff\xff\xff\xff"))

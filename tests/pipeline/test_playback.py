@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.video.fmp4 import MalformedVideo
+from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import Take, join_epochs, movie, seekable
 from pipeline.video.samples import SAMPLES_MAX
 from tests.pipeline.films import SETS, Shown, encoded, picture, recorded, since_opening, tone, tracks
@@ -115,7 +115,7 @@ def test_bytes_that_are_no_video_are_malformed_and_nothing_else(data: bytes) -> 
     for prefix in (b"", recorded({0: b"Ka"}), recorded({}) * 2, encoded(1000, 9, [b"K"])):
         try:
             film(prefix + data)
-        except MalformedVideo:
+        except MalformedVideoError:
             continue
 
 
@@ -125,7 +125,7 @@ def test_damage_to_a_box_is_malformed_and_nothing_else(at: int, change: int, les
     data[at % len(data)] ^= change
     try:
         film(bytes(data[: len(data) - less]), {0: 2**40})
-    except MalformedVideo:
+    except MalformedVideoError:
         return
 
 
@@ -134,7 +134,7 @@ def test_a_box_that_claims_more_than_there_can_be_is_refused_at_once() -> None:
     at = whole.index(b"trun") + 4
     for flags in (b"\0\0\0\1", b"\0\0\2\5"):
         claim = flags + (SAMPLES_MAX + 1).to_bytes(4, "big")
-        with pytest.raises(MalformedVideo):
+        with pytest.raises(MalformedVideoError):
             film(whole[:at] + claim + whole[at + 8 :])
 
 
@@ -152,7 +152,7 @@ def test_a_clip_that_starts_while_a_keyframe_is_shown_is_copied() -> None:
     assert [data for _, data in part(5100, 6600)] == [b"5500", b"5750", b"6000", b"6250", b"6500", b"6750", b"7000"]
     assert part(0, 1) == [(0, b"K500")]
     assert len(part(0, 99_000)) == 34
-    with pytest.raises(MalformedVideo, match="ends before"):
+    with pytest.raises(MalformedVideoError, match="ends before"):
         part(9000, 10_000)
 
 
@@ -269,7 +269,7 @@ def test_any_part_plays_of_a_recording_that_outgrows_the_index(monkeypatch: pyte
         span for span, one in zip(spans, expected, strict=True) if b"".join(movie(takes, (), span).parts) != one
     ] == []
     for span in (None, (10_200, 20_000)):
-        with pytest.raises(MalformedVideo, match=r"more than 250 frames.*--from and --to"):
+        with pytest.raises(MalformedVideoError, match=r"more than 250 frames.*--from and --to"):
             movie(takes, (), span)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis
 from consensus.signing import KeyPair
 from pipeline.proofs.bundle import verify, verify_bundle
@@ -96,7 +96,7 @@ def test_damaged_bytes_of_a_policy_are_never_more_than_malformed() -> None:
         text = [
             replace(one, what=one.what[: rng.randrange(12, 60)]) for one in policy_incidents(bytes(changed), NOTE.at)
         ]
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             checked_policy(bytes(changed), OPENING.policy, OPENING.identity, OPENING.network)
-        with suppress(Malformed):
+        with suppress(MalformedError):
             spelled_policy(text)

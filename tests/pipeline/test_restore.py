@@ -7,11 +7,11 @@ from functools import partial
 import pytest
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from pipeline.proofs.manifest import Chunk
-from pipeline.sealing.restore import Damaged, stream_bytes
-from pipeline.sealing.seal import SessionKeys, Unauthentic, open_sealed
+from pipeline.sealing.restore import DamagedChunkError, stream_bytes
+from pipeline.sealing.seal import ChunkAuthenticationError, SessionKeys, open_sealed
 from pipeline.sealing.sealed_file import Flags
 from pipeline.stream import Stream
 from tests.pipeline.sessions import BOTH, Made, keys, replaced, seal, seed, small, terms
@@ -33,7 +33,7 @@ def test_each_stream_comes_back_chunk_by_chunk() -> None:
 
 @pytest.mark.parametrize("secret", [seed("another"), bytes(32), MADE.terms.secret[::-1]])
 def test_a_wrong_secret_opens_nothing(secret: bytes) -> None:
-    with pytest.raises(Damaged, match="video/0 cannot be played: it was sealed under another session's key"):
+    with pytest.raises(DamagedChunkError, match="video/0 cannot be played: it was sealed under another session's key"):
         played(MADE, Stream.VIDEO, secret)
 
 
@@ -71,7 +71,7 @@ def flip(at: int, data: bytes) -> bytes:
     ],
 )
 def test_damage_names_the_chunk(damage: Callable[[Made], Made], name: str, reason: str) -> None:
-    with pytest.raises(Damaged, match=reason) as caught:
+    with pytest.raises(DamagedChunkError, match=reason) as caught:
         played(damage(MADE), Stream.VIDEO)
     assert caught.value.chunk == name
 
@@ -80,13 +80,13 @@ def test_bytes_that_are_not_the_listed_ones_give_nothing_out() -> None:
     files = dict(MADE.files)
     first = MADE.chunks[0]
     files[first.file] = flip(200, files[first.file])
-    with pytest.raises(Damaged, match="video/0 cannot be played: its bytes are not those that were sealed"):
+    with pytest.raises(DamagedChunkError, match="video/0 cannot be played: its bytes are not those that were sealed"):
         played(replace(MADE, files=files), Stream.VIDEO)
 
 
 def test_a_stream_without_chunks_is_not_an_empty_stream() -> None:
     made = small()
-    with pytest.raises(Damaged, match="audit/0"):
+    with pytest.raises(DamagedChunkError, match="audit/0"):
         played(replace(made, chunks=made.chunks[:3]), Stream.AUDIT, made.terms.secret)
 
 
@@ -98,10 +98,10 @@ def test_a_chunk_opens_under_its_own_key_only() -> None:
     assert open_sealed(right.chunk(Stream.AUDIT, 0).key, sealed)[1] == PLAIN[Stream.AUDIT][0]
     other = SessionKeys(right.network, SessionId(bytes(32)), right.secret)
     for key in (right.chunk(Stream.AUDIT, 1), right.chunk(Stream.VIDEO, 0), other.chunk(Stream.AUDIT, 0)):
-        with pytest.raises(Unauthentic):
+        with pytest.raises(ChunkAuthenticationError):
             open_sealed(key.key, sealed)
     for at in range(len(sealed)):
-        with pytest.raises((Unauthentic, Malformed)):
+        with pytest.raises((ChunkAuthenticationError, MalformedError)):
             open_sealed(right.chunk(Stream.AUDIT, 0).key, flip(at, sealed))
 
 
@@ -112,6 +112,6 @@ def test_damage_stops_the_stream_before_the_chunk_and_not_before_the_stream() ->
     def read(chunk: Chunk) -> bytes:
         return bad.files[chunk.file]
 
-    with pytest.raises(Damaged, match="video/1"):
+    with pytest.raises(DamagedChunkError, match="video/1"):
         given.extend(stream_bytes(bad.opening, bad.chunks, Stream.VIDEO, bad.terms.secret, read))
     assert given == PLAIN[Stream.VIDEO][:1]

@@ -10,12 +10,12 @@ import av
 import pytest
 
 from pipeline.sources import screen
-from pipeline.sources.display import NoDisplay
+from pipeline.sources.display import NoDisplayError
 from pipeline.sources.encoders import ENCODERS
 from pipeline.sources.messages import Flag, MessageKind, ScreenMessage
+from pipeline.sources.redaction import Hidden
 from pipeline.sources.screen import Camera
-from pipeline.sources.shield import Hidden
-from pipeline.sources.viewport import Area, NoServer, Portion
+from pipeline.sources.viewport import Area, NoXServerError, Portion
 from pipeline.video.boxes import STILL_MS
 
 BOOTED, INTERVAL = 1_000_000, 50
@@ -69,7 +69,7 @@ class World:
 class Screen:
     def __init__(self, world: World) -> None:
         if world.away:
-            raise NoServer(world.away)
+            raise NoXServerError(world.away)
         self.world = world
         world.opened += 1
 
@@ -78,7 +78,7 @@ class Screen:
 
     def area(self) -> Area:
         if self.world.away:
-            raise NoServer("the server has gone")
+            raise NoXServerError("the server has gone")
         return self.world.area
 
     def changed(self) -> bool:
@@ -235,9 +235,9 @@ def test_a_display_that_was_never_there_is_told_and_no_picture(played: Callable[
     world = played(3_000, away="connection refused")
     assert set(losses(world)) == {"connection refused"}
     assert pictures(world) == []
-    assert issubclass(NoServer, NoDisplay)
+    assert issubclass(NoXServerError, NoDisplayError)
 
 
 def test_a_wayland_session_is_refused_where_something_has_to_be_covered() -> None:
-    with pytest.raises(NoDisplay, match="nothing can be covered on wayland-0"):
+    with pytest.raises(NoDisplayError, match="nothing can be covered on wayland-0"):
         screen.opened("wayland-0", Portion(), Hidden(windows=("x",)))

@@ -13,7 +13,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Network, SessionId
 from consensus.merkle import segment_root
 from pipeline.sealing.chunk import Plain
@@ -21,9 +21,9 @@ from pipeline.sealing.seal import (
     OVERHEAD,
     PIECE_BYTES,
     TAG_BYTES,
+    ChunkAuthenticationError,
     ChunkKey,
     SessionKeys,
-    Unauthentic,
     decrypt,
     encrypt_into,
     expand,
@@ -109,15 +109,15 @@ def test_xchacha_is_libsodiums_both_ways(key: bytes, nonce: bytes, associated: b
     assert decrypt(key, nonce, memoryview(theirs), associated) == plain
     flipped = bytearray(theirs)
     flipped[data.draw(st.integers(0, len(theirs) - 1))] ^= 1 << data.draw(st.integers(0, 7))
-    with pytest.raises(Unauthentic):
+    with pytest.raises(ChunkAuthenticationError):
         decrypt(key, nonce, bytes(flipped), associated)
-    with pytest.raises(Unauthentic):
+    with pytest.raises(ChunkAuthenticationError):
         decrypt(key, nonce, bytes(out), associated + b"\x00")
 
 
 @pytest.mark.parametrize("size", [0, 1, TAG_BYTES - 1])
 def test_what_is_shorter_than_a_tag_is_unauthentic(size: int) -> None:
-    with pytest.raises(Unauthentic):
+    with pytest.raises(ChunkAuthenticationError):
         decrypt(bytes(32), bytes(24), bytes(size), b"")
 
 
@@ -173,7 +173,7 @@ def refused(key: bytes, data: bytes) -> bool:
     """Whether the chunk does not open, for one of the two reasons that there are."""
     try:
         open_sealed(key, data)
-    except (Malformed, Unauthentic):
+    except (MalformedError, ChunkAuthenticationError):
         return True
     return False
 
@@ -224,7 +224,7 @@ def test_a_payload_that_its_own_key_holder_forged_is_malformed() -> None:
         (frame(b"") + b"hidden", 0),
         (frame(b"a"), 1),
     ):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             open_sealed(key, by_hand(KEYS, Stream.AUDIT, 0, payload, 0, 0, plain))
     assert open_sealed(key, by_hand(KEYS, Stream.AUDIT, 0, frame(bytes(5000)), 0, 0, 5000))[1] == bytes(5000)
 
@@ -238,9 +238,9 @@ def test_a_chunk_opens_under_no_other_places_or_sessions_key() -> None:
         replace(KEYS, session=SessionId(b"\x04" * 32)).chunk(Stream.VIDEO, 5),
     ]
     for key in others:
-        with pytest.raises(Unauthentic):
+        with pytest.raises(ChunkAuthenticationError):
             open_sealed(key.key, data)
-        with pytest.raises(Unauthentic):
+        with pytest.raises(ChunkAuthenticationError):
             open_sealed(key.commitment, data)
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Network, SessionId
 from pipeline.sealing.sealed_file import HEADER_BYTES, OVERHEAD, PLAIN_BYTES_MAX, TAG_BYTES, Flags, Header, parse
 from pipeline.stream import Stream
@@ -80,7 +80,7 @@ def test_different_headers_have_different_associated_data(one: Header, other: He
 
 @pytest.mark.parametrize("size", [0, 1, 4, HEADER_BYTES - 1, HEADER_BYTES, OVERHEAD - 1])
 def test_what_is_too_short_is_malformed(size: int) -> None:
-    with pytest.raises(Malformed, match=f"^{size} bytes are too few"):
+    with pytest.raises(MalformedError, match=f"^{size} bytes are too few"):
         parse(SOUND[:size])
 
 
@@ -107,7 +107,7 @@ def test_what_is_too_short_is_malformed(size: int) -> None:
 )
 def test_a_field_out_of_its_range_is_malformed(data: bytes, sentence: str) -> None:
     parse(SOUND)
-    with pytest.raises(Malformed, match=sentence):
+    with pytest.raises(MalformedError, match=sentence):
         parse(data)
 
 
@@ -116,9 +116,9 @@ def test_a_compressed_payload_is_shorter_than_its_plain_bytes() -> None:
     for size in range(5):
         assert parse(spelt + bytes(size + TAG_BYTES))[0].plain == 5
     for size in (5, 6, 10_000):
-        with pytest.raises(Malformed, match="not shorter"):
+        with pytest.raises(MalformedError, match="not shorter"):
             parse(spelt + bytes(size + TAG_BYTES))
-    with pytest.raises(Malformed, match="not shorter"):
+    with pytest.raises(MalformedError, match="not shorter"):
         parse(header(Flags.NONE, 0).spell(NONCE) + bytes(TAG_BYTES))
     assert parse(header(Flags.RAW, 0).spell(NONCE) + bytes(TAG_BYTES))[0].plain == 0
 
@@ -127,7 +127,7 @@ def survives(data: bytes) -> bool:
     """Whether the bytes parse, in which case the header has to spell them."""
     try:
         found, nonce = parse(data)
-    except Malformed:
+    except MalformedError:
         return False
     assert found.spell(nonce) == data[:HEADER_BYTES]
     assert 0 <= len(data) - OVERHEAD <= found.plain <= PLAIN_BYTES_MAX

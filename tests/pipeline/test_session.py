@@ -23,8 +23,8 @@ from pipeline.sealing.journal import Journal, find, recover
 from pipeline.sealing.restore import stream_bytes
 from pipeline.sealing.sealed_file import Flags
 from pipeline.sealing.writer import _Seal
-from pipeline.session import NotClosed, Source, SourceLost, Terms, record
-from pipeline.stores import NoRoom
+from pipeline.session import SessionNotClosedError, Source, SourceLostError, Terms, record
+from pipeline.stores import NoSpaceError
 from pipeline.stream import Fragment, Piece, Stream
 from tests.pipeline.sessions import (
     STARTED,
@@ -284,7 +284,7 @@ class Failing:
 
 
 PIECES = steady(DATA[:20_000], 100, 0.02)
-NO_ROOM, BROKEN = NoRoom("the disk is full"), OSError(5, "Input/output error")
+NO_ROOM, BROKEN = NoSpaceError("the disk is full"), OSError(5, "Input/output error")
 
 
 async def test_a_full_disk_ends_the_session_with_everything_sealed_from_the_reserve(
@@ -317,7 +317,7 @@ async def test_what_cannot_be_stored_waits_in_the_journal_and_recovery_closes_it
         raise error
 
     setattr(owner, step, fails)
-    with pytest.raises(NotClosed, match="could not be stored"):
+    with pytest.raises(SessionNotClosedError, match="could not be stored"):
         await recording(of, disk.places, {Stream.VIDEO: script(*PIECES)})
     assert disk.ledger.manifest is None
     assert len(disk.ledger.rows) == 1
@@ -343,7 +343,7 @@ async def test_a_chunk_that_fails_early_does_not_hold_up_those_before_it(
         put(digest, sealed, reserve=reserve)
 
     monkeypatch.setattr(disk.chunks, "put", second_fails)
-    with inline(delays(3)), disk.watched(), pytest.raises(NotClosed):
+    with inline(delays(3)), disk.watched(), pytest.raises(SessionNotClosedError):
         await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 500, 0))})
     assert [chunk.index for chunk in disk.ledger.chunks] == [0]
 
@@ -363,7 +363,7 @@ async def test_the_last_room_is_for_the_earliest_chunk(
         put(digest, sealed, reserve=reserve)
 
     monkeypatch.setattr(disk.chunks, "put", takes_one)
-    with inline(delays(seed)), disk.watched(), pytest.raises(NotClosed):
+    with inline(delays(seed)), disk.watched(), pytest.raises(SessionNotClosedError):
         await recording(of, disk.places, {Stream.VIDEO: script(*steady(DATA[:20_000], 500, 0))})
     assert [chunk.index for chunk in disk.ledger.chunks] == [0]
 
@@ -438,7 +438,7 @@ async def test_a_head_that_cannot_be_kept_ends_the_session_and_breaks_no_chain(
     assert manifest.reason == "the disk is full"
 
 
-@pytest.mark.parametrize("error", [SourceLost("the screen is gone"), OSError(5, "the screen is gone")])
+@pytest.mark.parametrize("error", [SourceLostError("the screen is gone"), OSError(5, "the screen is gone")])
 async def test_a_lost_source_ends_every_stream_with_its_reason(
     autojump_clock: MockClock, disk: Disk, error: Exception
 ) -> None:
@@ -492,7 +492,7 @@ async def test_a_session_is_in_the_ledger_before_its_first_byte_is_taken(
     assert disk.steps == ["opened", "put", "sealed", "headed", "closed"]
     refused = Disk(disk.folder)
     monkeypatch.setattr(refused.ledger, "opened", Failing(refused.ledger.opened, NO_ROOM))
-    with pytest.raises(NoRoom):
+    with pytest.raises(NoSpaceError):
         await recording(of, refused.places, {Stream.VIDEO: source})
     assert refused.steps == ["opened"]
 
@@ -556,7 +556,7 @@ async def test_a_file_that_shrinks_leaves_a_session_that_recovery_closes(
         if chunk.index == 2:
             os.truncate(file, 20_000)
 
-    with pytest.raises(NotClosed, match="the input became shorter while it was being recorded"):
+    with pytest.raises(SessionNotClosedError, match="the input became shorter while it was being recorded"):
         await recording(of, disk.places, {Stream.VIDEO: file}, exact=True, stored=stored)
     manifest = await recovered(disk, of)
     assert manifest == sound(disk)

@@ -18,7 +18,7 @@ from pipeline.sources.sound import (
     LEAP,
     RATE,
     SAMPLES,
-    NoSound,
+    NoSoundError,
     SoundClock,
     check,
     frames,
@@ -90,20 +90,20 @@ def test_a_new_epoch_never_goes_back() -> None:
 def test_the_sound_server_is_one_of_this_machine(tmp_path: Path) -> None:
     (tmp_path / "pulse").mkdir()
     ours, other = tmp_path / "pulse" / "native", tmp_path / "other"
-    with pytest.raises(NoSound, match=r"no sound server runs for this user \(.*pulse/native is missing\)"):
+    with pytest.raises(NoSoundError, match=r"no sound server runs for this user \(.*pulse/native is missing\)"):
         server(None, str(tmp_path))
     ours.touch()
     other.touch()
     assert server(None, str(tmp_path)) == str(ours)
     assert server(f"unix:{other}", str(tmp_path)) == str(other)
     assert server(f"{{0123abc}}unix:{other} tcp:desk:4713", str(tmp_path)) == str(other)
-    with pytest.raises(NoSound, match="PULSE_SERVER=tcp:desk:4713 is not on this machine"):
+    with pytest.raises(NoSoundError, match="PULSE_SERVER=tcp:desk:4713 is not on this machine"):
         server("tcp:desk:4713", str(tmp_path))
 
 
 @pytest.mark.component
 async def test_a_server_that_is_not_there_is_a_sentence(tmp_path: Path) -> None:
-    with pytest.raises(NoSound, match="gives no sound"):
+    with pytest.raises(NoSoundError, match="gives no sound"):
         await check(str(tmp_path / "none"), "desktop")
 
 

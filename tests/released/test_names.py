@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.formerly import NAMES as MOVED
+from consensus.moved_modules import MOVED
 from netsim.__main__ import DOES
 from netsim.arguments import parser as netsim_parser
 from node.cli import parser as node_parser

@@ -29,8 +29,8 @@ from blake3 import blake3
 
 from node.cli import main
 from node.config import Home
-from node.control.client import NoDaemon, ask
-from node.exits import Ended
+from node.control.client import NoDaemonError, ask
+from node.exits import CommandError
 from pipeline.child import child
 
 pytestmark = pytest.mark.system
@@ -191,6 +191,6 @@ def _offered_by_commands(stored: Path) -> list[str]:
 async def _head(home: Path) -> int:
     try:
         chain = (await trio.to_thread.run_sync(ask, home, "status"))["chain"]
-    except (NoDaemon, Ended):
+    except (NoDaemonError, CommandError):
         return 0
     return int((chain or {}).get("head_slot") or 0)

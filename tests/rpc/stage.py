@@ -13,7 +13,7 @@ from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, MemoryRows
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import Transaction, read
-from node.chain.execution.verbs import number_of, of_terms
+from node.chain.execution.worker_protocol import number_of, of_terms
 from node.chain.jsonrpc.server import RpcServer
 from node.chain.mempool import Mempool
 from node.secp256k1 import address_of

@@ -9,7 +9,7 @@ from consensus.ids import Address
 from node.chain.contract_calls import open_session
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import read, sign
-from node.chain.jsonrpc.views import RpcFault
+from node.chain.jsonrpc.views import RpcError
 from tests.rpc.stage import ACCOUNTS, LAW, SECRETS, Served
 
 pytestmark = pytest.mark.component
@@ -29,8 +29,8 @@ def asked(chain: Served, method: str, *params: Any) -> Any:
     return chain.engine._ethereum.answer(method, [*params])
 
 
-def refused(chain: Served, method: str, *params: Any) -> RpcFault:
-    with pytest.raises(RpcFault) as caught:
+def refused(chain: Served, method: str, *params: Any) -> RpcError:
+    with pytest.raises(RpcError) as caught:
         asked(chain, method, *params)
     return caught.value
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from node.chain.contract_calls import open_session
 from node.chain.execution.transactions import sign
 from node.chain.jsonrpc.server import BATCH_MAX, BODY_BYTES_MAX
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from tests.rpc.stage import ACCOUNTS, LAW, SECRETS, Served, served
 from tests.system.waiting import PATIENCE_S
 
@@ -331,5 +331,5 @@ def test_a_port_that_is_taken_is_a_sentence() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
-        with pytest.raises(Unavailable, match="name another one in the setting"):
+        with pytest.raises(UnavailableError, match="name another one in the setting"):
             trio.run(RpcServer(CHAIN, taken.getsockname()[1]).run)

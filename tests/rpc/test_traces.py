@@ -14,7 +14,7 @@ from node.chain.engine import Engine
 from node.chain.execution.evm import Evm, MemoryRows
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.transactions import hash_of, sign
-from node.chain.execution.verbs import of_terms
+from node.chain.execution.worker_protocol import of_terms
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 

@@ -16,9 +16,9 @@ import time
 from pathlib import Path
 from typing import Final
 
-from node.appliance.updates import debian
 from node.cli import main
 from node.tor.onion import onion_of
+from node.updates import debian
 
 ROOT: Final = Path(__file__).parents[2]
 KEPT: Final = ROOT / ".run" / "image"

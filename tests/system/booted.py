@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from node.testbed import booted as machines
-from node.testbed.booted import ROOT, USER, Booted, NoMachine
+from node.testbed import systemd_container as machines
+from node.testbed.systemd_container import ROOT, USER, Booted, ContainerUnavailableError
 
 __all__ = ["ROOT", "USER", "Booted", "booted"]
 
@@ -18,5 +18,5 @@ def booted(folder: Path) -> Iterator[Booted]:
     try:
         with machines.booted(folder) as one:
             yield one
-    except NoMachine as error:
+    except ContainerUnavailableError as error:
         pytest.skip(str(error))

@@ -26,12 +26,12 @@ from typing import Final
 
 import trio
 
-from node.backup.places import FolderPlace
-from node.backup.restoring import OpenedSeries, restore
-from node.backup.series import CopySeries
+from node.backup.repository import CopySeries
+from node.backup.restore import OpenedSeries, restore
 from node.config import Home
 from node.exits import DONE, UNAVAILABLE
-from node.testbed.as_user import command
+from node.objectstore.backends import FolderPlace
+from node.testbed.cli_runner import command
 from node.tor.network import TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
 from pipeline.child import Child

@@ -14,12 +14,12 @@ from zipfile import ZipFile
 import trio
 
 from consensus.ids import Millis
-from node.appliance.updates.building import own_wheel, version_of
-from node.appliance.updates.switching import ProgramAlone, switch
-from node.appliance.updates.versions import UpdateState, Versions
+from node.appliance.installed_versions import UpdateState, Versions
 from node.config import Home
-from node.control.judging import ServedNode, watched
 from node.testbed.drill_releases import renamed
+from node.updates.build import own_wheel, version_of
+from node.updates.health_check import ServedNode, watched
+from node.updates.rollback import ProgramAlone, switch
 from tests.system.homes import TOGETHER_S
 
 ROOT: Final = Path(__file__).parents[2]

@@ -12,9 +12,9 @@ from typing import Any
 import trio
 
 from node.cli import main
-from node.control.client import NoDaemon, ask
-from node.exits import Ended
-from node.testbed.as_user import command
+from node.control.client import NoDaemonError, ask
+from node.exits import CommandError
+from node.testbed.cli_runner import command
 from node.testbed.devnet import Devnet
 from node.tor.control import open_control
 from pipeline.child import Child, child
@@ -104,7 +104,7 @@ async def told(home: Path, holds: Callable[[Facts], bool], call: str = "status")
 
     with within(describe, TOGETHER_S):
         while not said or not holds(said[-1]):
-            with suppress(NoDaemon, Ended):
+            with suppress(NoDaemonError, CommandError):
                 facts = await trio.to_thread.run_sync(ask, home, call)
                 said += [facts] if not said or facts != said[-1] else []
             await trio.sleep(0.1)

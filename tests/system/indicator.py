@@ -8,9 +8,9 @@ from typing import Any
 import trio
 from Xlib import X, error
 
-from node.hosting.indicator import OwnerDesktop
-from node.hosting.indicator.canvas import Box
-from node.hosting.indicator.panel import DISABLED
+from node.sharing.indicator import OwnerDesktop
+from node.sharing.indicator.canvas import Box
+from node.sharing.indicator.panel import DISABLED
 from pipeline.sources.display import open_display
 from tests.system.waiting import awaited, within
 from tests.windowed import xdotool

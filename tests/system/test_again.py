@@ -11,9 +11,9 @@ import pytest
 import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_client_stream
 
-from node.hosting.messages import Said
-from node.terms.network_file import Carrier
-from node.testbed.as_user import command
+from node.network_spec.network_file import Carrier
+from node.sharing.protocol import Said
+from node.testbed.cli_runner import command
 from node.testbed.devnet import DevNode, devnet
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed

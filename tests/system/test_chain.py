@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.terms.network_file import TIMINGS, Carrier, Mode
+from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.testbed.devnet import devnet, started
 from tests.system.homes import Facts, connected, told, typed
 

@@ -9,7 +9,7 @@ import pytest
 
 from consensus.history.succession import HAND_OVERS
 from node.config import Home
-from node.sessions.storing import engine
+from node.sessions.store_location import engine
 from node.store import Delete
 from tests.system.crash import answer, lucid
 from tests.system.homes import Facts, Homes, told, typed

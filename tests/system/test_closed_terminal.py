@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.terms.network_file import Carrier
+from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed, typed_here

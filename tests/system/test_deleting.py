@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.terms.network_file import Carrier
+from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from tests.system.homes import connected, told, typed
 from tests.system.waiting import awaited

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import trio
 
-from node.hosting.clipboard import Clipboard
-from node.terms.network_file import Carrier
-from node.testbed.as_user import command
+from node.network_spec.network_file import Carrier
+from node.sharing.x11_clipboard import Clipboard
+from node.testbed.cli_runner import command
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display

@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio_websocket import ConnectionClosed, HandshakeError, wrap_client_stream
 
-from node.hosting.messages import Said
+from node.sharing.protocol import Said
 from pipeline.sources.display import open_display
 from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, program

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.terms.network_file import Carrier
+from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from tests.system.homes import connected, told, typed

@@ -18,7 +18,7 @@ from node.libp2p.identify import _IDENTIFY
 from node.libp2p.reception import IDENTIFY, PING
 from node.net.multiaddrs import binary
 from node.net.transfer import PROTOCOL
-from node.terms.network_file import Carrier
+from node.network_spec.network_file import Carrier
 from node.testbed.devnet import DevNode, devnet
 from tests.node.libp2p.attacker import Attacker
 from tests.node.libp2p.test_yamux import ACK, FIN, SYN, WINDOW, frame

@@ -11,9 +11,9 @@ import trio
 from Xlib import XK, X
 from Xlib.protocol import event
 
-from node.hosting.indicator import DesktopView, GuestView, Question, canvas, view
-from node.hosting.indicator.hotkey import KEYS
-from node.hosting.wayland_hands import WaylandHands
+from node.sharing.indicator import DesktopView, GuestView, Question, canvas, view
+from node.sharing.indicator.hotkey import KEYS
+from node.sharing.wayland_input import WaylandHands
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display

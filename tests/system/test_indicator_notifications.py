@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.hosting.indicator import DesktopView, Question, view
+from node.sharing.indicator import DesktopView, Question, view
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.system.indicator import click_button, owner_desktop

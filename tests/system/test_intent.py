@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from node.testbed.as_user import command
+from node.testbed.cli_runner import command
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.hosting.test_fresh import walls
+from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.homes import Homes, typed
 from tests.system.indicator import click_button, enabled_button, find_indicator
 from tests.system.test_desk import folder, program

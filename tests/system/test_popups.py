@@ -15,8 +15,8 @@ from pipeline.clock import SessionClock
 from pipeline.sources.audit import audit
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
+from pipeline.sources.redaction import Hidden, Shield
 from pipeline.sources.screen import Grabber
-from pipeline.sources.shield import Hidden, Shield
 from pipeline.sources.viewport import Area
 from pipeline.stream import Fragment, Piece
 from tests.system import popups
@@ -103,7 +103,7 @@ def _move(place: list[int]) -> tuple[object, ...]:
 @pytest.fixture(autouse=True)
 def _no_lingering(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the stripes of the window behind a pop-up would hide it for its first second."""
-    monkeypatch.setattr("pipeline.sources.shield.LINGER_MS", 0)
+    monkeypatch.setattr("pipeline.sources.redaction.LINGER_MS", 0)
 
 
 @asynccontextmanager

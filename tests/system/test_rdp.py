@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.hosting.clipboard import Clipboard
-from node.terms.network_file import Carrier
+from node.network_spec.network_file import Carrier
+from node.sharing.x11_clipboard import Clipboard
 from node.testbed.devnet import devnet
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.node.hosting.test_fresh import walls
+from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.homes import connected, typed
 from tests.system.test_desk import Program, program
 from tests.system.waiting import awaited, within
@@ -31,7 +31,7 @@ ANSWERS = """
 import os, sys
 from pathlib import Path
 import trio
-from node.hosting.clipboard import Clipboard
+from node.sharing.x11_clipboard import Clipboard
 async def main():
     here = Clipboard(os.environ["DISPLAY"])
     Path(sys.argv[1]).touch()

@@ -8,12 +8,12 @@ import pytest
 import trio
 from Xlib.ext import xinput
 
-from node.hosting.hands import Hands
-from node.hosting.rdp import rdp_server
+from node.sharing.rdp_host import rdp_server
+from node.sharing.x11_input import Hands
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
-from tests.node.hosting.test_fresh import walls
+from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
 from tests.windowed import xdotool

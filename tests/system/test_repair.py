@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from node.terms.network_file import Carrier
+from node.network_spec.network_file import Carrier
 from node.testbed.devnet import devnet
 from tests.system.homes import connected, told, typed
 

@@ -21,7 +21,7 @@ from pipeline.child import child
 from pipeline.clock import SessionClock
 from pipeline.sources.capture import Steering, Viewing, capture, probe, screen_size
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.encoders import ENCODERS, Encoder
 from pipeline.sources.testcard import read_clock
 from pipeline.stream import Fragment, Gap, Piece
@@ -304,7 +304,7 @@ async def test_an_x_server_that_ends_and_comes_back_is_one_gap_also_in_another_s
 )
 async def test_a_screen_that_would_leave_no_picture_is_refused_with_its_mend(screen: str, why: str) -> None:
     async with virtual_display(1, 1, options=["-screen", "0", screen]) as display:
-        with pytest.raises(NoDisplay, match=why):
+        with pytest.raises(NoDisplayError, match=why):
             await screen_size(display)
 
 
@@ -341,7 +341,7 @@ async def test_a_window_is_recorded_without_what_is_in_front_of_it_until_it_is_c
         said = ""
         with within(lambda: f"not {count} windows: {said}"):
             while said.count("“") != count + 1:
-                with pytest.raises(NoDisplay) as refused:
+                with pytest.raises(NoDisplayError) as refused:
                     await screen_size(display, Viewing(window="nothing"))
                 said = str(refused.value)
         return said
@@ -386,7 +386,9 @@ async def test_a_monitor_is_chosen_by_name_or_number_and_errors_list_what_there_
         await xrandr(display, "--setmonitor", "right", "780/100x720/100+500+0", "none")
         assert await screen_size(display, Viewing(monitor="right")) == (780, 720)
         assert await screen_size(display, Viewing(monitor="1")) == (500, 720)
-        with pytest.raises(NoDisplay, match=r"has no monitor “TV”; there is 1 left \(500×720\), 2 right \(780×720\)"):
+        with pytest.raises(
+            NoDisplayError, match=r"has no monitor “TV”; there is 1 left \(500×720\), 2 right \(780×720\)"
+        ):
             await screen_size(display, Viewing(monitor="TV"))
         film = await filmed(display, lambda film: film.pictures(2), monitor="right")
     assert decoded(film.fragments)[:2] == (780, 720)

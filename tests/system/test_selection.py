@@ -15,7 +15,7 @@ from Xlib import X
 from node.sessions.recorder import DesktopOptions, Recorder
 from pipeline.sources.capture import Viewing, resolve
 from pipeline.sources.desktop import virtual_display
-from pipeline.sources.display import NoDisplay, open_display
+from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.stream import Fragment, Gap, Piece, Stream
 from tests.pipeline.speaker import sound_server
 from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel, resizable, xrandr
@@ -153,7 +153,7 @@ async def test_an_ambiguous_name_is_refused_with_its_candidates() -> None:
     async with virtual_display(*SCREEN) as display:
         with closing(open_display(display)) as connection:
             first, _, second = (a_window(connection, name, OPEN, PLACE) for name in ("report", "mail", "old report"))
-            with pytest.raises(NoDisplay) as refused:
+            with pytest.raises(NoDisplayError) as refused:
                 await resolve(display, Viewing(window="port"))
             assert f"{display}: {first.id:#x} “report window”, {second.id:#x} “old report window”;" in str(
                 refused.value

@@ -287,7 +287,7 @@ def test_nothing_of_the_nodes_user_gets_out_but_by_tor(machine: Booted, confined
 _SWITCHED = """
 from pathlib import Path
 from node.appliance import service
-from node.control.judging import *
+from node.updates.health_check import *
 ServedNode(Home(Path("/run")), Versions(Path("/run"))).restart()
 print(watched(service.state, dict, 0, 1, time.monotonic, lambda _seconds: time.sleep(0.1)) or "well")
 """

@@ -11,7 +11,7 @@ from Xlib import X
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import open_display
-from pipeline.sources.shield import LINGER_MS, Hidden
+from pipeline.sources.redaction import LINGER_MS, Hidden
 from pipeline.video.boxes import STILL_MS
 from tests.system.test_screen import SCREEN, Film, _ready, decoded, filmed, near, pixel
 from tests.system.windows import window_manager

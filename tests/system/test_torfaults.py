@@ -14,7 +14,7 @@ from typing import Final
 import pytest
 import trio
 
-from node.control.client import NoDaemon, ask
+from node.control.client import NoDaemonError, ask
 from node.tor.interface import SystemTor
 from node.tor.onion import parse_onion
 from node.tor.supervisor import open_tor
@@ -172,5 +172,5 @@ async def test_two_nodes_that_share_only_the_tor_network_meet_again_without_the_
                 await running.wait()
         async with homes.daemon(1, shared=relays), homes.daemon(2, shared=relays):
             await homes.met((1, 2))
-            with pytest.raises(NoDaemon):
+            with pytest.raises(NoDaemonError):
                 ask(homes.path(0), "status")

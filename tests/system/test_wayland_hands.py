@@ -9,12 +9,12 @@ import pytest
 import trio
 from Xlib.display import Display
 
-from node.hosting.clipboard import PICTURE
-from node.hosting.wayland_clipboard import clipboard_of
-from node.hosting.wayland_hands import hands_of, session_of
+from node.sharing.wayland_clipboard import clipboard_of
+from node.sharing.wayland_input import hands_of, session_of
+from node.sharing.x11_clipboard import PICTURE
 from pipeline.sources.desktop import virtual_display
 from tests.keyboards import TEXTS
-from tests.node.hosting.test_hands import RARE, stopped
+from tests.node.sharing.test_x11_input import RARE, stopped
 from tests.system import test_wayland
 from tests.system.waiting import awaited
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import trio
 
-from node.terms.network_file import TIMINGS, Mode
+from node.network_spec.network_file import TIMINGS, Mode
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser

@@ -7,13 +7,13 @@ from blake3 import blake3
 from consensus.encoding import Value, encode
 from consensus.ids import Address, Digest, Millis, NodeId
 from consensus.records import pack, to_value
-from node.appliance.updates.releases import Release, Releases, RolloutStage, Wheelhouse
-from node.appliance.updates.versions import Switch, Trial, UpdateState
-from node.appliance.updates.wishes import UpdateWish
+from node.appliance.installed_versions import Switch, Trial, UpdateState
+from node.appliance.release_info import Release, Releases, RolloutStage, Wheelhouse
 from node.chain.outbox_rows import WantedCall
 from node.store import Key
-from node.tron.answers import OutcomeState
-from node.tron.sending import TronSending
+from node.tron.outbox import TronSending
+from node.tron.responses import OutcomeState
+from node.updates.preferences import UpdateWish
 from pipeline.proofs.deletion import Cause, Deletion
 from pipeline.sources import sound
 from pipeline.video import boxes

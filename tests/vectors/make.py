@@ -24,7 +24,7 @@ from consensus.records import pack, to_value
 from consensus.replicas.deposits import replica_key
 from consensus.replicas.placement import REPLICAS
 from consensus.signing import KeyPair
-from node.terms.network_file import (
+from node.network_spec.network_file import (
     TIMINGS,
     BootstrapNode,
     Carrier,

@@ -5,8 +5,8 @@ from typing import Any, Final
 from consensus.ids import Address, Digest, Millis, Network
 from consensus.records import pack
 from consensus.rewards.revenue import USDT
-from node.payroll.month import MonthSpan, Payroll, Snapshot, closed
-from node.payroll.received import PaymentsSeen, SeenPayment
+from node.payouts.payroll import MonthSpan, Payroll, Snapshot, closed
+from node.payouts.received import PaymentsSeen, SeenPayment
 
 NETWORK: Final = Network(b"\x0a" * 32)
 RICH, POOR, GONE = (Address(bytes([at]) * 20) for at in (3, 1, 2))

@@ -36,10 +36,10 @@ from node.overlay.feeds.reconcile_frames import (
 from node.overlay.kademlia.values import NamedValue, SignedValue
 from node.overlay.replicas import replica_frames as replicas
 from node.overlay.replicas.custody import Custody, Holding, incoming_row, read_incoming, read_row
-from node.sessions.drill import Drill
-from node.sessions.index import dossier
-from node.sessions.index.dossier import Dossier
+from node.sessions.index import metadata_archive
+from node.sessions.index.metadata_archive import Dossier
 from node.sessions.index.pointer import write_pointer
+from node.sessions.key_restore_test import Drill
 from node.sessions.records import Kept, Row
 from node.sessions.replicas.placement import Placement
 from node.tor.rotation import OnionKeys
@@ -221,7 +221,7 @@ def vault_v3() -> dict[str, Any]:
 def sealed_dossier() -> bytes:
     """DOSSIER sealed for SESSION."""
     kept = Kept(DOSSIER.opening, DOSSIER.manifest, DOSSIER.rows, DOSSIER.heads)
-    return dossier.seal(kept, DOSSIER.placements, SESSION, SECRETS.session_secret(2, SESSION))
+    return metadata_archive.seal(kept, DOSSIER.placements, SESSION, SECRETS.session_secret(2, SESSION))
 
 
 def spoken_v1() -> dict[str, Any]:

@@ -15,7 +15,7 @@ from nacl.signing import VerifyKey
 
 from consensus.ids import Millis, Network, NodeId, SessionId
 from consensus.records import pack, unpack
-from node.sessions.index import dossier
+from node.sessions.index import metadata_archive
 from node.sessions.index.pointer import LABEL, read_pointer
 from node.wallet.vault import account_address, open_vault, spelled
 from pipeline.proofs.manifest import (
@@ -124,10 +124,10 @@ def test_a_dossier_and_a_pointer_of_version_1_open_for_ever_and_by_libsodium() -
     stored = vector("kept_v1")
     kept, pointer = stored["dossier"], bytes.fromhex(stored["pointer"]["body"])
     sealed, session = bytes.fromhex(kept["sealed"]), SessionId(bytes.fromhex(kept["session"]))
-    assert dossier.unseal(sealed, session, bytes.fromhex(kept["secret"])) == spoken.DOSSIER
+    assert metadata_archive.unseal(sealed, session, bytes.fromhex(kept["secret"])) == spoken.DOSSIER
     assert read_pointer(pointer, spoken.SECRETS) == spoken.PLACEMENT
     assert sealed[:1] == b"\x01"
-    assert by_hand(kept["secret"], session, dossier.LABEL, sealed[1:], session) == pack(spoken.DOSSIER)
+    assert by_hand(kept["secret"], session, metadata_archive.LABEL, sealed[1:], session) == pack(spoken.DOSSIER)
     master, head = stored["pointer"]["master"], pointer[:5]
     assert head == b"\x01" + (2).to_bytes(4, "big")
     assert by_hand(master, LABEL, LABEL, pointer[5:], head) == pack(spoken.PLACEMENT)

@@ -10,7 +10,7 @@ from node.chain.outbox_rows import read_wanted
 from node.store.memory import MemoryStore
 from node.store.redo import LoggedStore
 from node.store.rows import row_key
-from node.tron.sending import TronSending
+from node.tron.outbox import TronSending
 from pipeline.proofs.deletion import Deletion
 from pipeline.video.samples import read
 from tests.vectors.home import CALL, DELETION, KEYS, PICTURES, RELEASES, ROWS, SENDING, SILENCE, UPDATES, WISH

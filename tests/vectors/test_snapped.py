@@ -7,7 +7,7 @@ from blake3 import blake3
 from cbor2 import loads
 
 from consensus.blocks.checkpoint import Constitution
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history.checkpoint_sync import accept, spell, split
 from consensus.history.proof import read_proof
 from consensus.history.snapshot import credits_row, read, rows_of
@@ -46,7 +46,7 @@ def test_a_snapshot_of_other_rules_is_refused_whole_and_the_chain_read_again(ver
     """Of before a usual HOUR counted; of before states knew their payload, and of before they knew who stores and who votes."""
     before = vector(f"snapshot_v{version}")
     rows = {bytes.fromhex(name): bytes.fromhex(row) for name, row in before["credits"].items()}
-    with pytest.raises(Malformed, match=f"version 0{version}; this program reads version 4"):
+    with pytest.raises(MalformedError, match=f"version 0{version}; this program reads version 4"):
         read(law(), bytes.fromhex(before["snapshot"]), rows.get)
 
 
@@ -63,7 +63,7 @@ def test_a_row_is_a_version_a_hash_and_cbor() -> None:
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_checkpoint_file_of_before_is_told_apart(version: int) -> None:
     """Of before accounts came with it; of before it said who stores and who votes."""
-    with pytest.raises(Malformed, match="of another version"):
+    with pytest.raises(MalformedError, match="of another version"):
         split(bytes.fromhex(vector(f"checkpoint_v{version}")["file"]))
 
 

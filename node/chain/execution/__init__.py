@@ -1,5 +1,5 @@
 """The process that executes payloads, and the rows that it keeps."""
 
-from node.chain.pairings import defer
+from node.chain.bls_precompiles import defer
 
 defer()

@@ -11,12 +11,12 @@ from typing import Any, Final
 
 import rlp
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, keccak256
 from node.chain.execution.evm import ChainRows
 from node.chain.execution.index import HEAD, Get, number_key
 from node.chain.execution.receipts import NUMBER, header_fields
-from node.chain.execution.spelling import decoded
+from node.chain.execution.rlp_limits import decoded
 
 STATE_ROOT: Final = 3
 NO_NODES: Final = keccak256(rlp.encode(b""))
@@ -44,7 +44,7 @@ def rows_below(root: bytes, get: Get, is_known: Callable[[bytes], bool]) -> Iter
             continue
         value = get(wanted)
         if value is None:
-            raise Malformed("accounts of which a part is missing")
+            raise MalformedError("accounts of which a part is missing")
         yield wanted, value
         if is_state is not None:
             waiting += reversed([*_below(decoded(value), is_state)])
@@ -53,11 +53,11 @@ def rows_below(root: bytes, get: Get, is_known: Callable[[bytes], bool]) -> Iter
 def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
     """What a node refers to by hash: a name, and whether what is there is a node of accounts, of storage, or (None) code."""
     if not isinstance(node, list) or len(node) not in (2, 17):
-        raise Malformed("accounts of which a part is no node")
+        raise MalformedError("accounts of which a part is no node")
     if len(node) == 17:
         children = node[:16]
     elif not isinstance(node[0], bytes) or not node[0]:
-        raise Malformed("accounts of which a part is no node")
+        raise MalformedError("accounts of which a part is no node")
     elif node[0][0] & 0x20:
         yield from _of_leaf(node[1]) if is_state else ()
         return
@@ -69,13 +69,13 @@ def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
         elif len(child) == _HASH:
             yield child, is_state
         elif child:
-            raise Malformed("accounts of which a part is no node")
+            raise MalformedError("accounts of which a part is no node")
 
 
 def _of_leaf(value: Any) -> Iterator[tuple[bytes, bool | None]]:
     account = decoded(value)
     if not isinstance(account, list) or len(account) != 4:
-        raise Malformed("accounts of which one is none")
+        raise MalformedError("accounts of which one is none")
     yield account[2], False
     yield account[3], None
 
@@ -89,6 +89,6 @@ def adopt(rows: ChainRows, header: bytes, name: Digest, found: Iterable[bytes]) 
     given = [*found]
     by_hash: Mapping[bytes, bytes] = {keccak256(value): value for value in given}
     if [*values(header, name, by_hash.get)] != given:
-        raise Malformed("accounts in another order than their own, or more than there are")
+        raise MalformedError("accounts in another order than their own, or more than there are")
     rows.commit([*by_hash.items(), (name, header), (number_key(number), name), (HEAD, name)])
     return len(given)

@@ -34,23 +34,24 @@ from eth_keys.exceptions import BadSignature
 from eth_utils.exceptions import ValidationError
 from rlp.exceptions import RLPException
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.ids import Address, Digest
 from node.chain.execution import index
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES, ChainLaw, GenesisAccount, allocation
 from node.chain.execution.index import EmittedLog, TransactionPlace, TransactionReceipt
 from node.chain.execution.receipts import on_branch
-from node.chain.execution.spelling import check_depth, decoded
+from node.chain.execution.rlp_limits import check_depth, decoded
 from node.chain.execution.view import View
 
 TYPES: Final = frozenset({0, 1, 2})
 """Transactions: legacy, with access lists, with a base fee. None brings blobs, and none gives an account code."""
 ZEROS: Final = bytes(32)
-_SPELLING: Final = (RLPException, Malformed, ValueError, TypeError, KeyError, IndexError)
+_SPELLING: Final = (RLPException, MalformedError, ValueError, TypeError, KeyError, IndexError)
 """What bytes that spell nothing raise."""
 
 
-class InvalidPayload(Exception):
+class InvalidPayloadError(LucidError):
     """A payload that breaks a rule; the sentence names the first."""
 
 
@@ -215,7 +216,15 @@ class Evm:
                 self._check(one)
                 self._check_possible(one)
                 receipt, _ = vm.apply_transaction(header, one)
-            except (InvalidPayload, ValidationError, RLPException, PyEVMError, Malformed, ValueError, TypeError):
+            except (
+                InvalidPayloadError,
+                ValidationError,
+                RLPException,
+                PyEVMError,
+                MalformedError,
+                ValueError,
+                TypeError,
+            ):
                 continue
             header = vm.increment_blob_gas_used(vm.add_receipt_to_header(header, receipt), one)
             taken.append(one)
@@ -249,7 +258,7 @@ class Evm:
         block = self._read(payload)
         name = Digest(block.header.hash)
         if named not in (None, name):
-            raise InvalidPayload("a payload of another name than its block says")
+            raise InvalidPayloadError("a payload of another name than its block says")
         self._check_header(block, parent, attributes)
         known = self._built.pop(name) if name in self._built else self._import(block, parent, attributes)
         executed, layer = known
@@ -358,16 +367,16 @@ class Evm:
                     check_depth(one[1:])  # of a type, which is spelled within
             block = rlp.decode(payload, PragueBlock)
             if rlp.encode(block) != payload:
-                raise InvalidPayload("a payload in another spelling than its own")
+                raise InvalidPayloadError("a payload in another spelling than its own")
         except (*_SPELLING, ValidationError, AttributeError) as error:
-            raise InvalidPayload(f"a payload that spells no block: {type(error).__name__}") from error
+            raise InvalidPayloadError(f"a payload that spells no block: {type(error).__name__}") from error
         return block
 
     def _check_header(self, block: Any, parent: Digest, attributes: Attributes) -> None:
         """What the consensus says of a block, and the few numbers that are for ever the same."""
         header = block.header
         if header.parent_hash != parent:
-            raise InvalidPayload("a payload on top of another block")
+            raise InvalidPayloadError("a payload on top of another block")
         wanted = {
             "timestamp": attributes.timestamp,
             "mix_hash": attributes.randao,
@@ -379,9 +388,9 @@ class Evm:
         }
         for field, value in wanted.items():
             if getattr(header, field) != value:
-                raise InvalidPayload(f"a payload with another {field} than the consensus says")
+                raise InvalidPayloadError(f"a payload with another {field} than the consensus says")
         if tuple(block.withdrawals) != _withdrawals(attributes):
-            raise InvalidPayload("a payload with other grants than the consensus says")
+            raise InvalidPayloadError("a payload with other grants than the consensus says")
         for one in block.transactions:
             self._check(one)
             self._check_possible(one)
@@ -389,24 +398,26 @@ class Evm:
     def _check(self, one: Any) -> None:
         """The rules that keep all code on the chain our own."""
         if (getattr(one, "type_id", 0) or 0) not in TYPES:
-            raise InvalidPayload("a transaction of a type that this chain has not")
+            raise InvalidPayloadError("a transaction of a type that this chain has not")
         if len(one.to) != 20:
-            raise InvalidPayload("a transaction that would create a contract")
+            raise InvalidPayloadError("a transaction that would create a contract")
         if int.from_bytes(one.to, "big") <= PRECOMPILES:
-            raise InvalidPayload("a transaction to a contract of the EVM's own")
+            raise InvalidPayloadError("a transaction to a contract of the EVM's own")
 
     def _check_possible(self, one: Any) -> None:
         """What Ethereum asks of a transaction, and py-evm only once the nonce and the fee are gone, or not at all (found by EELS)."""
         if one.chain_id not in {None, self._context.chain_id}:
-            raise InvalidPayload("a transaction of another chain")  # EIP-155; None is one of before it
+            raise InvalidPayloadError("a transaction of another chain")  # EIP-155; None is one of before it
         if one.gas < max(one.intrinsic_gas, PragueTransactionExecutor.calc_data_floor_gas(one, 0, 0)):
-            raise InvalidPayload("a transaction with less gas than its data and lists cost")  # EIP-7623 among others
+            raise InvalidPayloadError(
+                "a transaction with less gas than its data and lists cost"
+            )  # EIP-7623 among others
         if one.max_priority_fee_per_gas > one.max_fee_per_gas:
-            raise InvalidPayload("a transaction that gives its leader more than it pays")  # EIP-1559
+            raise InvalidPayloadError("a transaction that gives its leader more than it pays")  # EIP-1559
         try:
             _ = one.sender
         except BadSignature as error:
-            raise InvalidPayload("a transaction that nobody signed") from error
+            raise InvalidPayloadError("a transaction that nobody signed") from error
 
     def _import(self, block: Any, parent: Digest, attributes: Attributes) -> tuple[Executed, _Layer]:
         layer = _Layer(self._rows)
@@ -414,12 +425,12 @@ class Evm:
         try:
             made = vm.import_block(block).block
         except (ValidationError, PyEVMError) as error:
-            raise InvalidPayload(f"a payload that cannot be executed: {error}") from error
+            raise InvalidPayloadError(f"a payload that cannot be executed: {error}") from error
         for field in ("state_root", "transaction_root", "receipt_root", "bloom", "gas_used", "base_fee_per_gas"):
             if getattr(made.header, field) != getattr(block.header, field):
-                raise InvalidPayload(f"a payload whose {field} is another one once it is executed")
+                raise InvalidPayloadError(f"a payload whose {field} is another one once it is executed")
         if made.header.hash != block.header.hash:
-            raise InvalidPayload("a payload whose header is another one once it is executed")
+            raise InvalidPayloadError("a payload whose header is another one once it is executed")
         return _executed(made, made.get_receipts(vm.chaindb)), layer
 
     def _vm(self, layer: _Layer, parent: Digest, attributes: Attributes) -> Any:

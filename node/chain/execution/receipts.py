@@ -14,7 +14,7 @@ from rlp.exceptions import RLPException
 from trie.exceptions import BadTrieProof, ValidationError
 from trie.hexary import HexaryTrie
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.chain.execution.index import (
     EmittedLog,
@@ -25,7 +25,7 @@ from node.chain.execution.index import (
     places,
     places_key,
 )
-from node.chain.execution.spelling import decoded
+from node.chain.execution.rlp_limits import decoded
 
 RECEIPTS_ROOT, NUMBER, TIMESTAMP = 5, 8, 11
 """The places of a header's fields."""
@@ -95,7 +95,7 @@ def shown(named: bytes, at: int, nodes: Sequence[bytes]) -> TransactionReceipt:
         KeyError,
         RecursionError,
     ) as error:
-        raise Malformed(f"nodes that do not lead to a receipt: {type(error).__name__}") from error
+        raise MalformedError(f"nodes that do not lead to a receipt: {type(error).__name__}") from error
 
 
 def number_of(header: bytes) -> int:
@@ -116,8 +116,8 @@ def on_branch(transaction: bytes, get: Get) -> Iterator[tuple[TransactionPlace, 
 def header_fields(header: bytes, name: bytes) -> list[bytes]:
     """The fields of a header of that name; raises Malformed for another one."""
     if len(header) > HEADER_BYTES_MAX or keccak256(header) != name:
-        raise Malformed("a header of another name")
+        raise MalformedError("a header of another name")
     fields: list[bytes] = decoded(header)
     if len(fields) <= TIMESTAMP or not all(isinstance(one, bytes) for one in fields):
-        raise Malformed("a header without its fields")
+        raise MalformedError("a header without its fields")
     return fields

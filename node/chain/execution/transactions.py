@@ -12,10 +12,10 @@ from typing import Any, Final, NamedTuple
 import rlp
 from rlp.exceptions import RLPException
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, keccak256
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT, PRECOMPILES
-from node.chain.execution.spelling import decoded
+from node.chain.execution.rlp_limits import decoded
 from node.chain.outbox_rows import BYTES_MAX
 from node.secp256k1 import sign_digest, signer_of_digest
 
@@ -73,18 +73,18 @@ def hash_of(data: bytes) -> bytes:
 def read(data: bytes, chain_id: int) -> Transaction:
     """The transaction that data spells; raises Malformed, with the first rule that it breaks. Costs one recovery, 0.1 ms."""
     if len(data) > BYTES_MAX:
-        raise Malformed(f"oversized data: a transaction has {BYTES_MAX} bytes at most")
+        raise MalformedError(f"oversized data: a transaction has {BYTES_MAX} bytes at most")
     try:
         return _read(data, chain_id)
     except (RLPException, ValueError, TypeError, IndexError, OverflowError) as error:
-        raise Malformed(f"bytes that spell no transaction: {type(error).__name__}") from error
+        raise MalformedError(f"bytes that spell no transaction: {type(error).__name__}") from error
 
 
 def _read(data: bytes, chain_id: int) -> Transaction:
     kind = data[0] if data and data[0] < 0x7F else 0
     fields = decoded(data[1:] if kind else data)
     if not isinstance(fields, list) or rlp.encode(fields) != (data[1:] if kind else data):
-        raise Malformed("a transaction in another spelling than its own")
+        raise MalformedError("a transaction in another spelling than its own")
     match kind, fields:
         case 2, [chain, nonce, tip, fee, gas, to, value, said, access, parity, r, s]:
             signed = b"\2" + rlp.encode(fields[:9])
@@ -94,11 +94,11 @@ def _read(data: bytes, chain_id: int) -> Transaction:
             access, tip = [], fee
             chain, parity, signed = _legacy(fields[:6], _number(v))
         case _:
-            raise Malformed("transaction type not supported: this chain has those of 0, 1 and 2")
+            raise MalformedError("transaction type not supported: this chain has those of 0, 1 and 2")
     if not isinstance(to, bytes) or not isinstance(said, bytes):
-        raise Malformed("a transaction with a list where bytes belong")
+        raise MalformedError("a transaction with a list where bytes belong")
     if _number(chain) != chain_id:
-        raise Malformed(
+        raise MalformedError(
             f"invalid chain id for signer: a transaction of another chain, have {_number(chain)} want {chain_id}"
         )
     sender = _sender(signed, _number(parity), _number(r), _number(s))
@@ -122,14 +122,14 @@ def _read(data: bytes, chain_id: int) -> Transaction:
 def _legacy(fields: Sequence[Any], v: int) -> tuple[bytes, bytes, bytes]:
     """Chain id, parity, and what was signed, of a transaction before types."""
     if v < 37:
-        raise Malformed("only replay-protected (EIP-155) transactions allowed: this one is not bound to a chain")
+        raise MalformedError("only replay-protected (EIP-155) transactions allowed: this one is not bound to a chain")
     chain, parity = divmod(v - 35, 2)
     return chain.to_bytes(8, "big").lstrip(b"\0"), bytes([parity]).lstrip(b"\0"), rlp.encode([*fields, chain, 0, 0])
 
 
 def _number(field: Any) -> int:
     if not isinstance(field, bytes) or len(field) > 32 or field[:1] == b"\0":
-        raise Malformed("a transaction with a number in another spelling than its own")
+        raise MalformedError("a transaction with a number in another spelling than its own")
     return int.from_bytes(field, "big")
 
 
@@ -139,7 +139,7 @@ def _sender(signed: bytes, parity: int, r: int, s: int) -> Address:
 
 def _check_access(access: Any) -> None:
     if not isinstance(access, list):
-        raise Malformed("a transaction with a broken access list")
+        raise MalformedError("a transaction with a broken access list")
     for entry in access:
         if not (
             isinstance(entry, list)
@@ -148,9 +148,9 @@ def _check_access(access: Any) -> None:
             and len(entry[0]) == 20
             and isinstance(entry[1], list)
         ):
-            raise Malformed("a transaction with a broken access list")
+            raise MalformedError("a transaction with a broken access list")
         if any(not isinstance(slot, bytes) or len(slot) != 32 for slot in entry[1]):
-            raise Malformed("a transaction with a broken access list")
+            raise MalformedError("a transaction with a broken access list")
 
 
 def _check(one: Transaction, access: Sequence[Any]) -> None:
@@ -167,7 +167,7 @@ def _check(one: Transaction, access: Sequence[Any]) -> None:
     )
     for holds, rule in rules:
         if not holds:
-            raise Malformed(rule)
+            raise MalformedError(rule)
 
 
 def intrinsic_gas(data: bytes, access: Sequence[Any] = ()) -> int:

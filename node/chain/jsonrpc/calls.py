@@ -15,7 +15,7 @@ from eth.vm.message import Message
 from consensus.ids import Address
 from node.chain.execution.genesis import GAS_LIMIT, PRECOMPILES
 from node.chain.execution.transactions import floor_gas, intrinsic_gas, started_gas
-from node.chain.jsonrpc.views import RpcFault, as_address, as_bytes, as_hash, as_quantity, data, quantity
+from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
 
 REFUSED, REVERTED, INVALID = -32000, 3, -32602
 NEW: Final = Address(bytes(19) + b"\xff")
@@ -62,20 +62,20 @@ class Ran(NamedTuple):
     """As its receipt would have it."""
     gas_spent: int
     """Before anything was paid back."""
-    fault: RpcFault | None
+    fault: RpcError | None
 
 
 def read_call(call: Any) -> SimulatedCall:
     """The call that an object spells; raises RpcFault for what this chain has not, or what contradicts itself."""
     if not isinstance(call, Mapping):
-        raise RpcFault(INVALID, "a call is an object with to, data, and what else it says")
+        raise RpcError(INVALID, "a call is an object with to, data, and what else it says")
     if absent := [name for name in _ABSENT if call.get(name)]:
-        raise RpcFault(REFUSED, f"transaction type not supported: this chain has no {absent[0]}")
+        raise RpcError(REFUSED, f"transaction type not supported: this chain has no {absent[0]}")
     given, other = (as_bytes(call[name]) if call.get(name) else None for name in ("input", "data"))
     if given is not None and other not in (None, given):
-        raise RpcFault(INVALID, 'both "data" and "input" are set and not equal: use "input"')
+        raise RpcError(INVALID, 'both "data" and "input" are set and not equal: use "input"')
     if call.get("gasPrice") and call.get("maxFeePerGas"):
-        raise RpcFault(INVALID, "both gasPrice and maxFeePerGas specified")
+        raise RpcError(INVALID, "both gasPrice and maxFeePerGas specified")
     return SimulatedCall(
         as_address(call["from"]) if call.get("from") else Address(bytes(20)),
         as_address(call["to"]) if call.get("to") else None,
@@ -94,7 +94,7 @@ def header_of(overrides: Mapping[str, Any] | None) -> dict[str, Any]:
     """What a header shall say instead; raises RpcFault for what cannot be otherwise."""
     for name in overrides or {}:
         if name not in _HEADER:
-            raise RpcFault(INVALID, f"a block's {name[:40]} cannot be overridden here: {', '.join(_HEADER)} can")
+            raise RpcError(INVALID, f"a block's {name[:40]} cannot be overridden here: {', '.join(_HEADER)} can")
     return {_HEADER[name]: _READ.get(_HEADER[name], as_quantity)(said) for name, said in (overrides or {}).items()}
 
 
@@ -110,7 +110,7 @@ class Simulation:
     def _override(self, who: Address, said: Mapping[str, Any]) -> None:
         state = self._state
         if "state" in said and "stateDiff" in said:
-            raise RpcFault(INVALID, f"account {data(who)} has both 'state' and 'stateDiff'")
+            raise RpcError(INVALID, f"account {data(who)} has both 'state' and 'stateDiff'")
         for name, value in said.items():
             match name:
                 case "balance":
@@ -125,18 +125,18 @@ class Simulation:
                     for slot, word in value.items():
                         state.set_storage(who, as_quantity(slot), int.from_bytes(as_hash(word), "big"))
                 case _:
-                    raise RpcFault(INVALID, f"an account's {name[:40]} cannot be overridden here")
+                    raise RpcError(INVALID, f"an account's {name[:40]} cannot be overridden here")
 
     def run(self, asked: SimulatedCall, gas: int) -> Ran:
         """Try a call with so much gas in all."""
         state = self._state
         least = intrinsic_gas(asked.data, asked.access)
         if gas < least:
-            return Ran(b"", gas, gas, RpcFault(REFUSED, f"intrinsic gas too low: have {gas}, want {least}"))
+            return Ran(b"", gas, gas, RpcError(REFUSED, f"intrinsic gas too low: have {gas}, want {least}"))
         cost, has = asked.value + gas * asked.price, state.get_balance(asked.sender)
         if cost > has:
             what = f"insufficient funds for gas * price + value: address {data(asked.sender)} have {has} want {cost}"
-            return Ran(b"", 0, 0, RpcFault(REFUSED, what))
+            return Ran(b"", 0, 0, RpcError(REFUSED, what))
         before = state.snapshot()
         try:
             made = self._apply(asked, gas - started_gas(asked.data, asked.access))
@@ -167,14 +167,14 @@ class Simulation:
     def estimate(self, asked: SimulatedCall) -> int:
         """The least gas with which a call succeeds, by bisection, some fifteen executions; raises RpcFault where none suffices."""
         if asked.to is None:
-            raise RpcFault(REFUSED, "this chain creates no contracts: a transaction has to name one")
+            raise RpcError(REFUSED, "this chain creates no contracts: a transaction has to name one")
         most, free = asked.gas, asked._replace(price=0)
         if asked.price:
             most = min(most, max(0, self._state.get_balance(asked.sender) - asked.value) // asked.price)
         ran = self.run(free, most)
         if ran.fault is not None:
             if most < asked.gas and ran.fault.code != REVERTED:
-                raise RpcFault(REFUSED, f"gas required exceeds allowance ({most})")
+                raise RpcError(REFUSED, f"gas required exceeds allowance ({most})")
             raise ran.fault
         low, high = ran.gas_used - 1, min(most, max(ran.gas_used, floor_gas(asked.data)))
         while self.run(free, high).fault is not None:  # what is paid back, and a 64th at each depth, is needed first
@@ -212,23 +212,23 @@ class Simulation:
         return found, self.run(asked._replace(access=found), asked.gas)
 
 
-def _fault_of(made: Any) -> RpcFault | None:
+def _fault_of(made: Any) -> RpcError | None:
     if not made.is_error:
         return None
     match made.error:
         case Revert():
             return reverted(bytes(made.output))
         case OutOfGas():
-            return RpcFault(REFUSED, "out of gas")
+            return RpcError(REFUSED, "out of gas")
         case InsufficientFunds():
-            return RpcFault(REFUSED, "insufficient funds for transfer")
+            return RpcError(REFUSED, "insufficient funds for transfer")
         case InvalidInstruction():
-            return RpcFault(REFUSED, f"invalid opcode: {made.error}")
+            return RpcError(REFUSED, f"invalid opcode: {made.error}")
         case _:
-            return RpcFault(REFUSED, f"{type(made.error).__name__}: {made.error}"[:300])
+            return RpcError(REFUSED, f"{type(made.error).__name__}: {made.error}"[:300])
 
 
-def reverted(output: bytes) -> RpcFault:
+def reverted(output: bytes) -> RpcError:
     """How clients expect a refusal of a contract: with what it said, and in words where it is a plain reason or a panic."""
     reason, kind, rest = "", output[:4].hex(), output[4:]
     if kind == "08c379a0" and len(rest) >= 64:
@@ -237,4 +237,4 @@ def reverted(output: bytes) -> RpcFault:
     elif kind == "4e487b71" and len(rest) == 32:
         code = int.from_bytes(rest, "big")
         reason = f": {_PANICS.get(code, 'panic')} ({code:#x})"
-    return RpcFault(REVERTED, "execution reverted" + reason, data(output))
+    return RpcError(REVERTED, "execution reverted" + reason, data(output))

@@ -14,7 +14,7 @@ from consensus.ids import Address, Digest
 from node.chain.execution import index
 from node.chain.execution.evm import Evm
 from node.chain.execution.index import EmittedLog
-from node.chain.jsonrpc.views import RpcFault, as_address, as_hash, as_quantity, data, log_of, quantity
+from node.chain.jsonrpc.views import RpcError, as_address, as_hash, as_quantity, data, log_of, quantity
 
 BLOCKS_MAX: Final = 300_000
 """Of a question: more than a year of slots."""
@@ -50,10 +50,10 @@ class Wanted(NamedTuple):
 def read_filter(said: Any) -> Wanted:
     """What a filter's object asks for; raises RpcFault."""
     if not isinstance(said, Mapping):
-        raise RpcFault(INVALID, "a filter is an object with fromBlock, toBlock or blockHash, address and topics")
+        raise RpcError(INVALID, "a filter is an object with fromBlock, toBlock or blockHash, address and topics")
     topics = said.get("topics") or []
     if len(topics) > 4:
-        raise RpcFault(INVALID, "exceed max topics: a log has four at the most")
+        raise RpcError(INVALID, "exceed max topics: a log has four at the most")
     return Wanted(
         _alternatives(said.get("address"), as_address),
         tuple(_alternatives(group, as_hash) for group in topics),
@@ -71,7 +71,7 @@ def _alternatives(said: Any, read: Callable[[Any], Any]) -> frozenset[Any] | Non
         return None
     group = said if isinstance(said, list) else [said]
     if len(group) > ALTERNATIVES_MAX:
-        raise RpcFault(INVALID, f"exceed max addresses or topics per search position: {ALTERNATIVES_MAX}")
+        raise RpcError(INVALID, f"exceed max addresses or topics per search position: {ALTERNATIVES_MAX}")
     return frozenset(map(read, group))
 
 
@@ -89,19 +89,19 @@ class ChainLogs:
         if said.get("blockHash") is None:
             return self._found_in(self._range(said), wanted)
         if said.get("fromBlock") is not None or said.get("toBlock") is not None:
-            raise RpcFault(INVALID, "cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other")
+            raise RpcError(INVALID, "cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other")
         name = as_hash(said["blockHash"])
         if name not in self._evm:
-            raise RpcFault(REFUSED, "unknown block")
+            raise RpcError(REFUSED, "unknown block")
         return self._found_in([name], wanted)
 
     def _range(self, said: Mapping[str, Any]) -> Sequence[Digest]:
         first, last = (self._height_of(said.get(end)) for end in ("fromBlock", "toBlock"))
         if first > last:
-            raise RpcFault(INVALID, "invalid block range params: fromBlock is above toBlock")
+            raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")
         head = self._height_of("latest")
         if last > head:
-            raise RpcFault(INVALID, f"block range extends beyond current head block: that is {head}")
+            raise RpcError(INVALID, f"block range extends beyond current head block: that is {head}")
         return self._numbered(first, last)
 
     def _height_of(self, at: Any) -> int:
@@ -110,7 +110,7 @@ class ChainLogs:
 
     def _numbered(self, first: int, last: int) -> list[Digest]:
         if last - first >= BLOCKS_MAX:
-            raise RpcFault(TOO_MUCH, f"{last - first + 1} blocks are too many: ask for {BLOCKS_MAX} at a time")
+            raise RpcError(TOO_MUCH, f"{last - first + 1} blocks are too many: ask for {BLOCKS_MAX} at a time")
         return [name for number in range(first, last + 1) if (name := self._evm.numbered(number)) is not None]
 
     def _found_in(self, names: Sequence[Digest], wanted: Wanted, *, removed: bool = False) -> list[Any]:
@@ -120,7 +120,7 @@ class ChainLogs:
             if row is not None and wanted.may_be_in(row):
                 found += self._of(name, row, wanted, removed=removed)
             if len(found) > LOGS_MAX:
-                raise RpcFault(TOO_MUCH, f"query returned more than {LOGS_MAX} results: ask for fewer blocks")
+                raise RpcError(TOO_MUCH, f"query returned more than {LOGS_MAX} results: ask for fewer blocks")
         return found
 
     def _of(self, name: Digest, row: bytes, wanted: Wanted, *, removed: bool) -> list[Any]:
@@ -156,7 +156,7 @@ class ChainLogs:
         if said is not None:
             wanted = read_filter(said)
             if wanted.last is not None and wanted.first > wanted.last:
-                raise RpcFault(INVALID, "invalid block range params: fromBlock is above toBlock")
+                raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")
         number = secrets.randbits(64)  # after a restart nobody is given the number of another one's
         self._filters[number] = said, self._evm.head
         while len(self._filters) > FILTERS_MAX:
@@ -166,7 +166,7 @@ class ChainLogs:
     def _filter(self, number: Any) -> tuple[int, Any, Digest]:
         key = as_quantity(number)
         if key not in self._filters:
-            raise RpcFault(REFUSED, "filter not found")
+            raise RpcError(REFUSED, "filter not found")
         return key, *self._filters[key]
 
     def changes(self, number: Any) -> list[Any]:
@@ -181,7 +181,7 @@ class ChainLogs:
         """eth_getFilterLogs; raises RpcFault."""
         _, said, _ = self._filter(number)
         if said is None:
-            raise RpcFault(REFUSED, "filter not found: this one is of blocks")
+            raise RpcError(REFUSED, "filter not found: this one is of blocks")
         return self.asked(said)
 
     def forget(self, number: Any) -> bool:

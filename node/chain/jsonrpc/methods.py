@@ -25,7 +25,7 @@ from node.chain.jsonrpc.calls import SimulatedCall, Simulation, header_of, read_
 from node.chain.jsonrpc.logs import ChainLogs, read_filter
 from node.chain.jsonrpc.traces import Steps, TraceOptions, frame_of, read_tracer
 from node.chain.jsonrpc.views import (
-    RpcFault,
+    RpcError,
     access_of,
     as_address,
     as_bytes,
@@ -142,15 +142,15 @@ class Ethereum:
         if call is None:
             signs = method.startswith(("eth_send", "eth_sign", "personal_"))
             mend = ": this node signs for nobody, sign in your wallet and use eth_sendRawTransaction" if signs else ""
-            raise RpcFault(NOT_FOUND, f"the method {method[:60]} does not exist/is not available{mend}")
+            raise RpcError(NOT_FOUND, f"the method {method[:60]} does not exist/is not available{mend}")
         try:
             return call(*params)
-        except RpcFault:
+        except RpcError:
             raise
         except EVMMissingData as error:
-            raise RpcFault(REFUSED, NO_ACCOUNTS) from error
+            raise RpcError(REFUSED, NO_ACCOUNTS) from error
         except (TypeError, ValueError, AttributeError, KeyError, IndexError, OverflowError) as error:
-            raise RpcFault(INVALID, _wrong(call, params, error)) from error
+            raise RpcError(INVALID, _wrong(call, params, error)) from error
 
     # ------------------------------------------------------------------ blocks
 
@@ -174,10 +174,10 @@ class Ethereum:
         """The payload of a tag, of a number on the head's branch, of its hash, or of EIP-1898's object."""
         if isinstance(at, dict):
             if ("blockHash" in at) == ("blockNumber" in at):
-                raise RpcFault(INVALID, "a block is named by blockHash or by blockNumber, one of them")
+                raise RpcError(INVALID, "a block is named by blockHash or by blockNumber, one of them")
             name = self._named(at.get("blockHash", at.get("blockNumber")))
             if name is not None and at.get("requireCanonical") and name != self._numbered_as(name):
-                raise RpcFault(REFUSED, "hash is not currently canonical")
+                raise RpcError(REFUSED, "hash is not currently canonical")
             return name
         match at:
             case "latest" | "pending" | None:
@@ -198,7 +198,7 @@ class Ethereum:
     def _there(self, at: Any) -> Digest:
         name = self._named(at)
         if name is None:
-            raise RpcFault(REFUSED, "header not found: there is no such block")
+            raise RpcError(REFUSED, "header not found: there is no such block")
         return name
 
     def _header(self, at: Any) -> Any:
@@ -267,12 +267,12 @@ class Ethereum:
         options = read_tracer(says or {})
         place = self._evm.place(as_hash(wanted))
         if place is None:
-            raise RpcFault(REFUSED, "transaction not found")
+            raise RpcError(REFUSED, "transaction not found")
         return self._traced(place, options)
 
     def _traces(self, name: Digest, says: Any) -> list[Any]:
         if name == self._evm.genesis:
-            raise RpcFault(REFUSED, "genesis is not traceable")
+            raise RpcError(REFUSED, "genesis is not traceable")
         options = read_tracer(says or {})
         return [
             {"txHash": data(one.hash), "result": self._traced(TransactionPlace(name, at), options)}
@@ -300,7 +300,7 @@ class Ethereum:
     def _words(self, wanted: Mapping[Any, Any], at: Any = "latest") -> Any:
         """Words of several accounts' storage at once."""
         if not 0 < sum(len(slots) for slots in wanted.values()) <= HISTORY_MAX:
-            raise RpcFault(INVALID, f"empty request, or one with more than {HISTORY_MAX} slots")
+            raise RpcError(INVALID, f"empty request, or one with more than {HISTORY_MAX} slots")
         view = self._view(at)
         return {
             who: [data(view.storage(as_address(who), as_quantity(slot)).to_bytes(32, "big")) for slot in slots]
@@ -309,7 +309,7 @@ class Ethereum:
 
     def _proof(self, who: Any, slots: Sequence[Any], at: Any = "latest") -> Any:
         if len(slots) > HISTORY_MAX:
-            raise RpcFault(TOO_MUCH, f"at most {HISTORY_MAX} slots at a time")
+            raise RpcError(TOO_MUCH, f"at most {HISTORY_MAX} slots at a time")
         root = self._header(at).state_root
         return proofs.proof(self._evm.node, root, as_address(who), [as_quantity(slot) for slot in slots])
 
@@ -342,7 +342,7 @@ class Ethereum:
         headers = [self._evm.header(name) for name in names]
         wanted = [float(one) for one in percentiles or ()]
         if wanted != sorted(wanted) or any(not 0 <= one <= 100 for one in wanted):
-            raise RpcFault(REFUSED, "invalid reward percentile: they go up, from 0 to 100")
+            raise RpcError(REFUSED, "invalid reward percentile: they go up, from 0 to 100")
         fees = [*(one.base_fee_per_gas for one in headers), calculate_expected_base_fee_per_gas(headers[-1])]
         rewards = [
             rewards_of(header, self._taken(name), self._evm.receipts(name), wanted)

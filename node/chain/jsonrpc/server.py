@@ -17,13 +17,13 @@ from typing import Any, Final, Protocol
 import h11
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.chain.execution.transactions import Transaction
 from node.chain.jsonrpc.sockets import WatchedChain, converse
-from node.chain.jsonrpc.views import RpcFault, as_address, as_bytes, as_hash, as_quantity, data, quantity
-from node.chain.mempool import Known
-from node.exits import Unavailable
+from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as_quantity, data, quantity
+from node.chain.mempool import DuplicateTransactionError
+from node.exits import UnavailableError
 from node.log import EventLog
 from node.net.http import HttpConnection
 from node.net.serving import Serving
@@ -84,7 +84,7 @@ class RpcServer:
         try:
             (listener,) = await trio.open_tcp_listeners(self._port, host="127.0.0.1", backlog=CONNECTIONS_MAX)
         except OSError as error:
-            raise Unavailable(
+            raise UnavailableError(
                 f"port {self._port} is taken ({error.strerror}): name another one in the setting network.rpc"
             ) from error
         self.address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
@@ -130,7 +130,7 @@ class RpcServer:
         if request.method != b"POST":
             return 405, b'POST JSON-RPC 2.0, as in {"jsonrpc":"2.0","id":1,"method":"eth_chainId","params":[]}\n'
         if body is None:
-            fault = RpcFault(INVALID, f"a request has {BODY_BYTES_MAX} bytes at most")
+            fault = RpcError(INVALID, f"a request has {BODY_BYTES_MAX} bytes at most")
             return 413, json.dumps(_fault(None, fault)).encode()
         return 200, (await self.answer(body)).encode()
 
@@ -138,12 +138,12 @@ class RpcServer:
         """The answer to a body, which may be anything; `first` is asked for the result of each call before all else."""
         try:
             asked = _parsed(body)
-        except RpcFault as fault:
+        except RpcError as fault:
             return json.dumps(_fault(None, fault))
         if not isinstance(asked, list):
             return await self._one(asked, first)
         if not asked or len(asked) > BATCH_MAX:
-            wrong = RpcFault(INVALID, f"a batch has 1 to {BATCH_MAX} calls, and this one has {len(asked)}")
+            wrong = RpcError(INVALID, f"a batch has 1 to {BATCH_MAX} calls, and this one has {len(asked)}")
             return json.dumps(_fault(None, wrong))
         answers, size = list[str](), 0
         for one in asked:
@@ -155,20 +155,20 @@ class RpcServer:
     async def _one(self, asked: Any, first: Called | None) -> str:
         """The answer to a call; nothing for a notification."""
         if not isinstance(asked, dict) or not isinstance(asked.get("method"), str) or not _is_id(asked.get("id")):
-            return json.dumps(_fault(None, RpcFault(INVALID, "a call is an object with a method, params and an id")))
+            return json.dumps(_fault(None, RpcError(INVALID, "a call is an object with a method, params and an id")))
         try:
             method, params = asked["method"], _params(asked)
             with trio.fail_after(ANSWER_S):
                 result = None if first is None else await first(method, params)
                 result = await self._called(method, params) if result is None else result
-        except RpcFault as fault:
+        except RpcError as fault:
             told = json.dumps(_fault(asked.get("id"), fault))
         except trio.TooSlowError:
             told = json.dumps(
-                _fault(asked.get("id"), RpcFault(INTERNAL, f"no answer within {ANSWER_S:g} s: the node is busy"))
+                _fault(asked.get("id"), RpcError(INTERNAL, f"no answer within {ANSWER_S:g} s: the node is busy"))
             )
         except Exception as error:
-            told = json.dumps(_fault(asked.get("id"), RpcFault(INTERNAL, self.serving.failed(asked["method"], error))))
+            told = json.dumps(_fault(asked.get("id"), RpcError(INTERNAL, self.serving.failed(asked["method"], error))))
         else:
             told = f'{{"jsonrpc":"2.0","id":{json.dumps(asked.get("id"))},"result":{result}}}'
         return told if "id" in asked else ""
@@ -189,7 +189,7 @@ class RpcServer:
                 names = ("startingBlock", "currentBlock", "highestBlock")
                 return json.dumps(dict(zip(names, map(quantity, heights), strict=True)))
             case "eth_subscribe" | "eth_unsubscribe", _:
-                raise RpcFault(-32601, f"notifications not supported: {method} takes a WebSocket, at this same address")
+                raise RpcError(-32601, f"notifications not supported: {method} takes a WebSocket, at this same address")
             case "txpool_status", []:
                 return json.dumps(
                     dict(zip(("pending", "queued"), [quantity(len(some)) for some in pool.split()], strict=True))
@@ -208,7 +208,7 @@ class RpcServer:
                 return json.dumps([*map(data, pool.since(before))])
         code, result, given = await self._chain.rpc(method, json.dumps(params))
         if code:
-            raise RpcFault(code, result, given)
+            raise RpcError(code, result, given)
         return str(result)
 
     def _new_filter(self) -> int:
@@ -220,13 +220,13 @@ class RpcServer:
 
     async def _send(self, params: list[Any]) -> str:
         if len(params) != 1:
-            raise RpcFault(-32602, "eth_sendRawTransaction takes the bytes of one transaction")
+            raise RpcError(-32602, "eth_sendRawTransaction takes the bytes of one transaction")
         try:
             return data((await self._chain.submit(as_bytes(params[0]))).hash)
-        except Known:
-            raise RpcFault(REFUSED, "already known") from None
-        except Malformed as error:
-            raise RpcFault(REFUSED, str(error)) from error
+        except DuplicateTransactionError:
+            raise RpcError(REFUSED, "already known") from None
+        except MalformedError as error:
+            raise RpcError(REFUSED, str(error)) from error
 
 
 def _parsed(body: bytes) -> Any:
@@ -235,17 +235,17 @@ def _parsed(body: bytes) -> Any:
     for byte in body.translate(None, _NO_BRACKETS):
         depth += (byte in b"[{") - (byte in b"]}")
         if depth > DEPTH_MAX:
-            raise RpcFault(PARSE, f"nested deeper than {DEPTH_MAX}")
+            raise RpcError(PARSE, f"nested deeper than {DEPTH_MAX}")
     try:
         return json.loads(body)
     except (ValueError, RecursionError):
-        raise RpcFault(PARSE, "this is no JSON") from None
+        raise RpcError(PARSE, "this is no JSON") from None
 
 
 def _params(asked: Mapping[str, Any]) -> list[Any]:
     found = asked.get("params", [])
     if not isinstance(found, list):
-        raise RpcFault(-32602, "params are an array")
+        raise RpcError(-32602, "params are an array")
     return found
 
 
@@ -255,7 +255,7 @@ def _is_id(found: Any) -> bool:
 
 
 async def _too_large(_method: str, _params: list[Any]) -> str:
-    raise RpcFault(TOO_LARGE, f"response too large: this batch has {ANSWER_BYTES_MAX} bytes of answers already")
+    raise RpcError(TOO_LARGE, f"response too large: this batch has {ANSWER_BYTES_MAX} bytes of answers already")
 
 
 def _allowed(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
@@ -272,7 +272,7 @@ def _allowed(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     ]
 
 
-def _fault(number: Any, fault: RpcFault) -> Mapping[str, Any]:
+def _fault(number: Any, fault: RpcError) -> Mapping[str, Any]:
     error: dict[str, Any] = {"code": fault.code, "message": fault.message}
     if fault.data is not None:
         error["data"] = fault.data

@@ -15,7 +15,7 @@ import trio
 from trio_websocket import ConnectionClosed, WebSocketConnection, wrap_server_stream
 
 from consensus.ids import Digest
-from node.chain.jsonrpc.views import RpcFault, data
+from node.chain.jsonrpc.views import RpcError, data
 from node.chain.mempool import Mempool
 from node.net.http import Begun
 
@@ -53,16 +53,16 @@ class Subscriptions:
         if method == "eth_unsubscribe":
             scope = self._scopes.pop(str(params[0]) if params else "", None)
             if scope is None:
-                raise RpcFault(-32000, "subscription not found")
+                raise RpcError(-32000, "subscription not found")
             scope.cancel()
             return "true"
         if method != "eth_subscribe":
             return None
         kind = params[0] if params else None
         if kind not in KINDS:
-            raise RpcFault(-32601, f"no {str(kind)[:40]!r} subscription in eth namespace: {', '.join(KINDS)} are here")
+            raise RpcError(-32601, f"no {str(kind)[:40]!r} subscription in eth namespace: {', '.join(KINDS)} are here")
         if len(self._scopes) >= SUBSCRIPTIONS_MAX:
-            raise RpcFault(-32005, f"a connection has {SUBSCRIPTIONS_MAX} subscriptions at most")
+            raise RpcError(-32005, f"a connection has {SUBSCRIPTIONS_MAX} subscriptions at most")
         name, asked = hex(secrets.randbits(128)), params[1] if len(params) > 1 else None
         if kind == "newPendingTransactions":
             self._nursery.start_soon(self._tell_waiting, name, asked is True)
@@ -76,7 +76,7 @@ class Subscriptions:
     async def _asked(self, method: str, *params: Any) -> Any:
         code, result, given = await self._chain.rpc(method, json.dumps(params))
         if code:
-            raise RpcFault(code, result, given)
+            raise RpcError(code, result, given)
         return json.loads(result)
 
     async def _since(self, head: str | None, wanted: Any) -> Any:
@@ -94,7 +94,7 @@ class Subscriptions:
                 seen = self._chain.head
                 try:
                     found = await self._since(head, wanted)
-                except RpcFault as fault:  # more than one answer holds: who asks by eth_getLogs gets it in parts
+                except RpcError as fault:  # more than one answer holds: who asks by eth_getLogs gets it in parts
                     await self._socket.aclose(1011, fault.message[:100])
                     return
                 head = found["head"]

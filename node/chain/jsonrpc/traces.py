@@ -9,7 +9,7 @@ Source: go-ethereum's documentation of its built-in tracers; the Ethereum execut
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from node.chain.jsonrpc.views import RpcFault, data, quantity
+from node.chain.jsonrpc.views import RpcError, data, quantity
 
 STEPS_MAX: Final = 200_000
 """A transaction that fills a block has some million."""
@@ -43,7 +43,7 @@ def read_tracer(says: Mapping[str, Any]) -> TraceOptions:
     if says.get("tracer") not in (None, "", "callTracer"):
         lacking.append(f"the tracer {str(says['tracer'])[:40]!r}")
     if lacking:
-        raise RpcFault(INVALID, f"{lacking[0]} is not here: callTracer with onlyTopCall is, and no tracer for steps")
+        raise RpcError(INVALID, f"{lacking[0]} is not here: callTracer with onlyTopCall is, and no tracer for steps")
     return TraceOptions(
         bool(says.get("tracer")),
         bool(config.get("onlyTopCall")),
@@ -107,7 +107,7 @@ class Steps:
         if options.limit and len(taken) >= options.limit:
             return step
         if len(taken) >= STEPS_MAX:
-            raise RpcFault(
+            raise RpcError(
                 TOO_MUCH, f'more than {STEPS_MAX} steps: give a {{"limit": …}}, or {{"tracer": "callTracer"}}'
             )
         words = [one if isinstance(one, int) else int.from_bytes(one, "big") for one in computation._stack.values]

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import rlp
 
+from consensus.errors import LucidError
 from consensus.ids import Address, Digest
 from node.chain.execution.index import EmittedLog, TransactionReceipt
 from node.chain.execution.receipts import bloom_of
@@ -18,7 +19,7 @@ from node.chain.execution.receipts import bloom_of
 NO_UNCLES: Final = bytes.fromhex("1dcc4de8dec75d7aab85b567b6ccd41ad312451b948a7413f0a142fd40d49347")
 
 
-class RpcFault(Exception):
+class RpcError(LucidError):
     """Why there is no result, as JSON-RPC says it."""
 
     def __init__(self, code: int, message: str, given: str | None = None) -> None:
@@ -32,25 +33,25 @@ class RpcFault(Exception):
 def as_quantity(text: Any) -> int:
     """The number that a hex text spells; raises RpcFault."""
     if not isinstance(text, str) or re.fullmatch("0x[0-9a-fA-F]{1,64}", text) is None:
-        raise RpcFault(-32602, f"{str(text)[:40]!r} is no quantity: write it as 0x1f")
+        raise RpcError(-32602, f"{str(text)[:40]!r} is no quantity: write it as 0x1f")
     return int(text, 16)
 
 
 def as_bytes(text: Any) -> bytes:
     """The bytes that a hex text spells; raises RpcFault."""
     if not isinstance(text, str) or not text.startswith("0x"):
-        raise RpcFault(-32602, f"{str(text)[:40]!r} is no data: write it as 0x00ff")
+        raise RpcError(-32602, f"{str(text)[:40]!r} is no data: write it as 0x00ff")
     try:
         return bytes.fromhex(text[2:])
     except ValueError:
-        raise RpcFault(-32602, f"{text[:40]!r} is no data: write it as 0x00ff") from None
+        raise RpcError(-32602, f"{text[:40]!r} is no data: write it as 0x00ff") from None
 
 
 def as_address(text: Any) -> Address:
     """The address that a hex text spells; raises RpcFault."""
     found = as_bytes(text)
     if len(found) != 20:
-        raise RpcFault(-32602, f"{text[:60]!r} is no address: it has 20 bytes")
+        raise RpcError(-32602, f"{text[:60]!r} is no address: it has 20 bytes")
     return Address(found)
 
 
@@ -58,7 +59,7 @@ def as_hash(text: Any) -> Digest:
     """The hash that a hex text spells; raises RpcFault."""
     found = as_bytes(text)
     if len(found) != 32:
-        raise RpcFault(-32602, f"{text[:80]!r} is no hash: it has 32 bytes")
+        raise RpcError(-32602, f"{text[:80]!r} is no hash: it has 32 bytes")
     return Digest(found)
 
 

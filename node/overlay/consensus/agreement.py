@@ -27,7 +27,7 @@ from consensus.blocks.actions import (
 )
 from consensus.blocks.block import Block
 from consensus.blocks.payload import PayloadTerms
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.machine.participant import ConsensusParticipant
 from consensus.members.report import SignedReport
@@ -157,7 +157,7 @@ class Agreement:
         if exchange < 0:
             try:
                 return [Send(peer, Channel.BLOCKS, self.participant.answer(frame), exchange)]
-            except Malformed as error:
+            except MalformedError as error:
                 return [Noted(Rejected(peer, str(error)))]
         if self._asked.get(exchange) != peer:
             return [Noted(Rejected(peer, "blocks that nobody asked for"))]

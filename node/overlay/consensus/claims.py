@@ -9,7 +9,7 @@ without their statements nothing for the one before.
 from collections.abc import Mapping
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network
 from node.overlay.consensus.witness_frames import ENTRIES_MAX, Claim, Stated, claim_root, read_witness, write_witness
 from node.overlay.machine import Persist
@@ -40,7 +40,7 @@ class Claims:
                     self._claims[hour] = claim
                 case (int(hour), int(place)), Stated(said, where, statement) if (said, where) == (hour, place):
                     self._stated.setdefault(hour, {})[place] = statement
-        except Malformed:
+        except MalformedError:
             pass
 
     def fix(self, hour: int) -> list[Persist]:

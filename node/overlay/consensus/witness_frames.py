@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Annotated, Any, ClassVar, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network
 from consensus.merkle import SEGMENT
 from consensus.params import WITNESSES
@@ -141,14 +141,14 @@ def write_witness(record: Any) -> bytes:
 def read_witness(frame: bytes) -> Any:
     """The record of a frame; raises Malformed for every other byte string, and for a claim or a question that is none."""
     if len(frame) > FRAME_BYTES_MAX:
-        raise Malformed(f"a frame of witnesses has at most {FRAME_BYTES_MAX} bytes")
+        raise MalformedError(f"a frame of witnesses has at most {FRAME_BYTES_MAX} bytes")
     if not frame or frame[0] >= len(KINDS):
-        raise Malformed("not a frame of witnesses")
+        raise MalformedError("not a frame of witnesses")
     record: Any = unpack(KINDS[frame[0]], frame[1:])
     if isinstance(record, Claim) and not (len(record.names) == 32 * len(record.sizes) and _ascend(record.entries)):
-        raise Malformed("a claim whose replicas are not ascending, one size each")
+        raise MalformedError("a claim whose replicas are not ascending, one size each")
     if isinstance(record, SampleAsked) and not _ascend(record.names):
-        raise Malformed("a question whose replicas are not ascending")
+        raise MalformedError("a question whose replicas are not ascending")
     return record
 
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.blocks.checkpoint import Checkpoint
 from consensus.blocks.state import at_hour
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import MB, Digest, Millis, NodeId
 from consensus.members.report import (
     MB_MAX,
@@ -239,7 +239,7 @@ class Witnessing:
         """A question, or an answer to ours."""
         try:
             record = read_witness(frame)
-        except Malformed as error:
+        except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         if exchange < 0:
             return self._questioned(now, peer, record, exchange)
@@ -294,7 +294,7 @@ class Witnessing:
         verify = self._participant.rules.verify
         try:
             receipt, deposit = read_receipt(one.receipt, law.network), read_deposit(one.deposit, law.network)
-        except Malformed:
+        except MalformedError:
             return False
         wanted = self._segments_of(self._hour, root, size)
         if at is None or not wanted or tuple(segment.number for segment in one.segments) != wanted:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Annotated, ClassVar
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.records import Most, pack, unpack
 from consensus.replicas.placement import Registrant
@@ -48,7 +48,7 @@ def read_advert(body: bytes) -> Advert | None:
     """The advert in a body; None for anything else, which is another program's business."""
     try:
         return unpack(Advert, body)
-    except Malformed:
+    except MalformedError:
         return None
 
 

@@ -25,7 +25,7 @@ from typing import Annotated, ClassVar, Final, NamedTuple, TypeAlias
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, domain
@@ -132,7 +132,7 @@ def opener(network: Network) -> Opener:
 
     def open_entry(data: bytes) -> Chain:
         if len(data) > ENTRY_BYTES_MAX:
-            raise Malformed(f"an entry of {len(data)} bytes; {ENTRY_BYTES_MAX} at most")
+            raise MalformedError(f"an entry of {len(data)} bytes; {ENTRY_BYTES_MAX} at most")
         entry = unpack(LogEntry, unpack(SignedEntry, data).entry)
         check_form(entry)
         digest = Digest(blake3(prefix + data).digest())
@@ -151,11 +151,11 @@ def check_form(entry: LogEntry) -> None:
     """Raises Malformed for an entry that breaks the rules of its log, whatever else is held."""
     if entry.log is LogName.DIRECTORY:
         if entry.base != entry.seq or entry.part or entry.rest:
-            raise Malformed("a directory entry replaces all before it and has no parts")
+            raise MalformedError("a directory entry replaces all before it and has no parts")
         if len(entry.body) > DIRECTORY_BODY_MAX:
-            raise Malformed(f"a directory entry's body has {DIRECTORY_BODY_MAX} bytes at most")
+            raise MalformedError(f"a directory entry's body has {DIRECTORY_BODY_MAX} bytes at most")
     elif not entry.base <= entry.seq < entry.base + WINDOW:
-        raise Malformed(f"an entry outside its log's window of {WINDOW}")
+        raise MalformedError(f"an entry outside its log's window of {WINDOW}")
 
 
 def seal_entry(entry: LogEntry, keys: KeyPair, network: Network) -> bytes:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.reasons import Acceptance
 from consensus.signing import KeyPair, domain
@@ -295,7 +295,7 @@ class Logs:
         """Judge a signed entry; changes nothing. Signatures are checked last, and only where something hangs on them."""
         try:
             alone = self._open(data)
-        except Malformed as error:
+        except MalformedError as error:
             return Checked(Acceptance.REJECT, (), f"malformed entry: {error}")
         item = alone[0]
         log, author = item.log, item.author
@@ -456,7 +456,7 @@ class Logs:
                     self._pen.load(LogName(number), value)
                 case _:
                     self._unreadable += 1
-        except (ValueError, Malformed):
+        except (ValueError, MalformedError):
             self._unreadable += 1
 
 
@@ -470,4 +470,4 @@ def _pair(value: bytes) -> tuple[bytes, bytes]:
         case [bytes(first), bytes(second)]:
             return first, second
         case _:
-            raise Malformed("not two entries")
+            raise MalformedError("not two entries")

@@ -7,7 +7,7 @@ was rolled back, or someone else has the key), the next entry opens a new epoch.
 
 from typing import Final, NamedTuple
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.signing import KeyPair
 from node.overlay.feeds.entries import (
@@ -71,7 +71,7 @@ class Pen:
             case [int(epoch), int(seq), bytes(previous), int(expiry)]:
                 self._next[log] = Position(epoch, seq, Digest(previous), Millis(expiry))
             case _:
-                raise Malformed("not a position")
+                raise MalformedError("not a position")
 
     def resume(self, log: LogName, chain: Chain, *, restored: bool) -> list[Persist]:
         """Go on after what is held of ours; in a new epoch when it may not be all there was."""

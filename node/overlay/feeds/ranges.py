@@ -6,7 +6,7 @@ that read an answer raise Malformed when it does not fit the question.
 
 from itertools import pairwise
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from node.overlay.feeds.entries import MARK, LogItem, LogName
 from node.overlay.feeds.kept_log import Shelf
@@ -84,7 +84,7 @@ def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list
     found: list[tuple[Span, int, bytes]] = []
     for at, cuts in parts:
         if at >= len(spans):
-            raise Malformed("an answer for a range that was not asked")
+            raise MalformedError("an answer for a range that was not asked")
         log, low, high = spans[at]
         if not cuts.counts:
             found.append((spans[at], 0, b""))
@@ -92,7 +92,7 @@ def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list
         below = low
         for bound, count, mark in zip((*cuts.bounds, high), cuts.counts, cuts.marks, strict=True):
             if bound is not high and not (bound is not None and below < bound and (high is None or bound < high)):
-                raise Malformed("cuts outside the range that was asked")
+                raise MalformedError("cuts outside the range that was asked")
             found.append((Span(log, below, bound), count, mark))
             below = bound or b""
     return found
@@ -134,17 +134,17 @@ def give(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...], size: in
 def left_over(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span], bool]:
     """What is still to be fetched after an answer, and whether the answer got anywhere."""
     if len(given.reached) != len(fetch.spans):
-        raise Malformed("an answer for other ranges")
+        raise MalformedError("an answer for other ranges")
     rest: list[Span] = []
     advanced = False
     for span, reached, haves, bits in zip(fetch.spans, given.reached, fetch.haves, given.lacks, strict=True):
         marks = len(haves) // MARK
         if len(bits) != (marks + 7) // 8 or int.from_bytes(bits, "little") >> marks:
-            raise Malformed("lacks other than what we have")
+            raise MalformedError("lacks other than what we have")
         if reached is None:
             continue
         if reached < span.low or (span.high is not None and reached >= span.high):
-            raise Malformed("an answer that goes beyond its range")
+            raise MalformedError("an answer that goes beyond its range")
         advanced |= reached > span.low
         rest.append(Span(span.log, reached, span.high))
     return rest, advanced

@@ -29,7 +29,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
 from node.overlay.feeds.entries import MARK, LogItem, find
@@ -225,7 +225,7 @@ class Reconcile:
                 return self._answer(now, peer, partner, frame, exchange)
             if repair is not None and repair.exchange == exchange:
                 return self._hear(now, peer, partner, repair, frame)
-        except Malformed as error:
+        except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         return [Noted(Rejected(peer, "an answer to no open exchange"))]
 
@@ -284,7 +284,7 @@ class Reconcile:
                 case PushEntries(entries), TookEntries(taken) if taken <= len(entries):
                     repair.pushed += taken
                 case _:
-                    raise Malformed("an answer to another question")
+                    raise MalformedError("an answer to another question")
         question = self._question(repair)
         if question is None or repair.steps >= self._limits.steps:
             complete = question is None and not repair.cut_short
@@ -366,7 +366,7 @@ class Reconcile:
         checked = self._check_all(now, given.entries)
         for one in checked:
             if not any(covers(span, one.chain[0]) for span in fetch.spans):
-                raise Malformed("an entry that was not asked for")
+                raise MalformedError("an entry that was not asked for")
         out = self._admit_all(peer, checked)
         learned = _learned(out)
         repair.learned += learned
@@ -391,7 +391,7 @@ class Reconcile:
         minute = now // _MINUTE
         requests, size = (partner.requests, partner.bytes) if minute == partner.minute else (0, 0)
         if requests >= self._limits.requests:
-            raise Malformed(f"more than {self._limits.requests} questions in a minute")
+            raise MalformedError(f"more than {self._limits.requests} questions in a minute")
         out: list[Out] = []
         answer = EQUAL
         if frame != self._opening_frame():
@@ -405,11 +405,11 @@ class Reconcile:
                 case PushEntries(entries):
                     size += sum(map(len, entries))
                     if size > self._limits.bytes:
-                        raise Malformed(f"more than {self._limits.bytes} bytes of entries in a minute")
+                        raise MalformedError(f"more than {self._limits.bytes} bytes of entries in a minute")
                     out = self._admit_all(peer, self._check_all(now, entries))
                     answer = write_frame(TookEntries(_learned(out)))
                 case _:
-                    raise Malformed("an answer where a question was due")
+                    raise MalformedError("an answer where a question was due")
         partner.minute, partner.requests, partner.bytes = minute, requests + 1, size
         out.append(Send(peer, Channel.LOGS, answer, exchange))
         return out
@@ -419,7 +419,7 @@ class Reconcile:
         checked = [self._logs.check(now, entry) for entry in entries]
         for one in checked:
             if one.acceptance is Acceptance.REJECT:
-                raise Malformed(one.reason)
+                raise MalformedError(one.reason)
         return checked
 
     def _admit_all(self, peer: NodeId, checked: list[Checked]) -> list[Out]:

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from node.overlay.feeds.entries import ENTRY_BYTES_MAX, MARK, LogName
 
 VERSION: Final = 1
@@ -118,14 +118,16 @@ def write_frame(message: Message) -> bytes:
 def read_frame(frame: bytes) -> Message:
     """The message that a frame spells; raises Malformed for every other."""
     if len(frame) > FRAME_BYTES_MAX:
-        raise Malformed(f"a frame of {len(frame)} bytes; {FRAME_BYTES_MAX} at most")
+        raise MalformedError(f"a frame of {len(frame)} bytes; {FRAME_BYTES_MAX} at most")
     if not frame or frame[0] != VERSION:
-        raise Malformed(f"a frame of version {frame[0] if frame else 'none'}; this program reads version {VERSION}")
+        raise MalformedError(
+            f"a frame of version {frame[0] if frame else 'none'}; this program reads version {VERSION}"
+        )
     match decode(frame[1:]):
         case [int(kind), *fields] if type(kind) is int and 0 <= kind < len(_READERS):
             return _READERS[kind](fields)
         case _:
-            raise Malformed("no message of anti-entropy")
+            raise MalformedError("no message of anti-entropy")
 
 
 def _read_spans(value: Value) -> tuple[tuple[Span, ...], tuple[bytes, ...]]:
@@ -137,21 +139,21 @@ def _read_spans(value: Value) -> tuple[tuple[Span, ...], tuple[bytes, ...]]:
                 spans.append(Span(_LOGS[log], low, high))
                 held.append(marks)
             case _:
-                raise Malformed("no span")
+                raise MalformedError("no span")
         if len(low) > BOUND_MAX or (high is not None and (len(high) > BOUND_MAX or high <= low)):
-            raise Malformed("bounds out of order or too long")
+            raise MalformedError("bounds out of order or too long")
     for before, after in pairwise(spans):
         if (before.log, before.high or b"\xff" * 34) > (after.log, after.low):
-            raise Malformed("spans out of order")
+            raise MalformedError("spans out of order")
     if not spans:
-        raise Malformed("a question about nothing")
+        raise MalformedError("a question about nothing")
     return tuple(spans), tuple(held)
 
 
 def _read_ask(fields: list[Value]) -> Message:
     spans, marks = _read_spans(_only(fields))
     if any(len(mark) != MARK for mark in marks):
-        raise Malformed("a fingerprint of another size")
+        raise MalformedError("a fingerprint of another size")
     return AskRanges(spans, marks)
 
 
@@ -162,16 +164,16 @@ def _read_tell(fields: list[Value]) -> Message:
             case [int(at), list(bounds), list(counts), bytes(marks)]:
                 parts.append((_number(at, RANGES_MAX - 1), _read_cuts(bounds, counts, marks)))
             case _:
-                raise Malformed("no cuts of a span")
+                raise MalformedError("no cuts of a span")
     if any(before[0] >= after[0] for before, after in pairwise(parts)):
-        raise Malformed("parts out of order")
+        raise MalformedError("parts out of order")
     return TellRanges(tuple(parts))
 
 
 def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
     pieces = len(counts)
     if pieces > CUTS_MAX or len(marks) != pieces * MARK or len(bounds) != max(0, pieces - 1):
-        raise Malformed("cuts that do not fit each other")
+        raise MalformedError("cuts that do not fit each other")
     return Cuts(
         tuple(_bytes(bound, BOUND_MAX) for bound in bounds),
         tuple(_number(count, _COUNT_MAX) for count in counts),
@@ -182,7 +184,7 @@ def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
 def _read_fetch(fields: list[Value]) -> Message:
     spans, haves = _read_spans(_only(fields))
     if any(len(held) % MARK for held in haves) or sum(map(len, haves)) > HAVES_MAX * MARK:
-        raise Malformed("marks of another size, or too many")
+        raise MalformedError("marks of another size, or too many")
     return FetchEntries(spans, haves)
 
 
@@ -191,7 +193,7 @@ def _read_give(fields: list[Value]) -> Message:
         case [list(parts), list(entries)]:
             pass
         case _:
-            raise Malformed("nothing given")
+            raise MalformedError("nothing given")
     reached: list[bytes | None] = []
     lacks: list[bytes] = []
     for item in _items(parts, RANGES_MAX):
@@ -200,7 +202,7 @@ def _read_give(fields: list[Value]) -> Message:
                 reached.append(None if bound is None else _bytes(bound, BOUND_MAX))
                 lacks.append(_bytes(bits, HAVES_MAX // 8))
             case _:
-                raise Malformed("no answer for a span")
+                raise MalformedError("no answer for a span")
     return GiveEntries(tuple(reached), tuple(lacks), _read_entries(entries))
 
 
@@ -218,25 +220,25 @@ def _read_entries(value: Value) -> tuple[bytes, ...]:
 
 def _only(fields: list[Value]) -> Value:
     if len(fields) != 1:
-        raise Malformed("more or fewer fields than the message has")
+        raise MalformedError("more or fewer fields than the message has")
     return fields[0]
 
 
 def _items(value: Value, most: int) -> list[Value]:
     if not isinstance(value, list) or len(value) > most:
-        raise Malformed(f"no list of {most} at most")
+        raise MalformedError(f"no list of {most} at most")
     return value
 
 
 def _bytes(value: Value, most: int) -> bytes:
     if not isinstance(value, bytes) or len(value) > most:
-        raise Malformed(f"no {most} bytes at most")
+        raise MalformedError(f"no {most} bytes at most")
     return value
 
 
 def _number(value: Value, most: int) -> int:
     if type(value) is not int or not 0 <= value <= most:
-        raise Malformed(f"no number from 0 to {most}")
+        raise MalformedError(f"no number from 0 to {most}")
     return value
 
 

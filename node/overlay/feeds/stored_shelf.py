@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from blake3 import blake3
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, Network, NodeId
 from node.overlay.feeds.entries import MARK, Chain, LogItem, LogName, Opener, entry_digest, mark
 from node.overlay.feeds.kept_log import Shelf
@@ -76,7 +76,7 @@ class StoredShelf(Shelf):
         return [summary.soonest for summary in self._summaries]
 
     def _parse(self, raw: bytes) -> Chain:
-        with suppress(Malformed):  # peers bring a damaged entry again
+        with suppress(MalformedError):  # peers bring a damaged entry again
             return self._open(raw)
         return ()
 

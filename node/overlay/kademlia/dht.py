@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.answers import PING_FRAME, Answers, Quota, QuotaLimits
 from node.overlay.kademlia.lookup import Lookup, LookupLimits
@@ -147,7 +147,7 @@ class Dht:
             return [Noted(Rejected(peer, "more requests than its quota"))]
         try:
             message = decode_kad(frame)
-        except Malformed as error:
+        except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         if not exchange and message.type != KadType.ADD_PROVIDER:
             return [Noted(Rejected(peer, "a request on the stream of notices"))]
@@ -212,7 +212,7 @@ class Dht:
             return [Noted(Rejected(peer, "an answer to nothing that is open"))]
         try:
             message = decode_kad(frame)
-        except Malformed as error:
+        except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         record = message.record
         value = None

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from node.overlay.kademlia.lookup import Lookup
 from node.overlay.kademlia.stored_values import Judged
@@ -234,7 +234,7 @@ def _node_of(peer: bytes) -> NodeId | None:
     """The node of a peer id, one object for all who are named again and again; none if it speaks no Ed25519."""
     try:
         return node_id(peer)
-    except Malformed:
+    except MalformedError:
         return None
 
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, Network, NodeId
 from consensus.records import Most, Size, pack, unpack
 from consensus.signing import KeyPair, domain
@@ -59,7 +59,7 @@ def validators(network: Network, verify: Verify) -> Mapping[str, Validator]:
         try:
             signed = unpack(SignedValue, data)
             value = unpack(NamedValue, signed.value)
-        except Malformed:
+        except MalformedError:
             return None
         if key != key_of(value.author, value.name):
             return None

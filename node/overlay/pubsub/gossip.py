@@ -29,10 +29,11 @@ Source: gossipsub-v1.0.md, gossipsub-v1.1.md, gossipsub-v1.2.md, pubsub/README.m
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.reasons import Acceptance
 from node.overlay.machine import Action, Channel, Finished, Noted, Rejected, Send, SetTimer, TimerKey, Verify
+from node.overlay.pubsub.large_messages import Turn, Turns
 from node.overlay.pubsub.lazy_push import LazyPush, batches
 from node.overlay.pubsub.meshes import Meshes
 from node.overlay.pubsub.pacing import Outgoing, Pacer
@@ -49,7 +50,6 @@ from node.overlay.pubsub.topics import (
     Unsubscribe,
     Validate,
 )
-from node.overlay.pubsub.turns import Turn, Turns
 from node.overlay.wire import (
     SEQNO_BYTES,
     Message,
@@ -186,7 +186,7 @@ class Gossip:
             return self._reject(now, peer, "a gossip frame in an exchange")
         try:
             subscriptions, publish, ihave, iwant, graft, prune, idontwant = decode_rpc(frame)
-        except Malformed as error:
+        except MalformedError as error:
             return self._reject(now, peer, str(error))
         meshes = self._meshes
         if subscriptions and not meshes.on_subscriptions(peer, subscriptions):
@@ -245,7 +245,7 @@ class Gossip:
         seqno = max(self._seqno + 1, now * 1_000_000)
         try:
             message = sign_message(self._me, seqno, topic, data, self._sign)
-        except Malformed as error:
+        except MalformedError as error:
             return [Finished(call, GossipRefused(str(error)))]
         self._seqno = seqno
         out: list[Action] = []

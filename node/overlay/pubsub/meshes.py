@@ -13,7 +13,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from node.overlay.machine import Action, Channel, Noted, Send
 from node.overlay.pubsub.scoring import ScoreLimits, Scores
@@ -297,6 +297,6 @@ def _node_ids(peers: Iterable[bytes]) -> list[NodeId]:
     for peer in peers:
         try:
             found.append(node_id(peer))
-        except Malformed:
+        except MalformedError:
             continue
     return found

@@ -9,7 +9,7 @@ Source: docs/protocol.md §4, docs/architecture.md.
 from collections.abc import Iterable
 from typing import Final, NamedTuple, Protocol
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import (
     Deposit,
@@ -419,7 +419,7 @@ def read_row(data: bytes, network: Network) -> KeptCustody:
         case [1, bytes(packed), bytes(signature), bool(owned), own, list(holders), list(copying)]:
             pass
         case _:
-            raise Malformed("not a row of replicas")
+            raise MalformedError("not a row of replicas")
     mine = None
     match own:
         case [bytes(receipt), bytes(signed)]:
@@ -427,7 +427,7 @@ def read_row(data: bytes, network: Network) -> KeptCustody:
         case None:
             pass
         case _:
-            raise Malformed("not our receipt in a row of replicas")
+            raise MalformedError("not our receipt in a row of replicas")
     others: list[tuple[Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None]] = []
     for item in holders:
         match item:
@@ -437,14 +437,14 @@ def read_row(data: bytes, network: Network) -> KeptCustody:
                 silence = Millis(passed), Millis(silent)
                 others.append((read_receipt(receipt, network), SignedReceipt(receipt, signed), live, silence))
             case _:
-                raise Malformed("not a holder in a row of replicas")
+                raise MalformedError("not a holder in a row of replicas")
     fetching = []
     for item in copying:
         match item:
             case [int(j), bytes(node)]:
                 fetching.append((j, NodeId(node)))
             case _:
-                raise Malformed("not a copy in a row of replicas")
+                raise MalformedError("not a copy in a row of replicas")
     deposit = read_deposit(packed, network)
     return KeptCustody(deposit, packed, signature, owned, mine, tuple(others), tuple(fetching))
 
@@ -456,7 +456,7 @@ def live_holders(data: bytes) -> int:
             live = [item for item in holders if isinstance(item, list) and item[2:3] == [True]]
             return len(live) + (own is not None)
         case _:
-            raise Malformed("not a row of replicas")
+            raise MalformedError("not a row of replicas")
 
 
 def incoming_row(packed: bytes, signature: bytes, j: int, leader: NodeId) -> bytes:
@@ -470,4 +470,4 @@ def read_incoming(data: bytes, network: Network) -> tuple[Deposit, bytes, bytes,
         case [1, bytes(packed), bytes(signature), int(j), bytes(leader)]:
             return read_deposit(packed, network), packed, signature, j, NodeId(leader)
         case _:
-            raise Malformed("not a transfer in a row of replicas")
+            raise MalformedError("not a transfer in a row of replicas")

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.placement import REPLICAS
 from node.overlay.machine import Persist
@@ -119,7 +119,7 @@ def read_fields(row: bytes | None) -> list[object]:
     """Parse a row that is an array; empty if it is missing or damaged."""
     try:
         value = decode(row) if row else None
-    except Malformed:
+    except MalformedError:
         return []
     return [*value] if isinstance(value, list) else []
 
@@ -133,7 +133,7 @@ def load_custody(row: bytes | None, me: NodeId, network: Network, now: Millis) -
     """Parse a custody's row; None if it is missing or damaged, in which case the other members repair the chunk."""
     try:
         return None if row is None else read_row(row, network).restore(me, now)
-    except Malformed:
+    except MalformedError:
         return None
 
 

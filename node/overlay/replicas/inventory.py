@@ -4,7 +4,7 @@ from collections.abc import Callable
 from itertools import islice, zip_longest
 from typing import NamedTuple
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Network, NodeId
 from consensus.replicas.deposits import Deposit
 from consensus.replicas.placement import REPLICAS
@@ -86,7 +86,7 @@ class Inventory:
         row = self._custodies.rows.get(TABLE, ("at", chunk))
         try:
             return None if row is None else live_holders(row)
-        except Malformed:
+        except MalformedError:
             return None
 
     def recorded(self, chunk: Digest) -> list[tuple[NodeId, int]]:

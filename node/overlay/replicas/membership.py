@@ -5,7 +5,7 @@ Source: docs/protocol.md §4.
 
 from collections.abc import Callable
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_deposit, read_receipt
 from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
@@ -59,7 +59,7 @@ class Membership:
         us, slot = (self._me, self._network), self._placing.slot
         try:
             learned = receipt_rules.credible(self._limits, self._custodies, us, slot, peer, frame.receipts)
-        except Malformed as fault:
+        except MalformedError as fault:
             return [Noted(Rejected(peer, str(fault)))]
         if not all(self._is_signed(receipt, signed) for _, receipt, signed in learned):
             return [Noted(Rejected(peer, "a receipt that its holder has not signed"))]
@@ -151,7 +151,7 @@ class Membership:
         for listed in order.replicas:
             try:
                 deposit, receipt = self._check(order.holder, listed)
-            except Malformed as fault:
+            except MalformedError as fault:
                 return [*actions, Noted(Rejected(order.holder, str(fault)))], None
             if deposit.chunk in self._withdrawals:
                 actions += self._withdrawals.on_told([listed.receipt])
@@ -170,11 +170,11 @@ class Membership:
             deposit = read_deposit(listed.deposit, self._network)
             signable = domain("deposit", self._network) + listed.deposit
             if deposit.owner != self._me or not self._verify(self._me, listed.signature, signable):
-                raise Malformed("a listed deposit that is not ours")
+                raise MalformedError("a listed deposit that is not ours")
         # A receipt of any time will do: it shows where to look, and the holder renews it.
         fault = discrepancy(receipt, deposit, receipt.since, receipt_rules.span(self._limits, receipt, 0)[1])
         if fault is not None or receipt.holder != holder or not self._is_signed(receipt, listed.receipt):
-            raise Malformed(fault or "a listed receipt that the holder has not signed")
+            raise MalformedError(fault or "a listed receipt that the holder has not signed")
         return deposit, receipt
 
     def _adopt_one(self, now: Millis, deposit: Deposit, receipt: Receipt, listed: SignedCustody) -> list[Action]:

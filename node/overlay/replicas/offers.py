@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Deposit, Receipt, discrepancy, read_deposit, read_receipt, signable
 from consensus.replicas.placement import MEMBERS_MAX, REVEALED, admitted
@@ -127,7 +127,7 @@ class Taking:
         """Accept or refuse, with the reason; what is not a valid offer gets no answer."""
         try:
             deposit, holders = self._read(peer, frame, slot)
-        except Malformed as fault:
+        except MalformedError as fault:
             return [Noted(Rejected(peer, str(fault)))]
         answer = self._answer(peer, deposit, frame.j, holders, slot)
         actions: list[Action] = [Send(peer, Channel.REPLICAS, reply(answer), exchange)]
@@ -146,24 +146,24 @@ class Taking:
         """The deposit and the other holders of a valid offer, or Malformed."""
         deposit = read_deposit(frame.deposit, self._network)
         if deposit.owner == self._me:
-            raise Malformed("an offer of our own chunk")
+            raise MalformedError("an offer of our own chunk")
         if not self._verify(deposit.owner, frame.signature, signable(deposit)):
-            raise Malformed("a deposit that its owner has not signed")
+            raise MalformedError("a deposit that its owner has not signed")
         holders = []
         names: dict[NodeId, None] = {}
         for signed in frame.holders:
             receipt = read_receipt(signed.packed, self._network)
             fault = discrepancy(receipt, deposit, *span(self._limits, receipt, slot))
             if fault is not None:
-                raise Malformed(fault)
+                raise MalformedError(fault)
             if receipt.holder in names or receipt.holder == self._me:
-                raise Malformed("a holder named twice, or ourselves")
+                raise MalformedError("a holder named twice, or ourselves")
             if not self._verify(receipt.holder, signed.signature, signable(receipt)):
-                raise Malformed("a receipt that its holder has not signed")
+                raise MalformedError("a receipt that its holder has not signed")
             names[receipt.holder] = None
             holders.append((receipt, signed))
         if peer != deposit.owner and peer not in names:
-            raise Malformed("an offer by one who has nothing to offer")
+            raise MalformedError("an offer by one who has nothing to offer")
         return deposit, tuple(holders)
 
     def _answer(

@@ -5,7 +5,7 @@ Source: docs/protocol.md §4.
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.replicas.deposits import Receipt, discrepancy, read_receipt
 from consensus.replicas.placement import REPLICAS, SKEW_HOURS
@@ -73,7 +73,7 @@ def credible(
             continue
         wrong = objection(limits, custody, slot, teller, receipt)
         if wrong is not None:
-            raise Malformed(wrong)
+            raise MalformedError(wrong)
         learned.append((custody, receipt, signed))
     return learned
 

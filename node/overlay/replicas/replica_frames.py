@@ -15,7 +15,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Digest, NodeId
 from consensus.merkle import SEGMENT
 from consensus.replicas.deposits import CHALLENGED, DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX, Segment
@@ -138,18 +138,18 @@ ReplicaFrame: TypeAlias = (
 def read(data: bytes) -> ReplicaFrame:
     """The frame that data spells; raises Malformed for every other byte string."""
     if len(data) > FRAME_BYTES_MAX:
-        raise Malformed(f"a frame of {len(data)} bytes, {FRAME_BYTES_MAX} at most")
+        raise MalformedError(f"a frame of {len(data)} bytes, {FRAME_BYTES_MAX} at most")
     value = decode(data)
     if not isinstance(value, list) or len(value) < 2 or type(value[0]) is not int or type(value[1]) is not int:
-        raise Malformed("not a versioned frame")
+        raise MalformedError("not a versioned frame")
     version, kind, *fields = value
     if version != VERSION:
-        raise Malformed("a frame of another version")
+        raise MalformedError("a frame of another version")
     if kind not in _READERS:
-        raise Malformed("a frame of an unknown kind")
+        raise MalformedError("a frame of an unknown kind")
     count, reader = _READERS[kind]
     if len(fields) != count:
-        raise Malformed("a frame with other fields than its kind has")
+        raise MalformedError("a frame with other fields than its kind has")
     return reader(fields)
 
 
@@ -215,30 +215,30 @@ def revoked(chunk: Digest, holder: NodeId) -> bytes:
 
 def _bytes(value: Value, size: int) -> bytes:
     if type(value) is not bytes or len(value) != size:
-        raise Malformed(f"not {size} bytes")
+        raise MalformedError(f"not {size} bytes")
     return value
 
 
 def _at_most(value: Value, most: int) -> bytes:
     if type(value) is not bytes or len(value) > most:
-        raise Malformed(f"not at most {most} bytes")
+        raise MalformedError(f"not at most {most} bytes")
     return value
 
 
 def _number(value: Value, most: int) -> int:
     if type(value) is not int or not 0 <= value <= most:
-        raise Malformed(f"not a number from 0 to {most}")
+        raise MalformedError(f"not a number from 0 to {most}")
     return value
 
 
 def _items(value: Value, most: int, width: int) -> list[list[Value]]:
     """At most so many arrays, of a width each."""
     if not isinstance(value, list) or len(value) > most:
-        raise Malformed(f"not an array of at most {most}")
+        raise MalformedError(f"not an array of at most {most}")
     items: list[list[Value]] = []
     for item in value:
         if not isinstance(item, list) or len(item) != width:
-            raise Malformed(f"not an array of {width}")
+            raise MalformedError(f"not an array of {width}")
         items.append(item)
     return items
 
@@ -267,7 +267,7 @@ def _read_reply(fields: list[Value]) -> ReplicaFrame:
 def _read_told(fields: list[Value]) -> ReplicaFrame:
     receipts = _receipts(fields[0], ITEMS_MAX)
     if not receipts:
-        raise Malformed("a notice of nothing")
+        raise MalformedError("a notice of nothing")
     return ReceiptsTold(receipts)
 
 
@@ -290,7 +290,7 @@ def _asked(hour: Value, listed: Value, nonce: Digest | None) -> ReplicaFrame:
         (Digest(_bytes(chunk, 32)), Digest(_bytes(receipt, 32))) for chunk, receipt in _items(listed, ITEMS_MAX, 2)
     )
     if not items or len({chunk for chunk, _ in items}) != len(items):
-        raise Malformed("a challenge on nothing, or twice on one chunk")
+        raise MalformedError("a challenge on nothing, or twice on one chunk")
     return SegmentsAsked(_number(hour, (1 << 64) - 1), items, nonce)
 
 
@@ -300,14 +300,14 @@ def _read_shown(fields: list[Value]) -> ReplicaFrame:
         parts = []
         for index, data, proof in _items(segments, CHALLENGED, 3):
             if not isinstance(proof, list) or len(proof) > _PROOF_MAX:
-                raise Malformed("not a proof")
+                raise MalformedError("not a proof")
             siblings = tuple(_bytes(sibling, 32) for sibling in proof)
             parts.append(Segment(_number(index, (1 << 32) - 1), _at_most(data, SEGMENT), siblings))
         if not parts:
-            raise Malformed("an answer without segments")
+            raise MalformedError("an answer without segments")
         items.append((Digest(_bytes(chunk, 32)), tuple(parts)))
     if not items or len({chunk for chunk, _ in items}) != len(items):
-        raise Malformed("an answer on nothing, or twice on one chunk")
+        raise MalformedError("an answer on nothing, or twice on one chunk")
     return SegmentsShown(_number(fields[0], (1 << 64) - 1), tuple(items))
 
 

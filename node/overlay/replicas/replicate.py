@@ -15,7 +15,7 @@ Source: docs/protocol.md §4, docs/architecture.md.
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.records import pack
 from consensus.replicas.placement import REPLICAS, Registrant
@@ -51,6 +51,7 @@ from node.overlay.replicas.custody import (
 )
 from node.overlay.replicas.custody_index import HOLDINGS
 from node.overlay.replicas.custody_table import CustodyTable
+from node.overlay.replicas.eviction import Yielding
 from node.overlay.replicas.inventory import Inventory
 from node.overlay.replicas.membership import Membership
 from node.overlay.replicas.offers import Taking, Transfer
@@ -60,7 +61,6 @@ from node.overlay.replicas.renewal import Renewals
 from node.overlay.replicas.repair import Repairs
 from node.overlay.replicas.sweep import SWEEP, Sweep
 from node.overlay.replicas.withdrawal import Withdrawals
-from node.overlay.replicas.yielding import Yielding
 from node.overlay.rows import RowAccess, RowKey, TransientRows, walk
 
 if TYPE_CHECKING:
@@ -122,7 +122,7 @@ class Replicate:
         for _, data in walk(self._custodies.rows, TABLE, ("in",)):
             try:
                 actions += self._taking.resume(now, data)
-            except Malformed:  # the disk tore it; the others repair its chunk
+            except MalformedError:  # the disk tore it; the others repair its chunk
                 actions.append(Noted(Unreadable(1)))
         for chunk, custody in self._custodies.watched.items():
             for j, node in custody.copying.items():
@@ -204,7 +204,7 @@ class Replicate:
         """What a peer's frame leads to; one Rejected and nothing else when it is invalid."""
         try:
             spoken = frames.read(frame)
-        except Malformed as fault:
+        except MalformedError as fault:
             return [Noted(Rejected(peer, str(fault)))]
         solicited = isinstance(spoken, frames.SegmentsShown)
         spent = 0

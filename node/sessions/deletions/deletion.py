@@ -16,18 +16,18 @@ from typing import Final, NamedTuple
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId, SessionId
-from node.exits import Refuted, Unavailable
-from node.sessions.deletions.deleted import DELETIONS, LEAVING
+from node.exits import CheckFailedError, UnavailableError
+from node.sessions.deletions.queries import DELETIONS, LEAVING
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_rows import CATALOG
 from node.sessions.index.editions import editions_of
 from node.sessions.open_home import OpenHome, close_one, is_recording
 from node.sessions.records import HOLDS, Kept, load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS
-from node.sessions.standing import stale_row
-from node.store import ABSENT, Conflict, Delete, Put
+from node.sessions.replication_status import stale_row
+from node.store import ABSENT, CommitConflictError, Delete, Put
 from node.store.index import IndexEntry
 from pipeline.durable import sync
 from pipeline.proofs.deletion import Cause, Deletion, checked_deletion, read_deletion, sign_deletion
@@ -64,12 +64,12 @@ class Deletions:
         kept = await load_one(self.desk.store, session)
         if kept is None:
             where = "on another device: delete it there" if entry.started is not None else "not in this home"
-            raise Unavailable(f"session {session.hex()[:12]} is {where}")
+            raise UnavailableError(f"session {session.hex()[:12]} is {where}")
         done = await self.desk.store.get(DELETIONS, (session,))
         if done is None:
             await self._refuse_held(entry)
             if is_recording(self.desk.home.journals(session)):
-                raise Unavailable(f"session {session.hex()[:12]} is being recorded: stop its recorder first")
+                raise UnavailableError(f"session {session.hex()[:12]} is being recorded: stop its recorder first")
         here = [chunk.size for chunk in kept.chunks if self.desk.chunks.has(chunk.file)]
         told = None if done is None else read_deletion(done)
         return DeletionPlan(session, kept.opening.started, entry.label, len(kept.chunks), sum(here), told)
@@ -79,7 +79,7 @@ class Deletions:
             reasons = "; ".join([hold.text for hold in entry.holds if hold.text])
             whose = f" ({reasons})" if reasons else ""
             short = entry.session.hex()[:12]
-            raise Refuted(
+            raise CheckFailedError(
                 f"session {short} is on legal hold{whose}, and stays: `lucid-node hold {short} --release` ends the hold"
             )
 
@@ -101,7 +101,7 @@ class Deletions:
         found = Deletion(session, name, by, self.now(), cause, reason, len(kept.chunks), size)
         try:
             await self._decide(kept, sign_deletion(found, secrets.identity, opening))
-        except Conflict:  # somebody was quicker: with a hold, or with the same
+        except CommitConflictError:  # somebody was quicker: with a hold, or with the same
             return await self.delete(session, cause, reason)
         await self.finish()
         return found
@@ -164,7 +164,7 @@ class Deletions:
             kept = await load_one(self.desk.store, session)
             if kept is None or kept.manifest is None:
                 continue
-            with suppress(Malformed):  # of a newer program, or of another manifest than is here
+            with suppress(MalformedError):  # of a newer program, or of another manifest than is here
                 checked_deletion(entry.deletion, kept.opening, kept.manifest)
                 await self._decide(kept, entry.deletion)
                 done.append(session)

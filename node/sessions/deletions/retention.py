@@ -11,13 +11,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import unpack
-from node.exits import Refuted
+from node.exits import CheckFailedError
 from node.sessions import summaries
-from node.sessions.deletions.deleted import DELETIONS, DUE
 from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.queries import DELETIONS, DUE
 from node.sessions.records import HOLDS, Row
 from node.store import Delete, Put
 from pipeline.proofs.deletion import Cause
@@ -70,7 +70,7 @@ class Retention:
         elif noted[0] + NOTICE_MS > now:
             found.coming.append(session)
         else:
-            with suppress(Refuted):  # a hold came meanwhile
+            with suppress(CheckFailedError):  # a hold came meanwhile
                 await self._deletions.delete(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
                 found.deleted.append(session)
 
@@ -78,7 +78,7 @@ class Retention:
         """When its chunks were written, ms: a machine without a clock of its own records before it knows the year."""
         desk, written = self._deletions.desk, 0
         async for _, value in desk.store.scan("chunks", (session,)):
-            with suppress(FileNotFoundError, Malformed):
+            with suppress(FileNotFoundError, MalformedError):
                 written = max(written, int(desk.chunks.written(unpack(Row, value).chunk.file) * 1000))
         return written
 
@@ -90,7 +90,7 @@ class Retention:
 def _ended(manifest: bytes) -> Millis | None:
     try:
         return unpack(Manifest, unpack(Signed, manifest).body).ended
-    except Malformed:
+    except MalformedError:
         return None  # `verify` tells what is wrong with it; it is not deleted for that
 
 

@@ -19,17 +19,17 @@ from typing import Final
 import trio
 
 from consensus.ids import SessionId
+from node.sessions.id_prefix import matching
 from node.sessions.index import body_parts
 from node.sessions.index.catalog_rows import is_known, known_row, spool_rows
 from node.sessions.index.entry_rows import EntryRows
 from node.sessions.index.entry_view import INDEX, STAMP, VIEW, names_digest
-from node.sessions.naming import matching
 from node.sessions.records import HOLDS, held_files
 from node.store import Chunks, Delete, Put, Store
 from node.store.index import KIND, Body, Device, Index, named, read, taken
 from node.store.index_entry import IndexEntry, key_id
 from node.wallet.vault import Secrets
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 
 TABLE: Final = INDEX
 OWED: Final = "owed"
@@ -215,7 +215,7 @@ class Annotations:
         self.on_spooled()
         if holds:
             await self.hold()
-        with suppress(NoRoom):  # the change is made, and the next one tries again
+        with suppress(NoSpaceError):  # the change is made, and the next one tries again
             await self._compact(index, sizes)
 
     async def _compact(self, index: Index, sizes: dict[bytes, int]) -> None:

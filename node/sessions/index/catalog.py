@@ -35,7 +35,7 @@ from node.sessions.index.catalog_format import (
 )
 from node.sessions.index.catalog_rows import CATALOG, is_known, spool_rows
 from node.sessions.index.index_log import IndexLog
-from node.sessions.replicas.holder_draw import Lots
+from node.sessions.replicas.placement_seed import Lots
 from node.store import Delete, Key, Put, Store
 from node.wallet.vault import Secrets
 from pipeline.sealing import replica

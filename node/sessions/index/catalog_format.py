@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Final, NamedTuple
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
 from consensus.ids import Digest, NodeId, SessionId
 from consensus.merkle import segment_root
 from consensus.records import Between, Most, Size, pack, unpack
@@ -23,7 +23,7 @@ from node.sessions.index.pointer import open_body, seal_body
 from node.store.index_entry import key_id
 from node.wallet.vault import Secrets
 from pipeline.sealing import replica
-from pipeline.sealing.seal import RecordKey, Unauthentic
+from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 PAGE_POINTER: Final = b"\x04"
 HOLDER_RECORD: Final = b"\x05"
@@ -54,7 +54,7 @@ class IndexPage(NamedTuple):
                 names = tuple(Digest(name) for name in replaces if isinstance(name, bytes))
                 return cls(names, tuple(body for body in bodies if isinstance(body, bytes)))
             case _:
-                raise Malformed("an index page of a newer version")
+                raise MalformedError("an index page of a newer version")
 
 
 def page_secret(secrets: Secrets) -> bytes:
@@ -115,7 +115,7 @@ def read_page_pointers(bodies: Iterable[bytes], secrets: Secrets) -> dict[bytes,
         if body.startswith(head) and len(body) >= len(head) + RecordKey.OVERHEAD:
             try:
                 pointers[body] = unpack(PagePointer, key.open(body[len(head) :], PAGE_LABEL + head))
-            except (Unauthentic, Malformed):
+            except (ChunkAuthenticationError, MalformedError):
                 continue  # anybody can copy the key id into a log of their own
     return pointers
 

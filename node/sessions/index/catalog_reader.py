@@ -12,14 +12,14 @@ from typing import Final
 
 import trio
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, NodeId
 from consensus.records import pack
 from node.log import EventLog
 from node.overlay.replicas.custody import Place
 from node.overlay.replicas.index_pages import page_name
 from node.overlay.replicas.inventory import Inventory
-from node.sessions.deletions.deleted import DELETIONS
+from node.sessions.deletions.queries import DELETIONS
 from node.sessions.index import pointer
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog import Catalog
@@ -35,7 +35,7 @@ from node.sessions.index.catalog_format import (
 from node.sessions.index.catalog_rows import CATALOG, body_key, is_known, known_row
 from node.sessions.index.editions import edition_row
 from node.sessions.index.index_log import IndexLog
-from node.sessions.replicas.restore import NotFound, Restore, Sought
+from node.sessions.replicas.restore import ReplicaNotFoundError, Restore, Sought
 from node.store import Delete, Put, Store
 from node.store.index import KIND
 from node.wallet.vault import Secrets
@@ -137,7 +137,7 @@ class CatalogReader:
         sought = Sought(order, page_secret(self._secrets), lambda data: page_name(owner, data) == order.chunk, holders)
         try:
             return IndexPage.from_bytes(await self._restore.fetch(sought, search=owner == self._restore.me))
-        except (NotFound, Malformed) as problem:
+        except (ReplicaNotFoundError, MalformedError) as problem:
             self._log.debug("index.page_missing", page=order.chunk, reason=problem)
             return None
 
@@ -146,7 +146,7 @@ class CatalogReader:
             return self._annotations.can_read(body)
         try:
             return bool(read_holder_record(body, self._secrets) or pointer.read_pointer(body, self._secrets))
-        except Malformed:  # two homes with the same keys have each rotated, so the generation names another key
+        except MalformedError:  # two homes with the same keys have each rotated, so the generation names another key
             return False
 
     async def _ingest(self, bodies: Sequence[bytes], *, from_page: bool) -> list[Put]:

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from node.sessions import summaries
@@ -41,7 +41,7 @@ async def _index_placements(store: Store) -> None:
     rows: list[Put] = []
     async for key, value in store.scan(PLACEMENTS):
         if isinstance(key[0], bytes) and int.from_bytes(key[0][:7]) not in chunks:
-            with suppress(Malformed):
+            with suppress(MalformedError):
                 rows.append(edition_row(unpack(Placement, value).session, Digest(key[0])))
         if len(rows) >= BATCH:
             await store.commit(rows)

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from typing import Final
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Millis, SessionId
 from node.sessions.index.entry_view import STAMP, VIEW, is_fresh, newest_first
 from node.sessions.records import Reading
 from node.store import Delete, Put
 from node.store.index_entry import IndexEntry, Remark, key_id
-from pipeline.sealing.seal import RecordKey, Unauthentic
+from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 LABEL: Final = b"lucid/index-view/v1"
 
@@ -27,8 +27,8 @@ class EntryRows:
             return None
         try:
             fields = decode(self._key.open(row, LABEL + session))
-        except Unauthentic:
-            raise Malformed("a damaged row of the session index") from None
+        except ChunkAuthenticationError:
+            raise MalformedError("a damaged row of the session index") from None
         match fields:
             case [
                 str(label),
@@ -41,7 +41,7 @@ class EntryRows:
                 at = None if started is None else Millis(started)
                 return IndexEntry(session, label, at, dossier, _remarks(notes), _remarks(holds), deletion)
             case _:
-                raise Malformed("a row of the session index of a newer version")
+                raise MalformedError("a row of the session index of a newer version")
 
     def changes(self, old: IndexEntry | None, new: IndexEntry | None) -> list[Put | Delete]:
         """Return the changes that replace one entry with another."""
@@ -83,5 +83,5 @@ def _remarks(value: Value) -> tuple[Remark, ...]:
             case [int(at), str(text)]:
                 remarks.append(Remark(Millis(at), text))
             case _:
-                raise Malformed("a row of the session index of a newer version")
+                raise MalformedError("a row of the session index of a newer version")
     return tuple(remarks)

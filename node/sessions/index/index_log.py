@@ -19,7 +19,8 @@ from typing import Final
 
 import trio
 
-from consensus.encoding import Malformed, decode, encode
+from consensus.encoding import MalformedError, decode, encode
+from consensus.errors import LucidError
 from consensus.ids import Millis, NodeId
 from node.net.host import Host
 from node.overlay.feeds.entries import BODY_MAX, PARTS_MAX, LogBodies, LogName
@@ -42,7 +43,7 @@ APPENDED: Final = 16
 LOOK_S: Final = 1
 
 
-class NotKept(Exception):
+class IndexLogWriteError(LucidError):
     """The log takes nothing more; the message says why."""
 
 
@@ -102,7 +103,7 @@ class IndexLog:
         kept = newest_that_fit(bodies, RELAXED_BYTES if self.is_cataloged() else SNAPSHOT_BYTES)
         done = await self._host.ask(Append(LogName.INDEX, SNAPSHOT + encode([*kept]), self._expiry(), snapshot=True))
         if isinstance(done, AppendRefused):
-            raise NotKept(f"the index log cannot be written: {done.reason}")
+            raise IndexLogWriteError(f"the index log cannot be written: {done.reason}")
         self._due = False
 
     def _is_half_expired(self) -> bool:
@@ -136,6 +137,6 @@ def taken_apart(body: bytes) -> list[bytes]:
         return [body]
     try:
         inner = decode(body[len(SNAPSHOT) :])
-    except Malformed:
+    except MalformedError:
         return []
     return [one for one in inner if isinstance(one, bytes)] if isinstance(inner, list) else []

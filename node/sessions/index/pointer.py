@@ -8,11 +8,11 @@ keyed hash of the content. Bodies with another first byte are other parts' busin
 
 from typing import Final
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.records import pack, unpack
 from node.sessions.replicas.placement import Placement
 from node.wallet.vault import Secrets
-from pipeline.sealing.seal import RecordKey, Unauthentic
+from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 KIND: Final = b"\x01"
 LABEL: Final = b"lucid/pointer/v1"
@@ -38,8 +38,8 @@ def open_body(kind: bytes, label: bytes, body: bytes, secrets: Secrets) -> bytes
         return RecordKey.derive(label, secrets.masters[generation_of(body)], label).open(
             body[_HEAD:], label + body[:_HEAD]
         )
-    except Unauthentic:
-        raise Malformed("a pointer that was changed, or is another owner's") from None
+    except ChunkAuthenticationError:
+        raise MalformedError("a pointer that was changed, or is another owner's") from None
 
 
 def write_pointer(placement: Placement, secrets: Secrets) -> bytes:

@@ -8,14 +8,14 @@ from consensus.ids import Digest, SessionId
 from consensus.records import unpack
 from consensus.replicas.placement import REPLICAS
 from node.overlay.replicas.inventory import Inventory
-from node.sessions.deletions.deleted import LEAVING
+from node.sessions.deletions.queries import LEAVING
 from node.sessions.index.catalog import Catalog
 from node.sessions.index.catalog_rows import CATALOG, is_known
-from node.sessions.index.dossier_parts import files_of
+from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.index.pointer import write_pointer
 from node.sessions.open_home import OpenHome
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
-from node.store import Conflict, Delete, Put
+from node.store import CommitConflictError, Delete, Put
 
 
 async def retire_dossiers(
@@ -42,7 +42,7 @@ async def retire_dossiers(
         rows += [Delete(CATALOG, ("parts", file)), Put(LEAVING, (file,), b"")]
     try:
         await desk.store.commit(rows)
-    except Conflict:
+    except CommitConflictError:
         return False
     for file in older:
         await trio.to_thread.run_sync(desk.chunks.delete, file)

@@ -13,7 +13,8 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from consensus.blocks.block import Block, read_block
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
+from consensus.errors import LucidError
 from consensus.history.ancestry import key_of
 from consensus.history.proof import HAND_OVERS_MAX, HEADERS_MAX, ChainProof, HandOver, TrustPoint
 from consensus.history.prover import prove_old, steps_to
@@ -37,7 +38,7 @@ PART_BYTES: Final = 4 << 20
 """Stored evidence is split into rows of this size: that of a session of months exceeds a MongoDB document."""
 
 
-class NotAnchored(Exception):
+class NotAnchoredError(LucidError):
     """There is no evidence; the sentence says why, and what would have to happen."""
 
 
@@ -58,12 +59,12 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
         return _whole(unpack(AnchorEvidence, kept), rows)
     found = sorted(_places(session, rows, chain), key=lambda one: one.number)
     if not any(one.what == "open" for one in found):
-        raise NotAnchored("its opening is in no block yet: the node that runs for this home sends it")
+        raise NotAnchoredError("its opening is in no block yet: the node that runs for this home sends it")
     newest = _newest(rows)
     height = _height(rows, newest)
     final = [one for one in found if one.number <= height]
     if not any(one.what == "open" for one in final):
-        raise NotAnchored(
+        raise NotAnchoredError(
             f"its opening is in block {found[0].number}, and what is shown to be final ends at block {height}: "
             + _way_on(rows, newest, height)
         )
@@ -72,7 +73,7 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
     end = None if is_near else _longer_ago(rows, last, height, trust)
     after = height + 1 if end is None else last + len(end.headers)
     if after - first > HEADERS_MAX:
-        raise NotAnchored(
+        raise NotAnchoredError(
             f"a proof spans {HEADERS_MAX:,} blocks at most, and this session needs {after - first:,}: record shorter sessions"
         )
     whole = replace(end or newest, headers=tuple(_kept_block(rows, at).header for at in range(first, after)))
@@ -145,12 +146,12 @@ def _places(session: SessionId, rows: Reading, chain: Get) -> Iterable[_Found]:
 def _newest(rows: Reading) -> ChainProof:
     row = rows.get(PROOF, (NEWEST,))
     if row is None:
-        raise NotAnchored("this node has seen nothing become final yet: ask again in an HOUR or two")
+        raise NotAnchoredError("this node has seen nothing become final yet: ask again in an HOUR or two")
     try:
         known = stored_hand_overs(lambda table, key: rows.get(table, (key,)))
         return with_hand_overs(unpack(ChainProof, row), known)
-    except Malformed as error:
-        raise NotAnchored(
+    except MalformedError as error:
+        raise NotAnchoredError(
             f"this node's proof of what is final is damaged ({error}): it makes another within an HOUR"
         ) from error
 
@@ -160,7 +161,7 @@ def _height(rows: Reading, newest: ChainProof) -> int:
     assert newest.finality is not None
     row = rows.get("heights", (newest.finality.point.block,))
     if row is None:
-        raise NotAnchored(
+        raise NotAnchoredError(
             "this node's chain and its proof of what is final do not belong together: ask again in an HOUR"
         )
     return int.from_bytes(row, "big")
@@ -169,14 +170,14 @@ def _height(rows: Reading, newest: ChainProof) -> int:
 def _block(rows: Reading, height: int) -> Digest:
     row = rows.get("chain", (key_of(height),))
     if row is None:
-        raise NotAnchored(f"this node has no block {height}: it began at a later checkpoint")
+        raise NotAnchoredError(f"this node has no block {height}: it began at a later checkpoint")
     return Digest(row)
 
 
 def _kept_block(rows: Reading, height: int) -> Block:
     data = rows.get("blocks", (_block(rows, height),))
     if data is None:
-        raise NotAnchored(f"this node has no block {height}: it began at a later checkpoint")
+        raise NotAnchoredError(f"this node has no block {height}: it began at a later checkpoint")
     return read_block(data)
 
 

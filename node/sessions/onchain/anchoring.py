@@ -14,17 +14,17 @@ from typing import Any, Final
 import trio
 
 from consensus.calendar import Timeline
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Network, SessionId
 from consensus.records import unpack
 from node.chain.contract_calls import Order, anchor_head, close_session, open_session
 from node.chain.executor import AnchoredSession, SessionCall
-from node.chain.following import Chain
+from node.chain.follower import Chain
 from node.chain.outbox import CallState, CallStatus, Outbox
 from node.chain.outbox_rows import CLOSE, HEAD, OPEN
 from node.net.clock import SteadyClock
 from node.sessions import summaries
-from node.sessions.onchain.committing import Committing
+from node.sessions.onchain.commitments import Committing
 from node.sessions.records import Kept, load_one
 from node.sessions.replicas.replication import Replication
 from node.sessions.summaries import Summary, read_row
@@ -122,7 +122,7 @@ class Anchoring:
     async def _look(self, session: SessionId) -> None:
         try:
             await self._want(session)
-        except Malformed:  # `verify` tells of damaged records; the other sessions go on the chain all the same
+        except MalformedError:  # `verify` tells of damaged records; the other sessions go on the chain all the same
             self._open.pop(session, None)
 
     async def _want(self, session: SessionId) -> None:

@@ -7,20 +7,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history.checkpoint_sync import accept, split
-from consensus.history.proof import ProofWrong, TrustPoint, checkpoint_trust, genesis_trust
+from consensus.history.proof import InvalidProofError, TrustPoint, checkpoint_trust, genesis_trust
 from consensus.ids import SessionId
 from consensus.records import pack
 from consensus.signing import verify_as_is
 from node.config import Home
-from node.exits import Usage
-from node.input import opened
+from node.exits import UsageError
+from node.input_files import opened
+from node.network_spec.consensus_rules import chain_law_of, law_of
+from node.network_spec.membership import joined
+from node.network_spec.network_file import NetworkTerms
 from node.sessions.records import Reading
 from node.store.chainrows import read_rows
-from node.terms.consensus_rules import chain_law_of, law_of
-from node.terms.joined import joined
-from node.terms.network_file import NetworkTerms
 from pipeline.proofs.bundle import Fault, Verdict
 
 if TYPE_CHECKING:
@@ -63,14 +63,14 @@ def anchors_of(home: Home, session: SessionId, rows: Reading) -> tuple[bytes | N
     if terms is None or not home.chain.exists():
         return None, alone
     from node.sessions.onchain.anchor_evidence import (  # Ethereum's libraries take a third of a second
-        NotAnchored,
+        NotAnchoredError,
         gather,
     )
 
     try:
         with read_rows(home.chain) as chain:
             return pack(gather(session, rows, chain.get, genesis_trust(law_of(terms)))), ""
-    except NotAnchored as error:
+    except NotAnchoredError as error:
         return None, str(error)
     except OSError:
         return None, alone
@@ -103,7 +103,7 @@ def anchored_level(
             evidence = begun_at(evidence, trust)
         session = (opening, verdict.heads, verdict.manifest)
         found = judge(evidence, session, trust, chain_law_of(terms), verify_as_is)
-    except (Malformed, ProofWrong) as error:
+    except (MalformedError, InvalidProofError) as error:
         return Anchored("none", fault=Fault("anchors", f"the anchors do not show what they claim: {error}"))
     name = terms.genesis.name
     if found.closed is None:
@@ -119,9 +119,11 @@ def _trust(terms: NetworkTerms, checkpoint: str | Path | None) -> TrustPoint:
         data = file.read()
     try:
         offered = accept(law, split(data), verify_as_is)
-    except (Malformed, ProofWrong) as error:
-        raise Usage(f"{checkpoint} is no checkpoint of {terms.genesis.name} that can be trusted: {error}") from error
+    except (MalformedError, InvalidProofError) as error:
+        raise UsageError(
+            f"{checkpoint} is no checkpoint of {terms.genesis.name} that can be trusted: {error}"
+        ) from error
     trust = checkpoint_trust(law, offered.state.checkpoint)
     if trust is None:
-        raise Usage(f"at the checkpoint in {checkpoint} those who vote were changing: take another one")
+        raise UsageError(f"at the checkpoint in {checkpoint} those who vote were changing: take another one")
     return trust

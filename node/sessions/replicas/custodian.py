@@ -17,14 +17,14 @@ import trio
 from consensus.ids import Digest, NodeId
 from consensus.replicas.deposits import Segment
 from node.net.host import Host
-from node.net.swarm import PeerStream, Swarm, Unwilling
+from node.net.swarm import PeerRejectedError, PeerStream, Swarm
 from node.net.transfer import PROTOCOL, STREAMS_A_PEER, Readable, Replica, fetch, serve
 from node.overlay.replicas.custody import Discard, Fetch, Fetched, ReadSegments, SegmentsRead, Serve
 from node.overlay.replicas.index_pages import is_page
 from node.overlay.replicas.inventory import Inventory
 from node.sessions.replicas import survey
 from node.store.replicas import ReplicaFiles
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 
 GRANTS_MAX: Final = 4096
 QUIET_S: Final = 300.0
@@ -110,9 +110,9 @@ class Custodian:
 
                 await fetch(self._swarm, order.peer, what, have, put)
                 found = await trio.to_thread.run_sync(self._files.finish, order.root)
-            except NoRoom:
+            except NoSpaceError:
                 await self._discard(Discard(order.chunk, order.root))  # what has come would take room from others
-            except (Unwilling, OSError):
+            except (PeerRejectedError, OSError):
                 pass  # nothing came: the next in the order is asked
         root, size = found if found is not None else (None, 0)
         self._host.tell(Fetched(order.ref, root, size))

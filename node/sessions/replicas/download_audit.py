@@ -15,7 +15,7 @@ from consensus.ids import Digest, NodeId
 from consensus.merkle import SEGMENT, root
 from node.log import EventLog
 from node.net.host import Host
-from node.net.swarm import Swarm, Unwilling
+from node.net.swarm import PeerRejectedError, Swarm
 from node.net.transfer import Replica, fetch
 from node.overlay.replicas.custody import Challenged, RejectReplica
 from node.overlay.replicas.inventory import Inventory
@@ -114,7 +114,7 @@ class DownloadAudit:
         with trio.move_on_after(min(DEADLINE_S, max(60.0, 2 * self._epoch_s))):
             try:
                 await fetch(self._swarm, node, replica, 0, hash_piece)
-            except Unwilling:
+            except PeerRejectedError:
                 return _Outcome.REFUSED
             account.timeouts = 0
             is_intact = root([*leaves, *([blake3(rest).digest()] if rest else [])]) == replica.root

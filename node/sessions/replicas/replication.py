@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from consensus.calendar import Timeline
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, SessionId
 from consensus.records import pack, unpack
 from consensus.replicas.deposits import replica_key
@@ -26,13 +26,13 @@ from node.net.host import Host
 from node.net.transfer import Readable
 from node.overlay.replicas.custody import Untimely
 from node.overlay.replicas.inventory import Inventory
-from node.sessions.index.dossier_parts import files_of
+from node.sessions.index.metadata_archive_parts import files_of
 from node.sessions.records import Row
-from node.sessions.replicas.holder_draw import Lot, Lots
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, UNDRAWN, Placement
-from node.store import ABSENT, Conflict, Delete, Put, Store
+from node.sessions.replicas.placement_seed import Lot, Lots
+from node.store import ABSENT, CommitConflictError, Delete, Put, Store
 from node.store.files import ChunkFiles
-from node.store.tiers import ChunksAway
+from node.store.tiers import ChunksUnavailableError
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.sealing.replica import BLOCK, encode, replica_secret, roots
@@ -160,11 +160,11 @@ class Replication:
                 await self._reopen(self._untimely.popitem()[0])
             if self._sealed:
                 with suppress(
-                    Malformed
+                    MalformedError
                 ):  # `verify` tells of damaged records; the other sessions are placed all the same
                     await self._place_session(self._sealed.popitem()[0])  # of many the youngest, which nobody else has
             elif self._resumed:
-                with suppress(Malformed):
+                with suppress(MalformedError):
                     await self._place_again(self._resumed.popitem()[0])
             if self._drawn_in != (slot := self._slot()):
                 self._drawn_in = slot
@@ -204,7 +204,7 @@ class Replication:
 
         try:
             size, found = await trio.to_thread.run_sync(read)
-        except (KeyError, ChunksAway):
+        except (KeyError, ChunksUnavailableError):
             return
         placement = Placement(session, generation, file, size, self._slot(), UNDRAWN, found)
         await self._store.commit([Put(PLACEMENTS, (file,), pack(placement), ABSENT)])
@@ -227,7 +227,7 @@ class Replication:
         later = replace(placement, opened=lot.opened, seed=lot.seed)
         try:
             await self._store.commit([Put(PLACEMENTS, (chunk,), pack(later), pack(placement))])
-        except Conflict:  # deleted meanwhile, or drawn by another task
+        except CommitConflictError:  # deleted meanwhile, or drawn by another task
             return
         if later.is_drawn:
             self._undrawn.pop(chunk, None)
@@ -278,7 +278,7 @@ class Replication:
         async def read(offset: int, most: int) -> bytes:
             try:
                 return await trio.to_thread.run_sync(part, offset, most)
-            except ChunksAway as error:
+            except ChunksUnavailableError as error:
                 raise OSError(errno.EHOSTUNREACH, str(error)) from error
 
         return Readable(placement.size, read)

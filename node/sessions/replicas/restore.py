@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import trio
 from blake3 import blake3
 
+from consensus.errors import LucidError
 from consensus.ids import Digest, NodeId, SessionId
 from consensus.records import unpack
 from consensus.replicas.deposits import replica_key
@@ -29,7 +30,7 @@ from node.sessions.replicas.placement import Placement
 from node.sessions.replicas.survey import Survey
 from node.store import Store
 from node.store.files import ChunkFiles
-from node.store.tiers import ChunksAway
+from node.store.tiers import ChunksUnavailableError
 from node.wallet.vault import Secrets
 from pipeline import durable
 from pipeline.sealing.replica import encode, replica_secret
@@ -38,7 +39,7 @@ AT_ONCE: Final = 6
 """Chunks that are fetched at a time."""
 
 
-class NotFound(Exception):
+class ReplicaNotFoundError(LucidError):
     """Nobody who may hold it has it and can be reached now; try again later, holders come and go."""
 
 
@@ -93,7 +94,9 @@ class Restore:
             asked += others
         if found is None:
             nodes = len({node for node, _ in asked} - {self.me})
-            raise NotFound(f"none of {nodes} possible holders sent {order.chunk.hex()[:12]}: try again later")
+            raise ReplicaNotFoundError(
+                f"none of {nodes} possible holders sent {order.chunk.hex()[:12]}: try again later"
+            )
         return found
 
     async def _gather(self, sought: Sought, holders: Holders) -> bytes | None:
@@ -147,7 +150,7 @@ class Restore:
             return True
         try:
             return await trio.to_thread.run_sync(lambda: _named(self._chunks.read(file)) == file)
-        except (KeyError, OSError, ChunksAway):
+        except (KeyError, OSError, ChunksUnavailableError):
             return False
 
     async def save(self, file: Digest, sealed: bytes) -> None:
@@ -164,10 +167,10 @@ class Restore:
 
     async def missing(
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False
-    ) -> list[NotFound]:
+    ) -> list[ReplicaNotFoundError]:
         """Fetch those files of one session that are missing or damaged; return why any could not be. Raises NoRoom, OSError."""
         hints = await self.hints(placements[0].session) if placements else {}
-        failures: list[NotFound] = []
+        failures: list[ReplicaNotFoundError] = []
         queue = iter(placements)
 
         async def work(remaining: Iterable[Placement]) -> None:
@@ -177,7 +180,7 @@ class Restore:
                         continue
                     try:
                         sealed = await self.chunk(one, hints.get(one.chunk[:FILE_PREFIX], ()))
-                    except NotFound as failure:
+                    except ReplicaNotFoundError as failure:
                         failures.append(failure)
                         continue
                     await self.save(one.chunk, sealed)

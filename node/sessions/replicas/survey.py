@@ -15,12 +15,12 @@ from typing import Final
 
 import trio
 
-from consensus.encoding import Malformed, Value, decode, encode
+from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Network, NodeId
 from consensus.replicas.deposits import read_receipt
 from node.net.host import Host
 from node.net.presence import Presence
-from node.net.swarm import PeerStream, Swarm, Unreachable, Unwilling
+from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 from node.net.transfer import IDLE_S, read_exactly
 from node.overlay.replicas.custody import AdoptReplicas, SignedCustody
 from node.overlay.replicas.inventory import Inventory
@@ -46,24 +46,24 @@ async def _send(stream: PeerStream, value: Value) -> None:
     data = encode(value)
     with trio.move_on_after(IDLE_S):
         return await stream.write(len(data).to_bytes(4, "big") + data)
-    raise Unreachable(f"the peer has read nothing for {IDLE_S} s")
+    raise PeerUnreachableError(f"the peer has read nothing for {IDLE_S} s")
 
 
 async def _receive(stream: PeerStream) -> Value:
     """Read one message; raises Unreachable, Malformed."""
     head = await read_exactly(stream, 4)
     if (length := int.from_bytes(head, "big")) > MESSAGE_BYTES_MAX:
-        raise Malformed("a list of holdings that is too long")
+        raise MalformedError("a list of holdings that is too long")
     data = await read_exactly(stream, length)
     if len(head) < 4 or len(data) < length:
-        raise Unreachable("the list of holdings broke off")
+        raise PeerUnreachableError("the list of holdings broke off")
     return decode(data)
 
 
 async def serve_holdings(inventory: Inventory, stream: PeerStream) -> None:
     """List the replicas that this node holds for the peer."""
     async with aclosing(stream):
-        with suppress(Unreachable, Malformed):
+        with suppress(PeerUnreachableError, MalformedError):
             match await _receive(stream):
                 case [bytes(after)] if len(after) <= 32:
                     await _list(inventory, stream, after)
@@ -142,10 +142,10 @@ class Survey:
             before = self._positions.get(node)
             try:
                 await self._read_list(node)
-            except Unreachable:
+            except PeerUnreachableError:
                 if self._positions.get(node) == before:
                     return
-            except (Unwilling, Malformed):
+            except (PeerRejectedError, MalformedError):
                 return
             else:
                 self._positions.pop(node, None)
@@ -165,18 +165,18 @@ class Survey:
                 if searching > SEARCHING_MAX or any(
                     a >= b for a, b in zip([self._positions.get(node, b""), *roots], roots, strict=False)
                 ):
-                    raise Malformed("a list of holdings that does not advance")
+                    raise MalformedError("a list of holdings that does not advance")
                 if roots:
                     adopted = await self._host.ask(AdoptReplicas(node, replicas))
                     if adopted is None:
-                        raise Malformed("a list of holdings that are not ours")
+                        raise MalformedError("a list of holdings that are not ours")
                     self.adopted += adopted
                     self._positions[node] = roots[-1]
 
 
 def _replicas(message: Value) -> tuple[SignedCustody, ...]:
     if not isinstance(message, list):
-        raise Malformed("not a list of holdings")
+        raise MalformedError("not a list of holdings")
     replicas = []
     for item in message:
         match item:
@@ -185,5 +185,5 @@ def _replicas(message: Value) -> tuple[SignedCustody, ...]:
             ):
                 replicas.append(SignedCustody(deposit, signature, SignedReceipt(receipt, signed)))
             case _:
-                raise Malformed("not a list of holdings")
+                raise MalformedError("not a list of holdings")
     return tuple(replicas)

@@ -8,15 +8,15 @@ from fastapi import APIRouter
 from fastapi.responses import Response
 
 from consensus.ids import Millis
-from node.backup.account import account_of, late
-from node.backup.known import copies_at
+from node.backup.cache import copies_at
+from node.backup.last_run import account_of, late
 from node.config import Home
 from node.control.client import ask
-from node.exits import Ended
+from node.exits import CommandError
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, needs
+from node.web.daemon_client import Asked
 from node.web.rendering import see_other
-from node.web.visits import Form, needs
 
 router: Final = APIRouter()
 
@@ -25,7 +25,7 @@ def backups(home: Home) -> dict[str, Any]:
     """What the home itself knows of its backups; their place, which may be far away, is not asked."""
     account, config, doing = account_of(home), home.config(), None
     if config.backup_to:
-        with suppress(Ended, OSError):
+        with suppress(CommandError, OSError):
             doing = ask(home.path, "backups")["doing"]
     return {
         "to": config.backup_to,

@@ -2,11 +2,11 @@
 
 from typing import Any
 
+from node.accounts.monthly_earnings import months, rewards_of
 from node.config import Home
 from node.control.client import ask
-from node.control.months import months, rewards_of
-from node.exits import Ended
-from node.terms.joined import ledger_of
+from node.exits import CommandError
+from node.network_spec.membership import ledger_of
 
 
 def earnings(home: Home) -> dict[str, Any]:
@@ -20,5 +20,5 @@ def earnings(home: Home) -> dict[str, Any]:
             "payroll": ask(home.path, "payroll"),
             "unknown": "",
         }
-    except Ended as error:
+    except CommandError as error:
         return facts | {"payouts": [], "payroll": None, "unknown": str(error)}

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+from consensus.errors import LucidError
 from node.config import Home
 from node.control.client import ask
 
@@ -14,7 +15,7 @@ def governance(home: Home) -> dict[str, Any]:
     return {**facts, "values": {one["name"]: one["value"] for one in facts["parameters"]}}
 
 
-class _InBlock(Exception):
+class _InBlockError(LucidError):
     """Far enough for a page: what is in a block is final an HOUR or two later by itself."""
 
 
@@ -23,7 +24,7 @@ def vote(home: Home, proposal: str, support: str) -> None:
 
     def tell(facts: Mapping[str, Any]) -> None:
         if facts["block"] is not None:
-            raise _InBlock
+            raise _InBlockError
 
-    with suppress(_InBlock):
+    with suppress(_InBlockError):
         ask(home.path, "govern", {"do": "vote", "proposal": proposal, "support": support}, progress=tell)

@@ -7,15 +7,15 @@ from typing import Any, Final
 from fastapi import APIRouter, Depends, Request
 from fastapi.responses import Response
 
-from node.appliance import home as at_home
 from node.config import Home
 from node.control.client import ask
-from node.sessions.drill import last
+from node.health import check_home as at_home
+from node.sessions.key_restore_test import last
 from node.wallet.passphrases import chosen
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, needs, second_look
+from node.web.daemon_client import Asked
 from node.web.rendering import anew, see_other
-from node.web.visits import Form, needs, second_look
 
 router: Final = APIRouter()
 

@@ -7,13 +7,13 @@ from fastapi.responses import Response
 
 from node.config import Home
 from node.control.client import ask
-from node.exits import Ended, Usage
-from node.terms.joined import carrier_of, keep, loaded
-from node.terms.network_file import write_file
+from node.exits import CommandError, UsageError
+from node.network_spec.membership import carrier_of, keep, loaded
+from node.network_spec.network_file import write_file
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, needs
+from node.web.daemon_client import Asked
 from node.web.rendering import anew
-from node.web.visits import Form, needs
 
 router: Final = APIRouter()
 
@@ -23,7 +23,7 @@ def network(home: Home) -> dict[str, Any]:
     status = ask(home.path, "status")
     try:
         work: dict[str, Any] | None = ask(home.path, "explain")
-    except Ended:  # a network without a chain
+    except CommandError:  # a network without a chain
         work = None
     return {"facts": status, "work": work, "devices": ask(home.path, "devices")["devices"]}
 
@@ -42,6 +42,6 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
 async def begin(request: Request, ask: Asked, sent: Form) -> Response:
     """The first page's way into a network; the node begins then."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
-        raise Usage("name a number of gigabytes")
+        raise UsageError("name a number of gigabytes")
     name = await ask.gathered(join, sent["network"].encode("latin-1"), int(sent["gb"]))
     return anew(request, "/", joined=name)

@@ -3,14 +3,14 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from node.alerts.findings import Finding
 from node.alerts.rules import RULES
-from node.alerts.watched import watched
-from node.appliance.findings import Finding
-from node.appliance.machine import free_bytes
+from node.alerts.state import watched
 from node.config import Home
-from node.control.examination import examined, of_machine, told
-from node.control.lookups import annotations_of
-from node.control.status import status_of
+from node.health.check_system import free_bytes
+from node.health.doctor import examined, of_machine, told
+from node.health.status import status_of
+from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.web.accounts import Accounts
 

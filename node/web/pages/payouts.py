@@ -10,21 +10,22 @@ from typing import Any, Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
+from consensus.errors import LucidError
 from consensus.records import pack
 from node.config import Home
 from node.control.client import ask, in_memory
-from node.exits import Ended, Refuted, Usage
-from node.parsing import dollars, dollars_or_all
-from node.payroll.batch import NEEDED, BatchFile, is_ready, net
-from node.payroll.inbox import batch_id, waiting
-from node.terms.joined import joined
-from node.terms.network_file import payouts_of
-from node.terms.payouts import ledger_mode
+from node.exits import CheckFailedError, CommandError, UsageError
+from node.network_spec.membership import joined
+from node.network_spec.network_file import payouts_of
+from node.network_spec.payout_config import ledger_mode
+from node.payouts.batch import NEEDED, BatchFile, is_ready, net
+from node.payouts.inbox import batch_id, waiting
 from node.tron.addresses import written
+from node.value_parsers import dollars, dollars_or_all
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, needs, second_look
+from node.web.daemon_client import Asked
 from node.web.rendering import page, see_other
-from node.web.visits import Form, needs, second_look
 
 router: Final = APIRouter(prefix="/payouts")
 SHOWN: Final = 500
@@ -49,9 +50,9 @@ def payouts(home: Home) -> dict[str, Any]:
         facts["wallet"] = ask(home.path, "tron_account")
         facts["duties"] = ask(home.path, "payout_duties")
         facts["is_author"] = ask(home.path, "explain")["node"] == terms.genesis.author.hex()
-    except Ended as error:  # above all: no node of TRON is named
+    except CommandError as error:  # above all: no node of TRON is named
         return facts | {"unknown": str(error)}
-    with suppress(Ended):  # no MONTH is closed yet
+    with suppress(CommandError):  # no MONTH is closed yet
         facts["last"] = ask(home.path, "payroll")["last"]
     newest = dict[int, BatchFile]()
     for one in waiting(home.inbox):
@@ -68,7 +69,7 @@ def _told(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict
     try:
         with in_memory(pack(file)) as fd:
             sent = ask(home.path, "review_batch", fd=fd)["sent"]
-    except Ended as error:
+    except CommandError as error:
         trouble = str(error)
     return {
         "id": batch_id(file),
@@ -93,21 +94,21 @@ def _chosen(home: Home, wanted: str) -> bytes:
     for one in waiting(home.inbox):
         if batch_id(one.file) == wanted:
             return pack(one.file)
-    raise Refuted("these payments wait here no more: load the page again")
+    raise CheckFailedError("these payments wait here no more: load the page again")
 
 
 def _read(reader: Callable[[str], int | None], text: str) -> int | None:
     try:
         return reader(text)
     except ArgumentTypeError as error:
-        raise Usage(str(error)) from error
+        raise UsageError(str(error)) from error
 
 
 @router.post("/prepare", dependencies=[needs(Scope.PAY)])
 async def prepare(ask: Asked, sent: Form) -> Response:
     """Prepare a MONTH's payments, and have them passed to all who sign; nothing is signed or sent."""
     if not sent["month"].isdecimal():
-        raise Usage("a MONTH is named by its number")
+        raise UsageError("a MONTH is named by its number")
     price = _read(dollars, sent["price"])
     made = await ask("prepare_batch", month=int(sent["month"]), trx_price=price, elsewhere=[])
     await ask.with_file(b64decode(made["batch"]), "pass_batch", wait=False)
@@ -154,19 +155,19 @@ async def look(request: Request, ask: Asked, sent: Form) -> Response:
 async def withdraw(ask: Asked, sent: Form) -> Response:
     """Send it, for what was shown at the most; the same form sends it once."""
     if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):
-        raise Usage("look first what it costs: this form is not one of this page")
+        raise UsageError("look first what it costs: this form is not one of this page")
     order = {"do": "withdraw", "amount": int(sent["amount"]), "most": int(sent["most"])}
     await ask.gathered(_ordered, {**order, "to": sent["to"], "name": sent["name"]})
     return see_other("/payouts")
 
 
-class _OnItsWay(Exception):
+class _SubmittedError(LucidError):
     """Far enough for a page: the node sees to the rest, and the page shows what has become of it."""
 
 
 def _ordered(home: Home, order: Mapping[str, Any]) -> None:
     def tell(_facts: Mapping[str, Any]) -> None:
-        raise _OnItsWay
+        raise _SubmittedError
 
-    with suppress(_OnItsWay):
+    with suppress(_SubmittedError):
         ask(home.path, "tron_order", order, progress=tell)

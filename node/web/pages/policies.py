@@ -15,20 +15,20 @@ from consensus.ids import Network
 from consensus.records import unpack
 from node.config import Home
 from node.console import shell_word
-from node.exits import Ended, Refuted, Unavailable, Usage, reason
-from node.hosting.names import clean
-from node.hosting.policy import in_words
-from node.hosting.policy_file import policy_in, read_policy
-from node.hosting.rights import RIGHTS
-from node.parsing import line
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError, reason
+from node.network_spec.membership import network_of
 from node.sessions.read_home import reading, records_of
 from node.sessions.records import newest
+from node.sharing.filenames import clean
+from node.sharing.permissions import RIGHTS
+from node.sharing.policy import in_words
+from node.sharing.policy_file import policy_in, read_policy
 from node.store.reading import Reader, has_store
-from node.terms.joined import network_of
+from node.value_parsers import line
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, needs
+from node.web.daemon_client import Asked
 from node.web.rendering import page, see_other
-from node.web.visits import Form, needs
 from pipeline import durable
 from pipeline.proofs.manifest import Signed, open_opening
 from pipeline.proofs.policy import checked_policy, policy_digest, spelled_policy
@@ -69,7 +69,7 @@ def _told(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, A
     warnings = list[str]()
     try:
         policy = read_policy(str(place), warnings.append)
-    except Ended as error:  # somebody has edited it
+    except CommandError as error:  # somebody has edited it
         return facts | {"wrong": str(error), "sessions": [], "warnings": []}
     name = policy_digest(policy, network).hex()
     return facts | {
@@ -126,27 +126,27 @@ def _written(sent: Mapping[str, str]) -> str:
 def keep(home: Home, sent: Mapping[str, str]) -> None:
     """Keep what a form spells as a new file; blocking. Raises Usage with all that is wrong in it, Unavailable."""
     if not line(sent["name"]):
-        raise Usage("the policy needs a name")
+        raise UsageError("the policy needs a name")
     place = home.policies / f"{clean(line(sent['name']))}{SUFFIX}"
     data = _written(sent).encode()
     try:
         policy_in(data, "")
-    except Usage as error:  # the form has no lines
-        raise Usage(re.sub(r"^: |line \d+: ", "", str(error))) from error
+    except UsageError as error:  # the form has no lines
+        raise UsageError(re.sub(r"^: |line \d+: ", "", str(error))) from error
     try:
         home.policies.mkdir(mode=0o700, exist_ok=True)
         durable.create(place, data, 0o600)
     except FileExistsError:
-        raise Usage(f"there is a policy {place.name.removesuffix(SUFFIX)} already: take another name") from None
+        raise UsageError(f"there is a policy {place.name.removesuffix(SUFFIX)} already: take another name") from None
     except OSError as error:
-        raise Unavailable(f"{place} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"{place} cannot be written: {reason(error)}") from error
 
 
 def _place(home: Home, name: str) -> Path:
     """The file of a policy; names lead nowhere else."""
     place = home.policies / f"{name}{SUFFIX}"
     if place not in home.policies.glob(f"*{SUFFIX}"):
-        raise Refuted("there is no such policy: load the page again")
+        raise CheckFailedError("there is no such policy: load the page again")
     return place
 
 
@@ -155,7 +155,7 @@ async def make(request: Request, ask: Asked, sent: Form) -> Response:
     """Make a policy; what is wrong in it is told above the form, which keeps what was typed."""
     try:
         await ask.gathered(keep, sent)
-    except Usage as error:
+    except UsageError as error:
         return page(request, "policies.html", status=400, **await ask.gathered(policies, sent, str(error)))
     return see_other(f"/policies#{quote(clean(line(sent['name'])))}")
 

@@ -8,12 +8,12 @@ from typing import Final
 from fastapi import APIRouter, Request
 from fastapi.responses import Response, StreamingResponse
 
-from node.control.desks import film
-from node.exits import Ended, Usage
+from node.exits import CommandError, UsageError
+from node.sharing.desktop_api import film
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, needs, still_may
+from node.web.daemon_client import Asked
 from node.web.rendering import page, see_other
-from node.web.visits import Form, needs, still_may
 
 router: Final = APIRouter()
 FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
@@ -29,7 +29,7 @@ async def remote(request: Request, ask: Asked) -> Response:
 async def look_on(request: Request, ask: Asked, session: str) -> Response:
     """What is on the desktop, as it is recorded."""
     if not FULL_ID.fullmatch(session):
-        raise Usage("a session is named by 64 hex digits")
+        raise UsageError("a session is named by 64 hex digits")
 
     async def parts() -> AsyncIterator[bytes]:
         async with aclosing(film(ask.home, session)) as coming:
@@ -48,7 +48,7 @@ async def order(request: Request, ask: Asked, sent: Form) -> Response:
     try:
         days = sent["days"].strip() or "30"
         if not (days.isdecimal() and len(days) < 5):
-            raise Usage(f"{days[:40]!r} is no number of days")
+            raise UsageError(f"{days[:40]!r} is no number of days")
         rights = sent["right"].split()
         arguments = {"rights": rights, "once": bool(sent["once"]), "watch": bool(sent["watch"]), "days": int(days)}
         arguments |= {"interactive": True, "code": sent["code"]}
@@ -56,7 +56,7 @@ async def order(request: Request, ask: Asked, sent: Form) -> Response:
         invitation = done.get("invitation", "")
         if "confirmation" in done:
             confirmation = done["confirmation"] | {"session": sent["session"]}
-    except Ended as error:
+    except CommandError as error:
         wrong = str(error)
     if not (invitation or wrong or confirmation):
         return see_other("/remote")

@@ -7,9 +7,10 @@ from urllib.parse import quote
 from fastapi import APIRouter, Request
 from fastapi.responses import Response
 
-from node.exits import Usage
+from node.exits import UsageError
 from node.web.accounts import Scope
-from node.web.asking import Asked
+from node.web.auth import Form, accounts, needs, second_look
+from node.web.daemon_client import Asked
 from node.web.pages.backups import backups
 from node.web.pages.backups import router as copying
 from node.web.pages.earnings import earnings
@@ -28,7 +29,6 @@ from node.web.pages.session import session
 from node.web.pages.sessions import sessions
 from node.web.pages.updates import updates, want
 from node.web.rendering import page, see_other
-from node.web.visits import Form, accounts, needs, second_look
 
 router: Final = APIRouter()
 for _part in (remote, keeping, copying, paying, allowing, joining):
@@ -77,7 +77,7 @@ async def show(request: Request, ask: Asked, wanted: str) -> Response:
 async def say(ask: Asked, wanted: str, sent: Form) -> Response:
     """Label a session, add a note, put it on hold or release it."""
     if sent["do"] not in SAYING:
-        raise Usage(f"the field do is one of {', '.join(SAYING)}")
+        raise UsageError(f"the field do is one of {', '.join(SAYING)}")
     words = SAYING[sent["do"]]
     await ask(sent["do"], session=wanted, **({words: sent["text"]} if words else {}))
     return see_other(f"/sessions/{quote(wanted, safe='')}")

@@ -7,16 +7,16 @@ from consensus.ids import Digest
 from consensus.replicas.placement import REPLICAS
 from node.config import Home
 from node.control.client import ask
-from node.control.lookups import annotations_of
-from node.hosting.policy import in_words
 from node.overlay.replicas.custody import TABLE as CUSTODIES
 from node.overlay.replicas.custody import live_holders
-from node.sessions.deletions.deleted import deletion_of, settled
+from node.sessions.deletions.queries import deletion_of, settled
+from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import recorder_of
 from node.sessions.read_home import reading, records_of, which
 from node.sessions.records import Kept
 from node.sessions.replicas.placement import kept_safety
 from node.sessions.tiers import chunks_of
+from node.sharing.policy import in_words
 from node.store.reading import Reader
 from pipeline.proofs.deletion import told_deletion
 from pipeline.proofs.manifest import Chunk

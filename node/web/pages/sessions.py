@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from node.config import Home
 from node.control.client import ask
-from node.control.lookups import annotations_of
-from node.exits import Unavailable
-from node.parsing import since, until
+from node.exits import UnavailableError
+from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, folded, listed
 from node.sessions.read_home import reading
+from node.value_parsers import since, until
 
 PAGE: Final = 50
 STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
@@ -52,7 +52,7 @@ def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
 
     rows: list[dict[str, Any]] = []
     more = False
-    with suppress(Unavailable), reading(home) as reader:
+    with suppress(UnavailableError), reading(home) as reader:
         rows, more, _ = listed(home, reader, partial(annotations_of, home), wanted, anchors)
     rows = [row for row in reversed(rows) if cursor is None or (row["started"] or 0, row["session"]) < cursor]
     shown = rows[:PAGE]

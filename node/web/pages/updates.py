@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Any
 
 from consensus.ids import Millis
-from node.appliance.updates.telling import told
-from node.appliance.updates.versions import Versions
-from node.appliance.updates.wishes import wish, wished
+from node.appliance.installed_versions import Versions
 from node.config import Home
-from node.exits import Usage
+from node.exits import UsageError
+from node.updates.preferences import wish, wished
+from node.updates.status import told
 
 
 def updates(home: Home) -> dict[str, Any]:
@@ -27,5 +27,5 @@ def want(home: Home, what: str) -> None:
         "unpin": replace(known, pinned=""),
     }
     if what not in ways or not running:
-        raise Usage(f"the field do is one of {', '.join(ways)}, where this machine follows releases")
+        raise UsageError(f"the field do is one of {', '.join(ways)}, where this machine follows releases")
     wish(home, ways[what])

@@ -8,18 +8,18 @@ from typing import Final
 from consensus.ids import SessionId
 from node.config import Home
 from node.control.client import ask
-from node.control.repairing import repair_session
-from node.exits import Refuted, Unavailable, Usage
-from node.sessions.deletions.deleted import deletion_of
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.sessions.deletions.queries import deletion_of
 from node.sessions.playback import Recording
 from node.sessions.read_home import reading, records_of, which
 from node.sessions.records import Kept
+from node.sessions.repair_client import repair_session
 from node.sessions.tiers import chunks_of
 from node.web.playback.trail import TrailPage, trail_page
 from pipeline.proofs.manifest import GapNote
-from pipeline.sealing.restore import Damaged
+from pipeline.sealing.restore import DamagedChunkError
 from pipeline.stream import Stream
-from pipeline.video.fmp4 import MalformedVideo
+from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import SeekableMovie
 
 WATCHED: Final = 4
@@ -44,8 +44,8 @@ class PlayableRecording:
             if self._movie is None:
                 try:
                     self._movie = self.recording.seekable()
-                except (Damaged, MalformedVideo) as error:
-                    raise Refuted(f"this recording does not play: {error}") from error
+                except (DamagedChunkError, MalformedVideoError) as error:
+                    raise CheckFailedError(f"this recording does not play: {error}") from error
             return self._movie
 
     def gaps(self) -> list[GapNote]:
@@ -76,7 +76,7 @@ class Recordings:
             if deletion_of(reader, session) is not None:
                 for key in [key for key in self._held if key[0] == session]:
                     del self._held[key]
-                raise Refuted("this session was deleted: what was signed of it stays, the recording is gone")
+                raise CheckFailedError("this session was deleted: what was signed of it stays, the recording is gone")
             if (session, part) in self._held:
                 return self._held[session, part]
             kept = records_of(reader, session)
@@ -95,7 +95,9 @@ class Recordings:
             chunks = tuple(chunk for chunk in chunks if chunk.index < counts.get(chunk.stream, 0))
             gaps, ended = tuple(gap for row in rows for gap in row.gaps), None
         if not any(chunk.stream is opening.streams[0] for chunk in chunks):
-            raise Unavailable("nothing of this session is sealed yet: its first part comes after five minutes at most")
+            raise UnavailableError(
+                "nothing of this session is sealed yet: its first part comes after five minutes at most"
+            )
         secret = bytes.fromhex(ask(self._home.path, "session_key", {"session": opening.session.hex()})["secret"])
         repair = partial(repair_session, self._home, opening.session)
         recording = Recording(
@@ -103,10 +105,10 @@ class Recordings:
         )
         try:
             is_video = next(recording.plain(opening.streams[0]))[4:8] == b"ftyp"
-        except Damaged as error:
-            raise Refuted(f"this recording does not play: {error}") from error
+        except DamagedChunkError as error:
+            raise CheckFailedError(f"this recording does not play: {error}") from error
         if not is_video:
-            raise Refuted(
+            raise CheckFailedError(
                 "this session holds bytes that were given to it, and no picture: `lucid-node play SESSION --out FILE` writes them"
             )
         return PlayableRecording(recording, part)
@@ -119,5 +121,5 @@ def _sealed(kept: Kept) -> str:
 
 def _counts(part: str) -> list[int]:
     if not re.fullmatch(r"\d{1,6}(\.\d{1,6}){0,7}", part, re.ASCII):
-        raise Usage("there is no such part of a session: open its page again")
+        raise UsageError("there is no such part of a session: open its page again")
     return [int(count) for count in part.split(".")]

@@ -9,9 +9,9 @@ from fastapi import APIRouter, Query, Request
 from fastapi.responses import Response, StreamingResponse
 
 from node.web.accounts import Scope
+from node.web.auth import needs, still_may
 from node.web.playback.recordings import PlayableRecording, Recordings
 from node.web.rendering import page
-from node.web.visits import needs, still_may
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
 PART_BYTES_MAX: Final = 1 << 20

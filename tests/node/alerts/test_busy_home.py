@@ -8,11 +8,12 @@ import pytest
 import trio
 
 from consensus.ids import Millis, SessionId
-from node.alerts.report import NodeWeek, report
+from node.accounts import monthly_earnings
 from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS
+from node.alerts.weekly_report import NodeWeek, report
 from node.config import Home
-from node.control import months, reporting, session_checks
-from node.control.session_checks import held_bytes, session_alerts
+from node.health import check_sessions, report_data
+from node.health.check_sessions import held_bytes, session_alerts
 from node.sessions.open_home import open_store
 from node.sessions.read_home import reading
 from node.sessions.records import HOLDS
@@ -28,7 +29,7 @@ pytestmark = pytest.mark.component
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
-    monkeypatch.setattr(session_checks, "SESSIONS", 30)
+    monkeypatch.setattr(check_sessions, "SESSIONS", 30)
     typed_here(tmp_path, "init", "--insecure-plaintext-keys")
     return Home(tmp_path)
 
@@ -94,9 +95,9 @@ def test_the_weekly_report_reads_one_week_of_ten_years_of_rewards(home: Home, mo
         rewards = [{"time": block * slot_ms, "lucid": 1} for block in blocks]
         return {"rewards": rewards, "next": blocks.stop if blocks.stop <= height else None, "height": height}
 
-    monkeypatch.setattr(months, "ask", ask)
-    monkeypatch.setattr(reporting, "ask", ask, raising=False)
-    assert reporting.week_of(home, Millis(height * slot_ms + 1)).blocks == 7 * DAY_MS // slot_ms
+    monkeypatch.setattr(monthly_earnings, "ask", ask)
+    monkeypatch.setattr(report_data, "ask", ask, raising=False)
+    assert report_data.week_of(home, Millis(height * slot_ms + 1)).blocks == 7 * DAY_MS // slot_ms
 
 
 def test_the_report_counts_the_problems_that_it_does_not_list() -> None:

@@ -12,9 +12,9 @@ import pytest
 from consensus.ids import Millis
 from node.alerts import AlertState
 from node.alerts.rules import MINUTE_MS, RULES, AlertRule, HeldAlert, judged
-from node.alerts.watched import NodeWatch
-from node.control.metrics import FORMER, alerting_rules, exposition
-from tests.node.control.test_metrics import FACTS
+from node.alerts.state import NodeWatch
+from node.health.metrics import FORMER, alerting_rules, exposition
+from tests.node.health.test_metrics import FACTS
 
 pytestmark = pytest.mark.component
 ROOT = Path(__file__).parents[3]

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from node.appliance import recovery
-from node.appliance.home import vault
 from node.config import Home
-from tests.node.appliance.test_seed import read, words
+from node.health.check_home import vault
+from tests.node.appliance.test_cloud_init import read, words
 from tests.node.test_cli import Typed, passphrase, typed
 
 __all__ = ["passphrase", "typed", "words"]

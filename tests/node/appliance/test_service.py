@@ -9,7 +9,7 @@ from node.appliance import service
 from node.appliance.unit import Reach, Service, unit
 from node.cli import main
 from node.config import Home
-from node.exits import Usage
+from node.exits import UsageError
 from tests.node.test_cli import Typed, home, passphrase, typed
 
 __all__ = ["home", "passphrase", "typed"]
@@ -92,7 +92,7 @@ def test_a_daemon_gets_no_more_of_the_network_than_its_tor_makes_necessary(
 
 
 def test_a_user_that_there_is_not_is_named(home: Path) -> None:
-    with pytest.raises(Usage, match="no user nobody-of-that-name"):
+    with pytest.raises(UsageError, match="no user nobody-of-that-name"):
         service.account(Home(home), "nobody-of-that-name")
 
 

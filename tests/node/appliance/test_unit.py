@@ -15,13 +15,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from node.appliance import firstboot
+from node.appliance.installed_versions import Versions
 from node.appliance.service import described
 from node.appliance.unit import CLOCK, CLOCK_UNIT, NAME, Reach, Service, unit
-from node.appliance.updates.units import units
-from node.appliance.updates.versions import Versions
 from node.config import Home
-from node.exits import Usage
+from node.exits import UsageError
 from node.net.endpoints import Endpoint
+from node.updates.systemd_units import units
 from tests.examples import examples
 
 pytestmark = pytest.mark.component
@@ -175,12 +175,12 @@ def test_recordings_that_a_link_puts_on_another_disk_are_a_part_of_the_home(tmp_
 
 def test_a_path_that_no_line_can_hold_is_refused_in_words() -> None:
     for name in ("a\nExecStart=/bin/false", "a\tb", "a\x7f", "\udcff"):
-        with pytest.raises(Usage, match="no systemd unit can name"):
+        with pytest.raises(UsageError, match="no systemd unit can name"):
             unit(made(Reach.NONE, Path("/srv") / name))
 
 
 def test_a_home_that_the_service_would_not_find_again_is_refused() -> None:
-    with pytest.raises(Usage, match="move the home"):
+    with pytest.raises(UsageError, match="move the home"):
         unit(made(Reach.NONE, Path("/tmp/home")))
 
 

@@ -20,7 +20,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from node.backup.s3 import BucketKeys
+from node.objectstore.s3 import BucketKeys
 from tests.node.backup.servers import KEYS
 
 NAMESPACE = 'xmlns="http://s3.amazonaws.com/doc/2006-03-01/"'

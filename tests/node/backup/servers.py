@@ -13,8 +13,8 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
-from node.backup.s3 import Bucket, BucketKeys
 from node.net.endpoints import Endpoint
+from node.objectstore.s3 import Bucket, BucketKeys
 
 KEYS = BucketKeys("ACCESSKEY", "SECRETKEY")
 WRITER_KEYS = BucketKeys("WRITERKEY", "blue:horse42=")

@@ -12,14 +12,14 @@ import pytest
 import trio
 
 from consensus.ids import Millis
-from node.backup.account import account_of, late
-from node.backup.making import BackupWish, back_up
-from node.backup.places import FolderPlace
-from node.backup.restoring import OpenedSeries, restore
-from node.backup.series import CopySeries, HomeCopy, staying
+from node.backup.create import BackupWish, back_up
+from node.backup.last_run import account_of, late
+from node.backup.repository import CopySeries, HomeCopy, staying
+from node.backup.restore import OpenedSeries, restore
 from node.cli import main
 from node.config import Home
-from node.sessions.index import dossier
+from node.objectstore.backends import FolderPlace
+from node.sessions.index import metadata_archive
 from node.sessions.open_home import open_store
 from node.sessions.tiers import chunks_of
 from node.store import Put
@@ -250,7 +250,7 @@ def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_aga
 def test_dossiers_come_back_with_the_records(
     recorded: str, typed: Typed, home: Path, place: Path, restores: Callable[..., Home]
 ) -> None:
-    name = dossier.name(b"sealed records")
+    name = metadata_archive.name(b"sealed records")
 
     async def filed() -> None:
         async with open_store(Home(home)) as store:

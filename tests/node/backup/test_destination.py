@@ -7,9 +7,9 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import listing, recordings, uploading
-from node.backup.making import alone
-from node.backup.series import CopySeries
+from node.backup import listing, recordings, upload
+from node.backup.create import alone
+from node.backup.repository import CopySeries
 from tests.node.backup.fake_s3 import FakeS3
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
@@ -200,7 +200,7 @@ def test_records_are_uploaded_directly_when_the_home_has_no_space_for_them(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     session = machine.record()
-    monkeypatch.setattr(uploading, "SPOOL_FREE_BYTES", 1 << 62)
+    monkeypatch.setattr(upload, "SPOOL_FREE_BYTES", 1 << 62)
     assert machine.backup("--chunks").code == 0
     assert machine.restore("new")[1].plays(session)
 
@@ -262,7 +262,7 @@ def test_the_passphrase_opens_the_newest_keys_whatever_else_was_stored(
 def test_every_command_in_a_half_restored_home_says_how_to_finish(machine: Machine) -> None:
     session = machine.record()
     machine.backup("--chunks")
-    with patch("node.backup.restoring._fetch_chunks", side_effect=KeyboardInterrupt):
+    with patch("node.backup.restore._fetch_chunks", side_effect=KeyboardInterrupt):
         _, half = machine.restore("new")
     for words in (["status"], ["init", "--insecure-plaintext-keys"], ["keys", "import", machine.home.vault]):
         code, _, stderr = half.run(*words)

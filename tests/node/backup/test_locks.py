@@ -10,12 +10,12 @@ from unittest.mock import patch
 import pytest
 
 from node.backup import locks
+from node.backup.cache import KnownCopies
+from node.backup.create import BackupWish, back_up
 from node.backup.destination import DestinationKey
-from node.backup.known import KnownCopies
 from node.backup.locks import DestinationLocks, LockedError, LockLostError
-from node.backup.making import BackupWish, back_up
-from node.backup.places import FolderPlace
-from node.exits import Unavailable
+from node.exits import UnavailableError
+from node.objectstore.backends import FolderPlace
 from tests.node.backup.machines import Machine, files_in
 
 pytestmark = pytest.mark.component
@@ -138,7 +138,7 @@ def test_a_laptop_that_sleeps_through_another_backup_writes_no_broken_snapshot(m
             with clock_off_by(45):
                 assert twin.backup().code == 0
 
-    with pytest.raises(Unavailable):
+    with pytest.raises(UnavailableError):
         back_up(machine.home, machine.secrets, FolderPlace(disk), BackupWish(), sleep_at_the_end)
     assert len(machine.snapshots()) == 1
     assert (machine.backup().code, machine.backup("drill").code, twin.backup("drill").code) == (0, 0, 0)

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.backup import listing, rows
-from node.backup.making import BackupWish, back_up
-from node.backup.places import FolderPlace
+from node.backup import contents, listing
+from node.backup.create import BackupWish, back_up
+from node.objectstore.backends import FolderPlace
 from tests.bench.largebackup import CHUNKS_EACH, grow
 from tests.node.backup.machines import Machine, files_in, flip_a_bit
 
@@ -17,8 +17,8 @@ SESSIONS = 60
 
 @pytest.fixture(autouse=True)
 def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rows, "PIECE_BYTES_MIN", 1)
-    monkeypatch.setattr(rows, "_ENDS", 16)
+    monkeypatch.setattr(contents, "PIECE_BYTES_MIN", 1)
+    monkeypatch.setattr(contents, "_ENDS", 16)
     monkeypatch.setattr(listing, "_SHARD_OBJECTS", -1)
 
 

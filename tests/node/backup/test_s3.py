@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.making import BackupWish, back_up
-from node.backup.places import Absent, BackupPlace, DeleteRefusedError, FolderPlace
-from node.backup.restoring import OpenedSeries, restore
-from node.backup.s3 import Bucket, BucketKeys, bucket_at
-from node.backup.series import CopySeries
+from node.backup.create import BackupWish, back_up
+from node.backup.repository import CopySeries
+from node.backup.restore import OpenedSeries, restore
 from node.config import Home
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
+from node.objectstore.backends import BackupPlace, DeleteRefusedError, FolderPlace, ObjectNotFoundError
+from node.objectstore.s3 import Bucket, BucketKeys, bucket_at
 from node.tor.onion import onion_of
 from node.wallet.vault import close, open_vault
 from tests.node.backup.servers import KEYS, WRITER_KEYS, bucket, configure, rclone, seaweedfs, socks_to
@@ -38,7 +38,7 @@ def keeps_the_contract(place: BackupPlace) -> None:
     for name in (*contents, "ab/other", "ab/other"):
         place.remove(name)
     assert place.names("a/") == place.names("ab/") == {}
-    with pytest.raises(Absent):
+    with pytest.raises(ObjectNotFoundError):
         place.get("ab/other")
 
 
@@ -54,7 +54,7 @@ def goes_there_and_back(home: Path, place: BackupPlace, new: Path) -> None:
 
 def test_a_folder_keeps_the_contract(tmp_path: Path) -> None:
     keeps_the_contract(FolderPlace(tmp_path))
-    with pytest.raises(Unavailable, match="there is no folder"):
+    with pytest.raises(UnavailableError, match="there is no folder"):
         FolderPlace(tmp_path / "none").names("")
 
 
@@ -71,11 +71,11 @@ def test_rclones_server_keeps_it_and_is_reached_through_tor_by_its_name(
             assert set(asked) == {onion}
         with (
             closing(bucket(port, BucketKeys(KEYS.access, "another one"))) as place,
-            pytest.raises(Usage, match="refuses these keys"),
+            pytest.raises(UsageError, match="refuses these keys"),
         ):
             place.names("")
         none = Bucket(f"http://127.0.0.1:{port}/none", KEYS, None)
-        with closing(none), pytest.raises(Usage, match="no such bucket"):
+        with closing(none), pytest.raises(UsageError, match="no such bucket"):
             none.names("")
 
 
@@ -145,7 +145,7 @@ def test_a_place_that_would_tell_others_or_is_none_is_refused_unasked(url: str, 
     def none() -> Path:
         raise AssertionError("nobody is asked")
 
-    with pytest.raises(Usage, match=sentence):
+    with pytest.raises(UsageError, match=sentence):
         bucket_at(url, str(tmp_path / "keys"), none)
-    with pytest.raises(Usage, match="opens by its keys"):
+    with pytest.raises(UsageError, match="opens by its keys"):
         bucket_at("http://127.0.0.1/bucket", "", none)

@@ -21,10 +21,10 @@ from botocore.utils import percent_encode
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.backup.s3 import BucketKeys
-from node.backup.s3_address import BucketAddress, parse_bucket_url
-from node.backup.s3_responses import BadResponseError, failure_of, parse_listing
-from node.backup.s3_signing import query_string, sign
+from node.objectstore.s3 import BucketKeys
+from node.objectstore.s3_address import BucketAddress, parse_bucket_url
+from node.objectstore.s3_responses import BadResponseError, failure_of, parse_listing
+from node.objectstore.s3_signing import query_string, sign
 from node.tor.http import HttpResponse
 from tests.node.backup.fake_s3 import FakeS3, Reply, error
 

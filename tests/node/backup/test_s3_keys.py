@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.s3 import BucketKeys, read_keys
-from node.exits import Usage
+from node.exits import UsageError
+from node.objectstore.s3 import BucketKeys, read_keys
 
 ACCESS, TOKEN = "AKIAIOSFODNN7EXAMPLE", "IQoJb3JpZ2luX2Vj//+wEa=="
 SECRETS = [
@@ -98,6 +98,6 @@ def test_a_session_token_is_read(form: str, tmp_path: Path) -> None:
 def test_a_file_that_is_incomplete_or_ambiguous_is_refused_without_quoting_it(
     text: str, cause: str, tmp_path: Path
 ) -> None:
-    with pytest.raises(Usage, match=cause) as caught:
+    with pytest.raises(UsageError, match=cause) as caught:
         read(tmp_path, text.encode())
     assert "hunter2" not in str(caught.value)

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.places import Absent, DeleteRefusedError, place_at
-from node.backup.s3 import Bucket, BucketKeys, bucket_at
-from node.backup.s3_address import parse_bucket_url
 from node.config import Home
-from node.exits import Ended, Unavailable, Usage
+from node.exits import CommandError, UnavailableError, UsageError
+from node.objectstore.backends import DeleteRefusedError, ObjectNotFoundError, place_at
+from node.objectstore.s3 import Bucket, BucketKeys, bucket_at
+from node.objectstore.s3_address import parse_bucket_url
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS, bucket, socks_to
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
@@ -89,7 +89,7 @@ def test_a_transient_or_foreign_response_is_retried_and_never_taken_for_a_result
 ) -> None:
     for call, expected in zip(CALLS.values(), (None, b"data", {"name": 4}, None), strict=True):
         s3.script = [reply] * 3
-        with pytest.raises(Unavailable, match="failed 3 times"):
+        with pytest.raises(UnavailableError, match="failed 3 times"):
             call(place)
         s3.script = [reply] * 2
         assert call(place) == expected
@@ -98,7 +98,7 @@ def test_a_transient_or_foreign_response_is_retried_and_never_taken_for_a_result
 
 def test_retry_after_is_honoured_up_to_a_limit(s3: FakeS3, place: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
     pauses = list[float]()
-    monkeypatch.setattr("node.backup.s3.time.sleep", pauses.append)
+    monkeypatch.setattr("node.objectstore.s3.time.sleep", pauses.append)
     s3.script = [Reply(429, b"", {"retry-after": "7"}), Reply(503, b"", {"retry-after": "86400"})]
     place.put("name", b"data")
     assert pauses == [7, 30]
@@ -108,7 +108,7 @@ def test_retry_after_is_honoured_up_to_a_limit(s3: FakeS3, place: Bucket, monkey
 def test_an_upload_that_no_etag_confirms_is_read_back(headers: dict[str, str], s3: FakeS3, place: Bucket) -> None:
     s3.intercept = lambda request: Reply(200, b"", headers) if request.method == "PUT" else None
     for s3.objects in ({}, {"name": b"older"}):
-        with pytest.raises(Unavailable, match="an upload that it has not stored"):
+        with pytest.raises(UnavailableError, match="an upload that it has not stored"):
             place.put("name", b"data")
     s3.objects = {"name": b"data"}
     place.put("name", b"data")
@@ -129,33 +129,38 @@ def test_an_object_that_looks_like_a_page_or_an_error_is_returned(data: bytes, p
 @pytest.mark.parametrize(
     ("call", "reply", "kind", "cause"),
     [
-        ("get", error(404, "NoSuchKey"), Absent, "name"),
-        ("put", error(404, "NoSuchKey"), Unavailable, "refuses a request"),
-        ("get", error(404, "NoSuchBucket"), Usage, "no such bucket"),
-        ("remove", error(404, "NoSuchBucket"), Usage, "no such bucket"),
-        ("put", error(403, "RequestTimeTooSkewed"), Unavailable, "clock differs"),
+        ("get", error(404, "NoSuchKey"), ObjectNotFoundError, "name"),
+        ("put", error(404, "NoSuchKey"), UnavailableError, "refuses a request"),
+        ("get", error(404, "NoSuchBucket"), UsageError, "no such bucket"),
+        ("remove", error(404, "NoSuchBucket"), UsageError, "no such bucket"),
+        ("put", error(403, "RequestTimeTooSkewed"), UnavailableError, "clock differs"),
         (
             "remove",
             error(403, "RequestTimeTooSkewed", {"date": "Mon, 01 Jan 2001 00:00:00 GMT"}),
-            Unavailable,
+            UnavailableError,
             r"clock is \d+ minutes ahead",
         ),
-        ("get", error(403, "InvalidObjectState"), Unavailable, "archive storage class"),
-        ("get", error(403, "AllAccessDisabled"), Unavailable, "contact your provider"),
-        ("list", error(403, "AccessDenied"), Usage, "permission to list the bucket"),
-        ("put", error(403, "AccessDenied", Message="no\x9b[2J\nway"), Usage, r"write name \(AccessDenied: no\[2J way"),
-        ("get", Reply(403, b"<html>Access from Tor is blocked</html>"), Unavailable, "blocks Tor"),
-        ("remove", error(403, "SignatureDoesNotMatch"), Usage, "refuses these keys"),
-        ("remove", error(400, "ExpiredToken"), Usage, "session token"),
+        ("get", error(403, "InvalidObjectState"), UnavailableError, "archive storage class"),
+        ("get", error(403, "AllAccessDisabled"), UnavailableError, "contact your provider"),
+        ("list", error(403, "AccessDenied"), UsageError, "permission to list the bucket"),
+        (
+            "put",
+            error(403, "AccessDenied", Message="no\x9b[2J\nway"),
+            UsageError,
+            r"write name \(AccessDenied: no\[2J way",
+        ),
+        ("get", Reply(403, b"<html>Access from Tor is blocked</html>"), UnavailableError, "blocks Tor"),
+        ("remove", error(403, "SignatureDoesNotMatch"), UsageError, "refuses these keys"),
+        ("remove", error(400, "ExpiredToken"), UsageError, "session token"),
         ("remove", error(403, "AccessDenied"), DeleteRefusedError, "does not allow deleting name"),
         ("remove", error(405, "MethodNotAllowed"), DeleteRefusedError, "does not allow"),
         ("remove", error(400, "InvalidRequest", Message="Object is WORM protected"), DeleteRefusedError, "WORM"),
         ("remove", error(409, "ObjectLockedByBucketPolicy"), DeleteRefusedError, "does not allow"),
-        ("put", error(507, "XMinioStorageFull"), Unavailable, "no room left"),
-        ("put", error(403, "QuotaExceeded"), Unavailable, "no room left"),
-        ("put", error(403, "SecondLevelDomainForbidden"), Usage, "--addressing"),
-        ("put", error(400, "AuthorizationHeaderMalformed"), Usage, "--region"),
-        ("put", error(501, "NotImplemented"), Unavailable, "NotImplemented"),
+        ("put", error(507, "XMinioStorageFull"), UnavailableError, "no room left"),
+        ("put", error(403, "QuotaExceeded"), UnavailableError, "no room left"),
+        ("put", error(403, "SecondLevelDomainForbidden"), UsageError, "--addressing"),
+        ("put", error(400, "AuthorizationHeaderMalformed"), UsageError, "--region"),
+        ("put", error(501, "NotImplemented"), UnavailableError, "NotImplemented"),
     ],
 )
 def test_a_final_error_names_its_cause_and_is_not_retried(
@@ -193,7 +198,7 @@ def test_a_listing_of_many_pages_with_foreign_keys_is_complete(s3: FakeS3, place
 )
 def test_a_listing_that_may_be_incomplete_is_refused(reply: Reply, s3: FakeS3, place: Bucket) -> None:
     s3.intercept = lambda _request: reply
-    with pytest.raises(Unavailable, match="listing"):
+    with pytest.raises(UnavailableError, match="listing"):
         place.names("")
 
 
@@ -213,7 +218,7 @@ def test_a_session_token_is_signed_and_read_again_when_it_expires(s3: FakeS3, tm
     with closing(bucket_at(s3.url, str(file), Path)) as place:
         place.put("name", b"data")
         s3.keys = BucketKeys(KEYS.access, "renewed", "second")
-        with pytest.raises(Usage, match="session token"):
+        with pytest.raises(UsageError, match="session token"):
             place.get("name")
         file.write_text("\n".join(s3.keys))
         assert place.get("name") == b"data"
@@ -284,7 +289,7 @@ def test_a_redirect_to_the_buckets_region_is_followed_through_tor(
 def test_a_redirect_to_another_server_or_bucket_or_to_http_gets_no_request(location: str, remote: Remote) -> None:
     s3, open_bucket, dialled = remote
     s3.script = [Reply(307, b"", {"location": location})]
-    with closing(open_bucket(f"https://{AWS}/bucket")) as place, pytest.raises(Unavailable, match="redirects to"):
+    with closing(open_bucket(f"https://{AWS}/bucket")) as place, pytest.raises(UnavailableError, match="redirects to"):
         place.put("name", b"data")
     assert (dialled, len(s3.requests)) == ([AWS], 1)
 
@@ -294,10 +299,10 @@ def test_endless_redirects_end(s3: FakeS3, place: Bucket) -> None:
         return error(301, "PermanentRedirect", {"x-amz-bucket-region": f"region-{len(s3.requests)}"})
 
     s3.intercept = elsewhere
-    with pytest.raises(Unavailable, match="redirects more than 5 times"):
+    with pytest.raises(UnavailableError, match="redirects more than 5 times"):
         place.get("name")
     s3.intercept = lambda _request: Reply(307, b"", {"location": "/bucket/name"})
-    with pytest.raises(Ended, match="HTTP 307"):
+    with pytest.raises(CommandError, match="HTTP 307"):
         place.get("name")
 
 
@@ -307,9 +312,9 @@ def test_virtual_hosted_addressing_puts_the_bucket_in_the_host_name(remote: Remo
         place.put("name", b"data")
         assert place.names("") == {"name": 4}
     assert (dialled, s3.requests[0].target) == (["bucket.storage.example"], "/prefix/name")
-    with pytest.raises(Usage, match="use path addressing"):
+    with pytest.raises(UsageError, match="use path addressing"):
         open_bucket("http://127.0.0.1/bucket", addressing="virtual")
-    with pytest.raises(Usage, match="write https://HOST/BUCKET"):
+    with pytest.raises(UsageError, match="write https://HOST/BUCKET"):
         place_at("s3://bucket", "", Path)
 
 

@@ -5,7 +5,7 @@ import rlp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
 from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import adopt, values
@@ -96,12 +96,12 @@ def test_nothing_is_taken_that_is_not_exactly_it(
         case _:
             given_[at] = data.draw(st.binary(max_size=50))
     rows = MemoryRows()
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         adopt(rows, header_of(evm, name), name, given_)
     assert rows.rows == {}
 
 
 def test_a_header_of_another_name_is_refused(grown: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
     _, evm, name, found = grown
-    with pytest.raises(Malformed, match="of another name"):
+    with pytest.raises(MalformedError, match="of another name"):
         adopt(MemoryRows(), header_of(evm, evm.genesis), name, found)

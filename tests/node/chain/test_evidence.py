@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from consensus.blocks.block import Block, BlockBody, sign_header
 from consensus.blocks.state import State
 from consensus.blocks.transition import extend
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.history.ancestry import key_of
-from consensus.history.proof import ChainProof, ProofWrong, TrustPoint, genesis_trust, read_proof
+from consensus.history.proof import ChainProof, InvalidProofError, TrustPoint, genesis_trust, read_proof
 from consensus.history.prover import prove
 from consensus.history.snapshot import PROOF
 from consensus.history.succession import NEWEST
@@ -29,7 +29,7 @@ from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.receipts import kinds_of, proof, spelled
 from node.chain.execution.transactions import sign
 from node.chain.outbox_rows import OUTBOX, WantedCall
-from node.control.history import History, KeptRows
+from node.daemon.chain_retention import History, KeptRows
 from node.log import EventLog
 from node.secp256k1 import address_of
 from node.sessions.onchain import anchor_evidence
@@ -215,7 +215,7 @@ def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
     monkeypatch.setattr(anchor_evidence, "HAND_OVERS_MAX", most)
     shown = read_proof(told.rows[PROOF, (NEWEST,)]).finality.point.block
     rows = KeptRows({**told.rows, ("heights", (shown,)): key_of(2)})
-    with pytest.raises(anchor_evidence.NotAnchored, match=f"ends at block 2: .*{mend}"):
+    with pytest.raises(anchor_evidence.NotAnchoredError, match=f"ends at block 2: .*{mend}"):
         anchor_evidence.gather(SESSION, rows, told.executed.get, told.trust)
 
 
@@ -223,7 +223,7 @@ def test_without_a_close_it_says_so_and_without_an_opening_there_is_nothing(told
     open_only = told.judged(replace(told.evidence, anchors=told.evidence.anchors[:3]))
     assert open_only.closed is None
     assert "that it ended: its close is not anchored" in open_only.not_proven
-    with pytest.raises(Malformed, match="do not open this session"):
+    with pytest.raises(MalformedError, match="do not open this session"):
         told.judged(replace(told.evidence, anchors=told.evidence.anchors[1:]))
 
 
@@ -242,21 +242,21 @@ def test_without_a_close_it_says_so_and_without_an_opening_there_is_nothing(told
 def test_records_that_are_not_those_that_were_anchored_are_found(
     told: Told, changes: dict[str, Any], reason: str
 ) -> None:
-    with pytest.raises(Malformed, match=reason):
+    with pytest.raises(MalformedError, match=reason):
         told.judged(**changes)
 
 
 def test_another_sessions_anchors_open_nothing_here(told: Told) -> None:
     other = replace(OPENING, session=session_id(OWNER, b"v" * 16, EPHEMERAL.public), uuid=b"v" * 16)
-    with pytest.raises(Malformed, match="do not open this session"):
+    with pytest.raises(MalformedError, match="do not open this session"):
         told.judged(opening=other)
 
 
 def test_a_block_that_the_proof_does_not_lead_through_shows_nothing(told: Told) -> None:
     chain = told.evidence.chain
-    with pytest.raises(Malformed, match="does not lead through"):
+    with pytest.raises(MalformedError, match="does not lead through"):
         told.judged(replace(told.evidence, chain=replace(chain, headers=chain.headers[1:])))
-    with pytest.raises(ProofWrong, match="another point"):
+    with pytest.raises(InvalidProofError, match="another point"):
         told.judged(trust=replace(told.trust, block=named(1)))
 
 
@@ -266,7 +266,7 @@ def test_from_a_later_point_of_trust_it_needs_what_came_after_it_alone(told: Tol
     between = replace(told.trust, hour=finality.point.hour - 1, block=named(7))
     begun = begun_at(told.evidence, between)
     assert (begun.chain.trust_hour, begun.chain.trust_block) == (between.hour, named(7))
-    with pytest.raises(ProofWrong, match="older than the checkpoint"):
+    with pytest.raises(InvalidProofError, match="older than the checkpoint"):
         begun_at(told.evidence, replace(told.trust, hour=finality.point.hour))
 
 
@@ -278,7 +278,7 @@ def test_any_bit_that_is_turned_is_found_or_changes_nothing(told: Told, data: st
     usual = told.judged()
     try:
         found = told.judged(read_evidence(bytes(whole)))
-    except (Malformed, ProofWrong):
+    except (MalformedError, InvalidProofError):
         return
     assert found == usual
 
@@ -309,13 +309,13 @@ def test_a_session_that_is_longer_than_a_proof_is_refused_with_both_figures(
     told: Told, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(anchor_evidence, "HEADERS_MAX", 8)
-    with pytest.raises(anchor_evidence.NotAnchored, match="spans 8 blocks at most, and this session needs 9"):
+    with pytest.raises(anchor_evidence.NotAnchoredError, match="spans 8 blocks at most, and this session needs 9"):
         anchor_evidence.gather(SESSION, KeptRows(told.rows), told.executed.get, told.trust)
 
 
 async def test_evidence_is_stored_in_parts_before_its_blocks_go(told: Told, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(anchor_evidence, "PART_BYTES", 1_000)
-    monkeypatch.setattr("node.control.history.read_rows", lambda _folder: nullcontext(told.executed))
+    monkeypatch.setattr("node.daemon.chain_retention.read_rows", lambda _folder: nullcontext(told.executed))
     store, history = MemoryStore(), History.__new__(History)
     vars(history).update(_store=store, _folder=None, _trust=told.trust, _blocks=20, _log=EventLog("error"))
     calls = {key: unpack(WantedCall, row) for (table, key), row in told.rows.items() if table == OUTBOX}

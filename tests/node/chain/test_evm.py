@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from consensus.ids import Address, Digest
 from consensus.rewards.facts import REWARD, Facts, Listed, Minting, facts_proof, facts_root, list_root
-from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayload, MemoryRows
+from node.chain.execution.evm import Attributes, Evm, Grant, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import BASE_FEE, CONTRACTS, GAS_LIMIT, PLACES, GenesisAccount, artefact
 from tests.contracts import world
 from tests.contracts.world import ACCOUNTS, BEGAN, LAW, SLOT_S, Account, encoded
@@ -138,7 +138,7 @@ def test_two_branches_have_accounts_of_their_own(evm: Evm) -> None:
     three, payload_three = evm.build(one, attributes(4), [opening(OWNER, 1, 3)])
     evm.execute(one, attributes(4), payload_three)
     assert [evm.at(name).nonce(Address(OWNER.address)) for name in (one, two, three)] == [1, 2, 2]
-    with pytest.raises(InvalidPayload, match="on top of another block"):
+    with pytest.raises(InvalidPayloadError, match="on top of another block"):
         evm.execute(two, attributes(4), payload_three)
     for unknown in (Digest(bytes(32)), Digest(b"\1" * 32)):
         with pytest.raises(KeyError):
@@ -206,7 +206,7 @@ def test_what_ethereum_cannot_have_is_left_out_without_a_trace_and_refused(evm: 
     node = Evm(MemoryRows(), LAW)
     assert [one.ok for one in node.execute(node.genesis, attributes(1), payload).receipts] == [True, True]
     other = block.copy(transactions=(block.transactions[0], BUILDER().decode(transaction)))
-    with pytest.raises(InvalidPayload, match="a transaction"):
+    with pytest.raises(InvalidPayloadError, match="a transaction"):
         evm.execute(evm.genesis, attributes(1), rlp.encode(other))
 
 
@@ -248,7 +248,7 @@ def test_a_block_with_code_that_is_not_ours_is_refused(transaction: bytes) -> No
     _, payload = lax.build(lax.genesis, attributes(1), [transaction])
     assert len(lax.execute(lax.genesis, attributes(1), payload).receipts) == 1
     evm = Evm(rows, LAW)
-    with pytest.raises(InvalidPayload, match="a transaction"):
+    with pytest.raises(InvalidPayloadError, match="a transaction"):
         evm.execute(evm.genesis, attributes(1), payload)
     assert rows.commits == 1  # the genesis
 
@@ -284,14 +284,14 @@ def test_a_header_that_says_something_else_is_refused_and_changes_nothing(field:
     block = rlp.decode(first()[1], PragueBlock)
     other = block.copy(header=block.header.copy(**{field: CHANGES[field]}))
     before = dict(rows.rows)
-    with pytest.raises(InvalidPayload):
+    with pytest.raises(InvalidPayloadError):
         evm.execute(evm.genesis, attributes(1, Grant(NEWCOMER, 7)), rlp.encode(other))
     assert (rows.rows, rows.commits) == (before, 1)
 
 
 def test_other_grants_than_the_consensus_says_are_refused(evm: Evm) -> None:
     for grants in ((), (Grant(NEWCOMER, 8),), (Grant(LEADER, 7),), (Grant(NEWCOMER, 7), Grant(NEWCOMER, 7))):
-        with pytest.raises(InvalidPayload, match="other grants"):
+        with pytest.raises(InvalidPayloadError, match="other grants"):
             evm.execute(evm.genesis, attributes(1, *grants), first()[1])
 
 
@@ -308,7 +308,7 @@ def test_no_bytes_do_anything_but_what_their_block_says(data: st.DataObject) -> 
         payload = bytearray(data.draw(st.binary(max_size=80)))
     if bytes(payload) == first()[1]:
         return
-    with pytest.raises(InvalidPayload):
+    with pytest.raises(InvalidPayloadError):
         evm.execute(evm.genesis, attributes(1, Grant(NEWCOMER, 7)), bytes(payload))
     assert rows.commits == 1
 
@@ -336,7 +336,7 @@ def test_lists_within_lists_are_no_payload_and_no_transaction_and_end_no_process
         bytes(rlp.encode([fields[0], [b"\2" + deep], *fields[2:]])),
         bytes(rlp.encode([fields[0], [b"\1" + deep]])),
     ):
-        with pytest.raises(InvalidPayload):
+        with pytest.raises(InvalidPayloadError):
             evm.execute(evm.genesis, attributes(1, Grant(NEWCOMER, 7)), wrong)
     builder = Evm(MemoryRows(), LAW)
     made = builder.build(builder.genesis, attributes(1), [deep, b"\2" + deep, b"\1" + deep, b""])

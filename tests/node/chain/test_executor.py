@@ -15,12 +15,12 @@ from consensus.blocks.block import FIRST
 from consensus.blocks.payload import GRANT_GWEI, PayloadTerms
 from consensus.ids import Address, Digest
 from consensus.replicas.session_events import BUSY, IDLE
-from node import questions
+from node import worker_rpc
 from node.chain.contract_calls import Opened, open_session, said
 from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import hash_of, sign
-from node.chain.executor import Executor, PayloadRefused
-from node.exits import Unavailable
+from node.chain.executor import Executor, PayloadRefusedError
+from node.exits import UnavailableError
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
@@ -99,7 +99,7 @@ def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_ap
             (terms(first, 2), name, b"", "spells no block"),
         ]
         for of, called, data, reason in wrong:
-            with pytest.raises(PayloadRefused, match=reason):
+            with pytest.raises(PayloadRefusedError, match=reason):
                 await on.judge(of, called, data)
             assert not await on.knows(name)
         with pytest.raises(KeyError):
@@ -166,10 +166,10 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
         on_built = on.deaths
         async with trio.open_nursery() as nursery:
             nursery.start_soon(kill)
-            with pytest.raises(PayloadRefused, match="ended 3 times over this question"):
+            with pytest.raises(PayloadRefusedError, match="ended 3 times over this question"):
                 await on.judge(terms(first, 2), name, payload)
             nursery.cancel_scope.cancel()
-        assert on.deaths - on_built >= questions.LIVES_MAX
+        assert on.deaths - on_built >= worker_rpc.LIVES_MAX
         await on.judge(terms(first, 2), name, payload)
         assert await on.knows(name)
 
@@ -180,7 +180,7 @@ def test_one_that_cannot_live_ends_the_daemon_with_a_sentence(tmp_path: Path) ->
     (tmp_path / "chain").write_text("in the way")
     with pytest.raises(ExceptionGroup) as caught:
         served(tmp_path / "chain", lambda on: on.follow(FIRST))
-    assert caught.group_contains(Unavailable, match="ended 3 times before it was up")
+    assert caught.group_contains(UnavailableError, match="ended 3 times before it was up")
 
 
 def test_it_ends_with_its_parent_and_when_nobody_asks_any_more(tmp_path: Path) -> None:
@@ -204,7 +204,7 @@ def test_one_that_somebody_stops_goes_on(tmp_path: Path, monkeypatch: pytest.Mon
         assert not await on.knows(name)
         assert on.deaths == 0
 
-    monkeypatch.setattr(questions, "STOPPED_S", 0.1)
+    monkeypatch.setattr(worker_rpc, "STOPPED_S", 0.1)
     served(tmp_path, work)
 
 
@@ -220,5 +220,5 @@ def test_a_full_disk_is_told_as_that_and_changes_nothing(tmp_path: Path, monkeyp
         assert not await on.knows(name)
         await on.judge(terms(first, 2), name, payload)
 
-    monkeypatch.setattr(questions, "LIVES_MAX", 9)
+    monkeypatch.setattr(worker_rpc, "LIVES_MAX", 9)
     served(tmp_path, work)

@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.chain import mempool
 from node.chain.execution.transactions import Transaction
-from node.chain.mempool import ACCOUNT_MOST, AHEAD_MOST, Known, Mempool
+from node.chain.mempool import ACCOUNT_MOST, AHEAD_MOST, DuplicateTransactionError, Mempool
 
 COINS = 10**18
 
@@ -44,7 +44,7 @@ def test_a_block_has_each_accounts_numbers_in_order_without_a_gap_and_fits(
         made, data = one(sender, nonce, tip, gas)
         try:
             pool.take(made, data)
-        except (Known, Malformed):
+        except (DuplicateTransactionError, MalformedError):
             continue
         kept = {
             **{have: what for have, what in kept.items() if (what.sender, what.nonce) != (made.sender, made.nonce)},
@@ -75,35 +75,35 @@ def test_another_transaction_takes_a_numbers_place_for_ten_percent_more_of_both(
     first = one(1, 0, tip=100)
     pool = filled(first)
     for tip, fee in ((100, 1_100), (109, 1_100), (110, 1_099)):
-        with pytest.raises(Malformed, match=r"^replacement transaction underpriced: to replace it give 10 % more"):
+        with pytest.raises(MalformedError, match=r"^replacement transaction underpriced: to replace it give 10 % more"):
             pool.take(*one(1, 0, tip=tip, fee=fee))
     better = one(1, 0, tip=110, fee=1_100)
     pool.take(*better)
     assert pool.best(7) == [better[1]]
     assert (len(pool), first[0].hash in pool, pool.get(better[0].hash)) == (1, False, better[1])
-    with pytest.raises(Known):
+    with pytest.raises(DuplicateTransactionError):
         pool.take(*better)
 
 
 def test_an_account_has_no_more_than_its_share_and_lower_numbers_come_first() -> None:
     pool = filled(*(one(1, nonce) for nonce in range(1, ACCOUNT_MOST + 1)))
-    with pytest.raises(Malformed, match=r"^nonce too high: .* too far ahead"):
+    with pytest.raises(MalformedError, match=r"^nonce too high: .* too far ahead"):
         pool.take(*one(1, AHEAD_MOST + 1))
     pool.take(*one(1, 0))
     assert len(pool.best(7)) == ACCOUNT_MOST
-    with pytest.raises(Malformed, match="wait already"):
+    with pytest.raises(MalformedError, match="wait already"):
         pool.take(*one(1, ACCOUNT_MOST))
     assert pool.next_nonce(account(1), 0) == ACCOUNT_MOST
 
 
 def test_what_is_spent_or_unpayable_is_refused_and_goes_when_a_head_says_so() -> None:
     pool = filled(one(1, 0), one(1, 1), one(2, 0))
-    with pytest.raises(Malformed, match=r"^insufficient funds for gas \* price \+ value: balance 0, tx cost"):
+    with pytest.raises(MalformedError, match=r"^insufficient funds for gas \* price \+ value: balance 0, tx cost"):
         _poor().take(*one(1, 0))
     pool.settle({account(1): (1, COINS), account(2): (0, 20_999)})
     assert pool.best(7) == [one(1, 1)[1]]
     assert pool.senders == (account(1),)
-    with pytest.raises(Malformed, match=r"^nonce too low: next nonce 1, tx nonce 0"):
+    with pytest.raises(MalformedError, match=r"^nonce too low: next nonce 1, tx nonce 0"):
         pool.take(*one(1, 0))
 
 

@@ -13,11 +13,11 @@ from consensus.replicas.session_events import BUSY, IDLE
 from consensus.rewards.facts import NOBODY, REWARD, Facts, Minting, facts_proof, facts_root
 from node.chain.contract_calls import calldata, mint, open_session
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, InvalidPayload, MemoryRows
+from node.chain.execution.evm import Evm, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.index import read_receipts
 from node.chain.execution.transactions import sign
-from node.chain.execution.verbs import of_terms
+from node.chain.execution.worker_protocol import of_terms
 from node.secp256k1 import address_of
 from tests.consensus.worlds import named
 
@@ -103,12 +103,12 @@ def test_a_payload_that_does_not_begin_with_it_is_none(chain: Minted) -> None:
     call = open_session(b"u" * 16, bytes(32), bytes(32))
     first, later = (sign(SECRET, LAW.chain_id, nonce, call.to, call.data, call.gas) for nonce in (0, 1))
     for transactions in ((), (first,), (first, minting(of, 1)), (minting(of, 0, payout=Minting(1, PAYEE, 3)),)):
-        with pytest.raises(InvalidPayload, match="does not begin with minting"):
+        with pytest.raises(InvalidPayloadError, match="does not begin with minting"):
             chain.judge(of, *transactions)
     for wrong in (minting(of, 0, siblings=of.siblings[::-1]), minting(of, 0, payout=Minting(2, PAYEE, 2))):
-        with pytest.raises(InvalidPayload, match="does not begin with minting"):
+        with pytest.raises(InvalidPayloadError, match="does not begin with minting"):
             chain.judge(of, wrong)
-    with pytest.raises(InvalidPayload, match="whose minting fails"):
+    with pytest.raises(InvalidPayloadError, match="whose minting fails"):
         chain.judge(of, minting(of, 0, gas=60_000))
     assert chain.head == before
     chain.judge(of, minting(of, 0), later)

@@ -29,7 +29,7 @@ from node.chain.execution.genesis import ChainLaw
 from node.chain.execution.transactions import FEE_WEI, Transaction, read, sign
 from node.chain.executor import TransactionAt
 from node.chain.final_calls import FinalCalls
-from node.chain.mempool import Known, Mempool
+from node.chain.mempool import DuplicateTransactionError, Mempool
 from node.chain.outbox import TRIES, CallState, CallStatus, Outbox
 from node.chain.outbox_rows import WantedCall, read_wanted
 from node.log import EventLog
@@ -455,7 +455,7 @@ def test_who_saw_an_opening_wait_cannot_take_its_id() -> None:
         opened = [one for one in chain.events() if isinstance(one, Opened)]
         assert [one.owner for one in opened] == [address_of(OTHER), ME]
         assert [one.session == session_of() for one in opened] == [False, True]
-        with pytest.raises(Known):
+        with pytest.raises(DuplicateTransactionError):
             chain.mempool.take(*await _twice(chain))
 
     tried(work)

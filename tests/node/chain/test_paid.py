@@ -39,10 +39,10 @@ from node.chain.contract_calls import (
     show_replica,
 )
 from node.chain.engine import Engine
-from node.chain.execution.evm import Evm, InvalidPayload, MemoryRows
+from node.chain.execution.evm import Evm, InvalidPayloadError, MemoryRows
 from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.transactions import sign
-from node.chain.execution.verbs import of_terms
+from node.chain.execution.worker_protocol import of_terms
 from node.secp256k1 import address_of
 from tests.consensus.worlds import NETWORK, Village, named
 
@@ -181,12 +181,12 @@ def test_a_payload_that_says_anything_else_of_sessions_is_none() -> None:
     ]
     wrong: list[bytes] = [told(lie, block) for lie in lies]
     for data in wrong:
-        with pytest.raises(InvalidPayload, match="says something else of sessions"):
+        with pytest.raises(InvalidPayloadError, match="says something else of sessions"):
             town.engine.verbs["judge"](of_terms(terms), name, data)
     for kind, reason in ((BUSY, "says something else of sessions"), (IDLE, "says that something waited")):
-        with pytest.raises(InvalidPayload, match=reason):
+        with pytest.raises(InvalidPayloadError, match=reason):
             town.engine.verbs["judge"](of_terms(terms), name, kind + block)
-    with pytest.raises(InvalidPayload, match="cut off"):
+    with pytest.raises(InvalidPayloadError, match="cut off"):
         town.engine.verbs["judge"](of_terms(terms), name, payload[:9])
     town.engine.verbs["judge"](of_terms(terms), name, payload)
 

@@ -13,15 +13,15 @@ from node.chain.contract_calls import open_session
 from node.chain.execution.accounts import values
 from node.chain.execution.evm import Evm, Grant, MemoryRows
 from node.chain.execution.transactions import sign
-from node.chain.holders import between, named_in
 from node.chain.jsonrpc.methods import Ethereum
-from node.chain.jsonrpc.views import RpcFault
+from node.chain.jsonrpc.views import RpcError
 from node.chain.pruning import Pruning
+from node.chain.token_holders import between, named_in
 from node.secp256k1 import address_of
 from node.store.chainrows import LmdbRows, open_rows
 from tests.node.chain.test_accounts import LAW, SECRETS, attributes, extended
+from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import ME
-from tests.node.control.test_governing import Hall
 
 pytestmark = pytest.mark.component
 FIRST, ACCOUNTS = 8, 10
@@ -93,7 +93,7 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
     account = "0x" + address_of(SECRETS[0]).hex()
     assert rpc.answer("eth_getBalance", [account, "earliest"]) == "0x0"
     assert int(rpc.answer("eth_getBalance", [account, hex(ACCOUNTS)]), 16) > 0
-    with pytest.raises(RpcFault, match="missing trie node"):
+    with pytest.raises(RpcError, match="missing trie node"):
         rpc.answer("eth_getBalance", [account, hex(FIRST)])
 
 

@@ -5,7 +5,7 @@ import rlp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest, SessionId
 from node.chain.contract_calls import anchor_head, open_session
 from node.chain.execution.evm import Attributes, Evm, Grant, MemoryRows
@@ -85,11 +85,11 @@ def test_nothing_else_is_shown(chain: tuple[Evm, Digest], data: st.DataObject) -
             at = 40 + at
         case _:
             nodes[wrong] = bytearray(data.draw(st.binary(max_size=40)))
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         shown(root(receipts), at, [bytes(node) for node in nodes])
 
 
 @given(st.binary(max_size=100))
 def test_a_header_is_the_one_of_its_name_or_none(data: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         header_fields(data, named(1))

@@ -10,7 +10,7 @@ from eth_keys.datatypes import PrivateKey
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.chain.execution.genesis import BASE_FEE, GAS_LIMIT
 from node.chain.execution.transactions import hash_of, intrinsic_gas, read, sign
@@ -67,13 +67,13 @@ def test_transactions_of_older_kinds_are_read_like_those_of_ours(
         ).as_signed_transaction(key)
     ours = read(theirs.encode(), CHAIN)
     assert (ours.sender, ours.hash, ours.nonce, ours.fee, ours.tip) == (theirs.sender, theirs.hash, nonce, 9, 9)
-    with pytest.raises(Malformed, match=r"^invalid chain id for signer"):
+    with pytest.raises(MalformedError, match=r"^invalid chain id for signer"):
         read(theirs.encode(), CHAIN + 1)
 
 
 @given(st.binary(max_size=300) | st.binary(max_size=200).map(lambda data: b"\2" + rlp.encode([data] * 12)))
 def test_any_bytes_are_refused_with_a_reason(data: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read(data, CHAIN)
 
 
@@ -92,12 +92,12 @@ def test_lists_within_lists_are_refused_like_any_bytes(depth: int) -> None:
     """As a fault of whoever wrote them: one message must not end the node that reads it."""
     deep = nested(depth)
     for data in (deep, b"\1" + deep, b"\2" + deep, rlp.encode([b""] * 5) + deep):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             read(data, CHAIN)
     fields: Any = rlp.decode(signed()[1:])
     whole = b"".join(rlp.encode(one) for one in fields[:8]) + deep + b"".join(rlp.encode(one) for one in fields[9:])
     length = len(whole).to_bytes((len(whole).bit_length() + 7) // 8, "big")
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read(b"\2" + bytes([0xF7 + len(length)]) + length + whole, CHAIN)
 
 
@@ -106,7 +106,7 @@ def test_a_list_where_bytes_belong_and_bytes_where_a_list_does_are_refused(place
     fields: Any = rlp.decode(signed()[1:])
     for wrong in ([b"x"] * 20, [], [[b"x" * 20, []]], b"x"):
         if isinstance(wrong, list) != (place == 8) or wrong == [b"x"] * 20:
-            with pytest.raises(Malformed):
+            with pytest.raises(MalformedError):
                 read(b"\2" + rlp.encode([*fields[:place], wrong, *fields[place + 1 :]]), CHAIN)
 
 
@@ -115,7 +115,7 @@ def test_a_bit_that_is_turned_makes_it_another_ones_or_nothing(data: st.DataObje
     made = bytearray(signed(nonce=300, data=b"what it says", gas=100_000))
     at = data.draw(st.integers(0, 8 * len(made) - 1))
     made[at // 8] ^= 1 << at % 8
-    with suppress(Malformed):
+    with suppress(MalformedError):
         assert read(bytes(made), CHAIN).sender != address_of(b"\1" * 32)
 
 
@@ -135,7 +135,7 @@ def test_a_bit_that_is_turned_makes_it_another_ones_or_nothing(data: st.DataObje
     ],
 )
 def test_what_no_block_may_hold_is_not_spread(says: dict[str, Any], reason: str) -> None:
-    with pytest.raises(Malformed, match=reason):
+    with pytest.raises(MalformedError, match=reason):
         read(signed(**says), CHAIN)
 
 
@@ -148,9 +148,9 @@ def test_a_signature_has_one_form() -> None:
         (ORDER - int.from_bytes(fields[11], "big")).to_bytes(32, "big"),
     ]
     for wrong in (twin, [*fields[:9], b"\2", *fields[10:]], [*fields[:10], b"", fields[11]]):
-        with pytest.raises(Malformed, match="one form"):
+        with pytest.raises(MalformedError, match="one form"):
             read(b"\2" + rlp.encode(wrong), CHAIN)
-    with pytest.raises(Malformed, match="another spelling"):
+    with pytest.raises(MalformedError, match="another spelling"):
         read(b"\2" + rlp.encode([b"\0" + fields[0], *fields[1:]]), CHAIN)
 
 
@@ -158,5 +158,5 @@ def test_a_transaction_that_is_bound_to_no_chain_is_refused() -> None:
     key: Any = PrivateKey(b"\1" * 32)
     says: Any = {"nonce": 0, "gas_price": 9, "gas": 21_000, "to": TO, "value": 0, "data": b""}
     old: Any = PragueTransactionBuilder.create_unsigned_transaction(**says)
-    with pytest.raises(Malformed, match="not bound to a chain"):
+    with pytest.raises(MalformedError, match="not bound to a chain"):
         read(old.as_signed_transaction(key).encode(), CHAIN)

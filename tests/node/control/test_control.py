@@ -14,9 +14,9 @@ import trio
 import trio.testing
 
 from node.control import client
-from node.control.client import Frozen, NoDaemon, answers, ask
+from node.control.client import DaemonUnresponsiveError, NoDaemonError, answers, ask
 from node.control.server import Control, Request
-from node.exits import Refuted, Unavailable, Usage
+from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.log import EventLog
 
 
@@ -53,7 +53,7 @@ async def test_a_home_deeper_than_a_sockets_address_is_reached_all_the_same(tmp_
         assert (await asked(deep, "echo"))["said"] == {}
 
 
-@pytest.mark.parametrize("kind", [Refuted, Usage, Unavailable])
+@pytest.mark.parametrize("kind", [CheckFailedError, UsageError, UnavailableError])
 async def test_an_ending_arrives_as_it_was_raised(tmp_path: Path, kind: type[Exception]) -> None:
     async def ends(_request: Request) -> dict[str, Any]:
         raise kind("because")
@@ -61,7 +61,7 @@ async def test_an_ending_arrives_as_it_was_raised(tmp_path: Path, kind: type[Exc
     async with served(tmp_path, ends=ends):
         with pytest.raises(kind, match="because"):
             await asked(tmp_path, "ends")
-        with pytest.raises(Usage, match="no call 'other'"):
+        with pytest.raises(UsageError, match="no call 'other'"):
             await asked(tmp_path, "other")
 
 
@@ -86,7 +86,7 @@ async def test_an_open_file_can_be_handed_over(tmp_path: Path) -> None:
     async with served(tmp_path, reads=reads):
         with (tmp_path / "file").open() as file:
             assert await asked(tmp_path, "reads", fd=file.fileno()) == {"text": "content"}
-        with pytest.raises(Usage, match="none was handed over"):
+        with pytest.raises(UsageError, match="none was handed over"):
             await asked(tmp_path, "reads")
 
 
@@ -123,11 +123,11 @@ async def test_nonsense_is_refused_in_words_and_others_are_served(tmp_path: Path
 
 
 async def test_without_a_daemon_the_mend_is_named(tmp_path: Path) -> None:
-    with pytest.raises(NoDaemon, match="lucid-node run"):
+    with pytest.raises(NoDaemonError, match="lucid-node run"):
         await asked(tmp_path, "echo")
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(tmp_path / "control"))  # its daemon was killed: the socket lies there and nobody listens
-    with pytest.raises(NoDaemon):
+    with pytest.raises(NoDaemonError):
         await asked(tmp_path, "echo")
     async with served(tmp_path, echo=echo):
         assert "said" in await asked(tmp_path, "echo")
@@ -156,7 +156,7 @@ async def test_a_daemon_that_answers_nobody_is_told_from_one_that_works(
         frozen.bind(str(tmp_path / "control"))
         frozen.listen(0)
         for _ in range(3):  # the kernel takes the first for it; then nobody is let in any more
-            with pytest.raises(Frozen, match=r"is frozen, it answers nobody: `kill -KILL"):
+            with pytest.raises(DaemonUnresponsiveError, match=r"is frozen, it answers nobody: `kill -KILL"):
                 await asked(tmp_path, "works")
         with pytest.raises(TimeoutError):
             await asked(tmp_path, "works", patience_s=0.1)
@@ -210,7 +210,7 @@ async def test_what_nobody_foresaw_ends_its_own_request_and_is_logged_and_counte
     async with trio.open_nursery() as nursery:
         await nursery.start(control.serve)
         for call, kind in (("fails", "ZeroDivisionError"), ("unspellable", "TypeError")):
-            with pytest.raises(Unavailable, match=kind):
+            with pytest.raises(UnavailableError, match=kind):
                 await asked(tmp_path, call)
         assert (await fetched(tmp_path, b"GET /bad HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 500 ")
         assert "said" in await asked(tmp_path, "echo"), "the others are served all the same"
@@ -232,7 +232,7 @@ async def test_while_it_starts_only_what_needs_the_home_alone_is_answered(tmp_pa
     async with trio.open_nursery() as nursery:
         await nursery.start(control.serve)
         assert await trio.to_thread.run_sync(ask, tmp_path, "keep") == {"done": True}
-        with pytest.raises(Unavailable, match="is starting"):
+        with pytest.raises(UnavailableError, match="is starting"):
             await trio.to_thread.run_sync(ask, tmp_path, "status")
         control.starting = False
         assert await trio.to_thread.run_sync(ask, tmp_path, "status") == {"done": True}
@@ -256,5 +256,5 @@ async def test_a_long_request_is_answered_and_one_above_the_limit_is_refused_by_
     async with served(tmp_path, echo=echo):
         assert (await asked(tmp_path, "echo", named))["said"] == named
         monkeypatch.setattr("node.control.server.REQUEST_BYTES_MAX", 1 << 20)
-        with pytest.raises(Usage, match="limited to 1 MiB"):
+        with pytest.raises(UsageError, match="limited to 1 MiB"):
             await asked(tmp_path, "echo", named)

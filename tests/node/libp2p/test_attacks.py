@@ -28,7 +28,7 @@ from node.libp2p.secure import NOISE, Identity, Secured
 from node.libp2p.swarm import Libp2pSwarm
 from node.libp2p.yamux import WINDOW_BYTES
 from node.net.limits import FRAME_BYTES_MAX, SwarmLimits
-from node.net.swarm import PeerStream, Unreachable
+from node.net.swarm import PeerStream, PeerUnreachableError
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received
 from tests.node.libp2p.attacker import Attacker
 from tests.node.libp2p.test_yamux import ACK, DATA, FIN, GO_AWAY, PING, RST, SYN, WINDOW, frame
@@ -290,7 +290,7 @@ async def test_no_files_left_means_no_newcomers_for_a_while_and_no_end(
         mock_clock.jump(1)
         try:
             enemy = await attacker(siege)
-        except Unreachable:
+        except PeerUnreachableError:
             await trio.lowlevel.checkpoint()
     await enemy.raw.aclose()
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from node.libp2p.framing import Frames, prefixed
-from node.libp2p.multistream import PROPOSALS_MAX, Accepting, NotSpoken, Proposed, proposal
+from node.libp2p.multistream import PROPOSALS_MAX, Accepting, Proposed, UnsupportedProtocolError, proposal
 
 
 @given(st.lists(st.binary(max_size=300)), st.integers(1, 50))
@@ -38,7 +38,7 @@ def test_a_length_is_a_varint() -> None:
 def test_a_length_over_the_limit_is_refused_before_its_body_comes(data: bytes, reason: str) -> None:
     frames = Frames(10)
     frames.feed(data)
-    with pytest.raises(Malformed, match=reason):
+    with pytest.raises(MalformedError, match=reason):
         frames.pop()
 
 
@@ -65,7 +65,7 @@ def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
     answer, rest = accepting.feed(proposal("/a/1") + prefixed(b"/b/1\n") + b"data")
     assert (accepting.chosen, rest) == ("/b/1", b"data")
     assert answer == prefixed(b"/multistream/1.0.0\n") + prefixed(b"na\n") + prefixed(b"/b/1\n")
-    with pytest.raises(NotSpoken):
+    with pytest.raises(UnsupportedProtocolError):
         Proposed("/a/1").feed(answer)
 
 
@@ -95,14 +95,14 @@ def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
     ],
 )
 def test_what_is_no_negotiation_is_refused(data: bytes, to_who_accepts: str, to_who_proposed: str) -> None:
-    with pytest.raises(Malformed, match=to_who_accepts):
+    with pytest.raises(MalformedError, match=to_who_accepts):
         Accepting({"/a/1"}).feed(data)
-    with pytest.raises(Malformed, match=to_who_proposed):
+    with pytest.raises(MalformedError, match=to_who_proposed):
         Proposed("/a/1").feed(data)
 
 
 @given(st.binary(max_size=200))
 def test_whatever_comes_is_a_choice_a_wait_or_malformed(data: bytes) -> None:
     for side in (Accepting({"/a/1"}), Proposed("/a/1")):
-        with suppress(Malformed, NotSpoken):
+        with suppress(MalformedError, UnsupportedProtocolError):
             side.feed(data)

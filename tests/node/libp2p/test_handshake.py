@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from noise.backends.default.diffie_hellmans import ED25519
 from noise.backends.default.keypairs import KeyPair25519
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.libp2p.handshake import Handshake
@@ -67,7 +67,7 @@ def test_who_has_proven_who_it_is_can_be_talked_to_in_secret(talk: list[tuple[bo
     for way, plain in talk:
         sealed = sides[way][0](plain)
         assert sides[not way][1](sealed) == plain
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             sides[not way][1](sealed)  # a replay, which costs the connection nothing of its order
     assert sides[0][0](b"same") != sides[1][0](b"same")
 
@@ -81,7 +81,7 @@ def test_what_is_no_message_of_a_handshake_is_malformed_and_proves_nobody(number
     one, other = pair()
     try:
         meet(one, other, lambda n, message: instead if n == number else message)
-    except Malformed:
+    except MalformedError:
         assert not (one.finished and other.finished)
     else:
         pytest.fail("it was taken")
@@ -97,20 +97,20 @@ def test_a_bit_changed_on_the_way_ends_the_handshake(number: int, place: int, bi
         return bytes(changed)
 
     one, other = pair()
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         meet(one, other, change)
 
 
 def test_a_key_is_not_proven_by_another_or_for_another_noise_key() -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         meet(*pair(one=KeyPair(keys_of(3).public, ONE.secret)))
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         meet(*pair(other=KeyPair(keys_of(3).public, OTHER.secret)))
     thief = Handshake(OTHER, SECRETS[1], dialled=False)
     overheard = thief._proof  # a proof shown once, to somebody who shows it again under a Noise key of his own
     one, other = Handshake(ONE, SECRETS[0], dialled=True), Handshake(keys_of(4), b"\x33" * 32, dialled=False)
     other._proof = overheard  # type: ignore[method-assign]
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         meet(one, other)
     assert one.peer is None
 
@@ -128,6 +128,6 @@ def test_a_key_is_not_proven_by_another_or_for_another_noise_key() -> None:
 def test_a_proof_of_another_kind_proves_nobody(proof: bytes) -> None:
     one, other = pair()
     one._proof = lambda: proof  # type: ignore[method-assign]
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         meet(one, other)
     assert other.peer is None

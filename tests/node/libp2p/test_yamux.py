@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from node.libp2p.yamux import CONTROL_BYTES_MAX, WINDOW_BYTES, WINDOW_BYTES_MAX, Allowance, Yamux, YamuxStream
 from tests.examples import examples
 
@@ -123,7 +123,7 @@ def test_nobody_sends_more_than_the_window_and_whoever_does_is_cut_off() -> None
     one.mux.receive(other.drain())
     other.mux.receive(one.drain())
     assert len(other.ears[0].heard) == 2 * WINDOW_BYTES
-    with pytest.raises(Malformed, match="more than its window"):
+    with pytest.raises(MalformedError, match="more than its window"):
         other.mux.receive(frame(DATA, 0, 1, 1, b"x"))
 
 
@@ -259,7 +259,7 @@ UNREAD = "a peer that asks and does not read"
     ],
 )
 def test_what_no_peer_may_send_ends_the_session(client: bool, data: bytes, reason: str) -> None:
-    with pytest.raises(Malformed) as refusal:
+    with pytest.raises(MalformedError) as refusal:
         Session(client=client, reads=False).mux.receive(data)
     assert str(refusal.value) == reason
 
@@ -291,7 +291,7 @@ def test_whatever_comes_is_taken_or_malformed_and_bounded(pieces: list[bytes]) -
         for piece in pieces:
             session.mux.receive(piece)
             session.drain()
-    except Malformed:
+    except MalformedError:
         pass
     assert len(session.mux.streams) <= 9
     session.mux.close()

@@ -10,7 +10,7 @@ import trio.testing
 from consensus.history.ancestry import key_of
 from consensus.ids import Millis, NodeId
 from node.net.clock import SteadyClock
-from node.net.host import Host, Overrun, load
+from node.net.host import Host, WriteBacklogError, load
 from node.net.swarm import Deliver
 from node.overlay.machine import (
     Action,
@@ -271,7 +271,7 @@ async def test_a_disk_that_never_answers_is_given_up_before_memory_is(
     rig.store.gate = trio.Semaphore(0)
     rig.host.tell([Persist("logs", (1,), b"x")])
     await trio.testing.wait_all_tasks_blocked()
-    with pytest.raises(Overrun):
+    with pytest.raises(WriteBacklogError):
         for _ in range(101):
             rig.host.tell([send("more")])
     rig.store.gate = None

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.net.leaks import Leak, forbid_leaks
+from node.net.leaks import NetworkLeakError, forbid_leaks
 
 ABROAD = "192.0.2.1"  # TEST-NET-1: no host has it
 
@@ -48,12 +48,12 @@ def call(kind: int, method: str, *arguments: object, family: int = socket.AF_INE
 )
 def test_what_would_leave_this_machine_raises(leak: Callable[[], object]) -> None:
     forbid_leaks()
-    with pytest.raises((Leak, ExceptionGroup)) as raised:
+    with pytest.raises((NetworkLeakError, ExceptionGroup)) as raised:
         leak()
     error: BaseException = raised.value
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    assert isinstance(error, Leak)
+    assert isinstance(error, NetworkLeakError)
     assert "past tor" in str(error)
 
 

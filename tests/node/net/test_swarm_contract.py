@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from consensus.ids import NodeId
 from node.net.limits import SwarmLimits
-from node.net.swarm import PeerStream, Unreachable, Unwilling
+from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError
 from node.overlay.machine import Channel, Event, Failed, PeerLost, PeerUp, Received, Send
 from tests.node.net.swarms import MemoryRig, Node, OnionRig, Rig, SocketRig, until
 
@@ -73,7 +73,7 @@ async def test_before_it_runs_and_after_it_a_post_has_no_effect(rig: Rig, mock_c
     await b.lost(a)
     told = list(a.events)
     a.post(b, b"too late", 2)
-    with pytest.raises(Unreachable):
+    with pytest.raises(PeerUnreachableError):
         await a.swarm.open_stream(b.id, BULK)
     assert a.events == told
     assert b.frames() == [b"in time"]
@@ -117,7 +117,7 @@ async def test_who_waits_for_a_stream_is_not_kept_from_an_address_that_was_not_t
     a, b = await rig.node(1), await rig.node(2, start=False)
     b.swarm.serve_streams(BULK, lambda stream: stream.aclose(), 8)
     for _ in range(2):
-        with pytest.raises(Unreachable):
+        with pytest.raises(PeerUnreachableError):
             await a.swarm.open_stream(b.id, BULK)
     await rig.start(b)
     assert await read_all(await a.swarm.open_stream(b.id, BULK)) == b""
@@ -128,7 +128,7 @@ async def test_who_answers_under_another_identity_is_nobody(rig: Rig, mock_clock
     rig.known[STRANGER] = b.addresses
     a.post(STRANGER, b"for a stranger", 1)
     await a.fails(STRANGER, 1)
-    with pytest.raises(Unreachable):  # left alone
+    with pytest.raises(PeerUnreachableError):  # left alone
         await a.swarm.open_stream(STRANGER, BULK)
     assert a.events == [Failed(STRANGER, Channel.LOGS, 1)]
     assert b.of(Received, PeerUp) == []
@@ -402,7 +402,7 @@ async def test_a_stream_dials_and_carries_bytes_both_ways_to_its_end(rig: Rig, m
         await stream.close_writing()
     assert received == [text.upper()]
     assert peers == [a.id]
-    with pytest.raises(Unreachable):
+    with pytest.raises(PeerUnreachableError):
         await stream.write(b"after the end")
     await stream.aclose()
     assert all(count >= len(text) for count in a.swarm.traffic()[b.id])
@@ -474,9 +474,9 @@ async def test_a_writer_that_is_cancelled_harms_nobody_else(rig: Rig, mock_clock
 
 async def test_a_protocol_that_nobody_serves_is_refused_for_good(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await serving(rig, read_all)
-    with pytest.raises(Unwilling):
+    with pytest.raises(PeerRejectedError):
         await a.swarm.open_stream(b.id, "/lucid/unheard-of/1")
-    with pytest.raises(Unreachable):
+    with pytest.raises(PeerUnreachableError):
         await a.swarm.open_stream(STRANGER, BULK)
     with pytest.raises(RuntimeError):
         b.swarm.serve_streams("/too/late/1", read_all, 1)  # type: ignore[arg-type]
@@ -485,21 +485,21 @@ async def test_a_protocol_that_nobody_serves_is_refused_for_good(rig: Rig, mock_
 async def test_a_stranger_in_a_peers_place_is_no_reason_to_try_again(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await serving(rig, read_all)
     rig.known[STRANGER] = b.addresses
-    with pytest.raises(Unwilling):
+    with pytest.raises(PeerRejectedError):
         await a.swarm.open_stream(STRANGER, BULK)
 
 
 async def test_a_peer_may_have_so_many_streams_and_no_more(rig: Rig, mock_clock: MockClock) -> None:
     a, b = await serving(rig, read_all, 2)
     streams = [await a.swarm.open_stream(b.id, BULK) for _ in range(2)]
-    with pytest.raises(Unreachable):
+    with pytest.raises(PeerUnreachableError):
         await a.swarm.open_stream(b.id, BULK)
     await streams[0].aclose()
     third = None
     while third is None:
         try:
             third = await a.swarm.open_stream(b.id, BULK)
-        except Unreachable:
+        except PeerUnreachableError:
             await trio.lowlevel.checkpoint()
     assert not a.of(PeerLost)
 
@@ -510,7 +510,7 @@ async def test_streams_break_with_their_connection(rig: Rig, mock_clock: MockClo
     async def reads(stream: PeerStream) -> None:
         try:
             await read_all(stream)
-        except Unreachable as error:
+        except PeerUnreachableError as error:
             ends.append(error)
             raise
 
@@ -518,9 +518,9 @@ async def test_streams_break_with_their_connection(rig: Rig, mock_clock: MockClo
     stream = await a.swarm.open_stream(b.id, BULK)
     await stream.write(b"begun")
     rig.cut(a, b)
-    with pytest.raises(Unreachable):
+    with pytest.raises(PeerUnreachableError):
         await stream.read(1)
-    with pytest.raises(Unreachable):
+    with pytest.raises(PeerUnreachableError):
         await stream.write(bytes(1 << 20))
     await until(lambda: ends)
 

@@ -12,7 +12,7 @@ import trio.testing
 from consensus.ids import Digest, NodeId
 from node.libp2p.memory import Meeting, MemorySwarm
 from node.net import transfer
-from node.net.swarm import PeerStream, Unwilling
+from node.net.swarm import PeerRejectedError, PeerStream
 from node.net.transfer import PIECE_BYTES, PROTOCOL, Find, Readable, Replica, fetch, pieces, serve
 
 ASKER, HOLDER = NodeId(b"a" * 32), NodeId(b"h" * 32)
@@ -89,10 +89,10 @@ async def test_a_fetch_goes_on_where_its_connection_broke(autojump_clock: trio.t
 
 async def test_who_may_not_have_it_is_told_so_at_once(autojump_clock: trio.testing.MockClock) -> None:
     async with pair(lambda *_: None) as (_, asker):
-        with pytest.raises(Unwilling, match="nothing under that root"):
+        with pytest.raises(PeerRejectedError, match="nothing under that root"):
             await collect(asker)
     async with pair(shelf(DATA[:-1])) as (_, asker):
-        with pytest.raises(Unwilling, match="not 393233"):
+        with pytest.raises(PeerRejectedError, match="not 393233"):
             await collect(asker)
 
 

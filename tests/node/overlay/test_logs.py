@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus import merkle
-from consensus.encoding import Malformed, encode
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, NodeId
 from consensus.records import pack, to_value, unpack
 from consensus.signing import KeyPair
@@ -636,7 +636,7 @@ def test_entries_of_version_1_are_read_and_written_for_ever() -> None:
 
 
 def test_nobody_seals_what_nobody_would_take() -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         check_form(LogEntry(IDS[1], DIRECTORY, 0, 1, 0, 0, 0, ZEROS, LATER, b""))
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         seal_entry(LogEntry(IDS[1], INDEX, 0, 1, 2, 0, 0, ZEROS, LATER, b""), KEYS[1], NETWORK)

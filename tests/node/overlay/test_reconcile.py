@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed, encode
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, NodeId
 from node.overlay.feeds.entries import ENTRY_BYTES_MAX, LogItem
 from node.overlay.feeds.kept_log import NOTHING
@@ -316,7 +316,7 @@ def test_every_frame_is_refused_or_is_the_one_spelling_of_its_message(data: st.D
     )
     try:
         message = read_frame(mutated)
-    except Malformed:
+    except MalformedError:
         return
     assert write_frame(message) == mutated
 

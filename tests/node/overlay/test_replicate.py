@@ -9,7 +9,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed, encode
+from consensus.encoding import MalformedError, encode
 from consensus.ids import Digest, Millis, Network, NodeId
 from consensus.merkle import SEGMENT, segment_root
 from consensus.records import pack
@@ -118,7 +118,7 @@ def test_a_row_tells_its_live_holders_without_being_restored() -> None:
         encode([1, b"", b"", True, None, [], [], []]),
         encode([2, b"", b"", True, None, [], []]),
     ):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             live_holders(broken)
 
 
@@ -465,9 +465,9 @@ def test_a_damaged_row_is_malformed_or_another_row(data: st.DataObject) -> None:
     for read in (read_row, read_incoming):
         try:
             read(bytes(row), NETWORK)
-        except Malformed:
+        except MalformedError:
             continue
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read_row(bytes(row[:-1]), NETWORK)
 
 
@@ -1180,9 +1180,9 @@ def test_every_kind_of_frame_is_read_as_it_was_written() -> None:
     ]
     for data, spoken in written:
         assert frames.read(data) == spoken
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             frames.read(data[:-1])
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             frames.read(data + b"\0")
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NO_NETWORK, Millis, Network, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
@@ -101,7 +101,7 @@ def test_a_damaged_advert_is_another_or_none(advert: Advert, at: int, more: byte
     ],
 )
 def test_an_advert_beyond_its_bounds_is_not_written(change: dict[str, Any]) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         write_advert(replace(ADVERT, **change))
 
 

@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from nacl.bindings import crypto_sign
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import NodeId
 from consensus.signing import KeyPair
 from node.overlay.wire import (
@@ -144,7 +144,7 @@ def test_a_peer_id_holds_the_key_and_other_kinds_of_key_are_refused() -> None:
         bytes.fromhex("002408021220") + bytes(32),
     )
     for other in others:
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             node_id(other)
 
 
@@ -202,7 +202,7 @@ def mutated(samples: list[bytes]) -> st.SearchStrategy[bytes]:
 
 
 def only_malformed(decoder: Callable[[bytes], object], data: bytes) -> None:
-    with contextlib.suppress(Malformed):
+    with contextlib.suppress(MalformedError):
         decoder(data)
 
 
@@ -224,8 +224,8 @@ def test_a_dht_decoder_raises_malformed_or_nothing(data: bytes) -> None:
 def outcome(decoder: Callable[[bytes], object], data: bytes) -> object:
     try:
         return decoder(data)
-    except Malformed:
-        return Malformed
+    except MalformedError:
+        return MalformedError
 
 
 @given(mutated(USUAL) | mutated(KADS))
@@ -243,7 +243,7 @@ def test_what_passes_for_a_message_is_bound_to_its_signature(raw: bytes) -> None
     """Whatever was done to a message: it is malformed, or other bytes are signed, or it is the same message."""
     try:
         message = decode_message(raw)
-    except Malformed:
+    except MalformedError:
         return
     signed_part = signed_bytes(message)
     for original in map(decode_message, MESSAGES):
@@ -290,7 +290,7 @@ def test_a_message_that_strict_sign_forbids_is_malformed(changed: dict[str, byte
 
 def refusal(read: Callable[..., object], *said: object) -> str:
     """Why it is malformed."""
-    with pytest.raises(Malformed) as found:
+    with pytest.raises(MalformedError) as found:
         read(*said)
     return str(found.value)
 
@@ -348,15 +348,15 @@ def test_every_cap_of_a_dht_frame_is_kept(message: KadMessage, reason: str) -> N
 
 def test_a_dht_frame_too_long_for_any_receiver_is_neither_sent_nor_read() -> None:
     long = KadMessage(KadType.PING, b"", KadRecord(b"", bytes(KAD_LIMITS.frame_bytes_max)))
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         encode_kad(long)
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         decode_kad(field(7, bytes(KAD_LIMITS.frame_bytes_max)))
 
 
 def test_a_dht_message_of_a_type_that_does_not_exist_is_malformed() -> None:
     for kind in (6, 255, U64_MAX):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             decode_kad(field(1, kind))
 
 
@@ -376,5 +376,5 @@ def test_unknown_fields_are_signed_over_so_that_no_relay_can_add_them() -> None:
 
 def test_a_message_that_breaks_the_limits_is_not_signed() -> None:
     for topic, data in (("", b""), ("t" * 200, b""), ("\ud800", b""), ("t", bytes(RPC_LIMITS.data_bytes_max + 1))):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             signed(data, topic)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis, NodeId
 from consensus.members.report import state_work, statement_signable, witnesses
 from consensus.members.tally import Work
@@ -18,7 +18,7 @@ from consensus.merkle import SEGMENT, segment_root
 from consensus.params import MAINNET
 from consensus.records import pack
 from consensus.replicas.deposits import Deposit, Receipt, show, signable
-from netsim.consensus.society import Citizen, Society
+from netsim.consensus.network import Citizen, Society
 from netsim.engine.seeds import derive
 from netsim.engine.world import World
 from node.overlay.consensus.claims import Claims
@@ -465,7 +465,7 @@ def test_a_damaged_frame_is_refused_or_is_the_one_spelling_of_another(record: An
     damaged = frame[:at] + more + frame[at + len(more) :]
     try:
         read = read_witness(damaged)
-    except Malformed:
+    except MalformedError:
         return
     assert write_witness(read) == damaged
 
@@ -474,7 +474,7 @@ def test_a_damaged_frame_is_refused_or_is_the_one_spelling_of_another(record: An
     "claim", [Claim(b"b" * 32 + b"a" * 32, (1, 1)), Claim(b"a" * 64, (1, 1)), Claim(b"a" * 32, (1, 1)), Claim(b"a", ())]
 )
 def test_a_claim_names_each_replica_once_with_its_size(claim: Claim) -> None:
-    with pytest.raises(Malformed, match="ascending"):
+    with pytest.raises(MalformedError, match="ascending"):
         read_witness(write_witness(claim))
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS, Sandbox
 from node.tron.transactions import TrxTransfer
 from tests.node.sandbox.stage import PEOPLE, TRX, Stage
@@ -67,7 +67,7 @@ def test_what_happened_happens_again_from_the_file(tmp_path: Path) -> None:
     stage.box.warp(50_000)
     stage.box.set_factor(PEOPLE[0], 100)
     stage.fund(PEOPLE[3])
-    with pytest.raises(Unavailable, match="another sandbox"):
+    with pytest.raises(UnavailableError, match="another sandbox"):
         Sandbox(stage.path, lambda: stage.ms)
     stage.box.close()
     with stage.path.open("ab") as file:

@@ -9,14 +9,14 @@ from consensus.ids import Millis, session_id
 from consensus.records import unpack
 from node.chain.outbox import TRIES
 from node.sessions.onchain.anchoring import HEAD_SLOTS, Anchoring
-from node.sessions.onchain.committing import COMMITMENTS
+from node.sessions.onchain.commitments import COMMITMENTS
 from node.sessions.records import StoreLedger
 from node.store.memory import MemoryStore
 from pipeline.proofs.manifest import Signed
 from pipeline.stream import Stream
+from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import ME, outbox
-from tests.node.control.test_governing import Hall
-from tests.node.payroll.test_closing import later
+from tests.node.payouts.test_month_close import later
 from tests.node.sessions.test_anchoring import SLOT_MS, Placed, Watch, played
 from tests.pipeline.sessions import Made, retold, seal, terms
 

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from consensus.ids import Millis, SessionId
 from node.sessions.index.annotations import OWED, ROWS_MAX, TABLE, Annotations
 from node.sessions.records import held_files, held_sessions
-from node.store import Delete, Key, OnLegalHold, Put, Store
+from node.store import Delete, Key, LegalHoldError, Put, Store
 from node.store.index import KIND, Index
 from node.store.memory import MemoryChunks, MemoryStore
 from node.wallet.vault import Secrets
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 from tests.examples import examples
 from tests.node.sessions.test_records import keep
 from tests.node.store.test_index import EDITS, Edit
@@ -40,7 +40,7 @@ class Full(MemoryStore):
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
         if self.full:
-            raise NoRoom("the disk is full")
+            raise NoSpaceError("the disk is full")
         return await super().commit(ops)
 
 
@@ -92,7 +92,7 @@ async def test_an_edit_that_the_disk_refuses_was_never_said() -> None:
     annotations = on(store)
     await annotations.edit(lambda index: index.label(ONE, "kept"))
     store.full = True
-    with pytest.raises(NoRoom):
+    with pytest.raises(NoSpaceError):
         await annotations.edit(lambda index: index.label(ONE, "lost"), lambda index: index.hold(ONE, NOW, ""))
     store.full = False
     with pytest.raises(ValueError, match="2000 characters"):
@@ -163,7 +163,7 @@ async def test_a_held_session_keeps_its_chunks_and_those_that_come() -> None:
     await keep(store, made)
     await annotations.hold()
     for chunk in made.chunks:
-        with pytest.raises(OnLegalHold):
+        with pytest.raises(LegalHoldError):
             chunks.delete(chunk.file)
     await annotations.edit(lambda index: index.release(made.opening.session))
     for chunk in made.chunks:

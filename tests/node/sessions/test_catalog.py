@@ -10,12 +10,12 @@ from consensus.ids import Millis, NodeId, SessionId
 from consensus.records import pack, unpack
 from node.cli import main
 from node.commands.status import safety
-from node.control.annotating import answered
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.overlay.feeds.own_log import Append
 from node.overlay.replicas.custody import Discard, ReadSegments, SegmentsRead, Want
 from node.sessions.index import annotations as annotations_module
-from node.sessions.index import catalog, dossier, dossier_parts, index_log
+from node.sessions.index import catalog, index_log, metadata_archive, metadata_archive_parts
+from node.sessions.index.annotation_api import answered
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.catalog_reader import CatalogReader
 from node.sessions.index.catalog_rows import CATALOG
@@ -146,7 +146,7 @@ async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_ha
         for holder in holders:
             for root in owner.replication.placement(second).roots:
                 holder.replicas.discard(root)
-        with pytest.raises(Unavailable, match="none of 3 possible holders"):
+        with pytest.raises(UnavailableError, match="none of 3 possible holders"):
             await call(owner, "restore", session=session)
         result = await call(owner, "restore", all=True)
         assert (result["chunks_missing"], result["incomplete"]) == (1, 1)
@@ -198,7 +198,7 @@ async def test_dossiers_that_an_earlier_release_left_are_found_and_no_chunk_is_t
 
 
 async def test_a_dossier_larger_than_a_replica_comes_back_in_parts(tmp_path, monkeypatch):
-    monkeypatch.setattr(dossier, "BYTES_MAX", 2000)
+    monkeypatch.setattr(metadata_archive, "BYTES_MAX", 2000)
     secrets, made = Secrets.generate(), small()
     session = made.opening.session
     async with club(tmp_path) as (network, _):
@@ -212,7 +212,7 @@ async def test_a_dossier_larger_than_a_replica_comes_back_in_parts(tmp_path, mon
             result = await call(again, "restore", all=True)
             assert (result["known"], result["unindexed_chunks"]) == (1, 0)
             assert await load_one(again.desk.store, session) == before
-            assert dossier_parts.files_of(again.desk.store, parts[0].chunk) == [part.chunk for part in parts]
+            assert metadata_archive_parts.files_of(again.desk.store, parts[0].chunk) == [part.chunk for part in parts]
 
 
 async def test_a_holder_that_passes_challenges_and_serves_corrupt_data_is_replaced(tmp_path):

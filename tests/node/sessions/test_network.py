@@ -17,10 +17,11 @@ from consensus.ids import Digest, Millis, NodeId, SessionId
 from consensus.params import LeaderRule
 from consensus.replicas.placement import REPLICAS, REVEALED
 from node.config import Home
-from node.daemon import Daemon, build
+from node.daemon.wiring import Daemon, build
 from node.libp2p.memory import Meeting
 from node.log import EventLog
 from node.net.addresses import AddressBook
+from node.network_spec.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
 from node.overlay.replicas.custody import Untimely
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.pointer import KIND
@@ -32,7 +33,6 @@ from node.settings import Config
 from node.store import Key, Put, Store
 from node.store.files import ChunkFiles
 from node.store.memory import MemoryChunks, MemoryStore
-from node.terms.network_file import BootstrapNode, Carrier, Genesis, Mode, NetworkTerms, Timing
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
 from tests.node.sessions.test_records import keep

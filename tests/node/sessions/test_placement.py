@@ -7,7 +7,7 @@ import pytest
 from consensus.ids import Digest, Millis, SessionId
 from consensus.replicas.placement import REPLICAS
 from node.sessions.replicas.placement import Placement, safety
-from node.sessions.standing import Standing, standing_of
+from node.sessions.replication_status import Standing, standing_of
 from node.sessions.summaries import Summary
 
 A, B, C = (Digest(bytes([number]) * 32) for number in range(3))

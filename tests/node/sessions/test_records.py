@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import pack, unpack
 from node.sessions.proof_bundle import proofs
 from node.sessions.records import Kept, StoreLedger, load, load_open, sessions
-from node.store import Conflict, Key, Put
+from node.store import CommitConflictError, Key, Put
 from node.store.memory import MemoryStore
 from pipeline.proofs.bundle import verify
 from pipeline.proofs.manifest import GapNote, Manifest, Signed, sign
@@ -101,7 +101,7 @@ async def test_nothing_is_kept_twice() -> None:
         ledger.sealed(made.chunks[0], ()),
         ledger.closed(sign(other, made.terms.ephemeral, network)),
     ):
-        with pytest.raises(Conflict):
+        with pytest.raises(CommitConflictError):
             await again
     assert await kept(store, made) == before
 
@@ -161,7 +161,7 @@ async def test_every_flipped_byte_of_a_stored_record_is_malformed_or_a_fault(tab
             found = load(with_it, made.opening.session)
             assert found is not None
             valid = verify(found.evidence(made.read)).valid
-        except Malformed:
+        except MalformedError:
             continue
         assert valid == (at in unread), at
 

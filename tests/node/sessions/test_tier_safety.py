@@ -12,16 +12,16 @@ import trio
 from blake3 import blake3
 
 from consensus.ids import Digest, Millis, SessionId
-from node.backup.places import FolderPlace
 from node.config import Home
-from node.sessions import chunk_moving
-from node.sessions.chunk_moving import ChunkMoving
+from node.objectstore.backends import FolderPlace
+from node.sessions import offload
+from node.sessions.offload import ChunkMoving
 from node.sessions.summaries import Summary
 from node.sessions.tier_marker import TierRegistration
 from node.sessions.tiers import chunks_of, destination_warnings
 from node.store import fanout
 from node.store.memory import MemoryStore
-from node.store.tiers import ChunksAway, TieredChunks
+from node.store.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3
 from tests.node.backup.servers import KEYS
 from tests.node.sessions.test_tiers import moved
@@ -89,7 +89,7 @@ def for_chunks(method: str, reply: Callable[[Request], Reply]) -> Callable[[Requ
 
 @pytest.fixture
 def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeS3]:
-    monkeypatch.setattr("node.backup.s3.time.sleep", lambda _seconds: None)
+    monkeypatch.setattr("node.objectstore.s3.time.sleep", lambda _seconds: None)
     with fake_s3() as fake:
         yield fake
 
@@ -126,7 +126,7 @@ def mount(disk: Path) -> None:
 def test_a_chunk_stays_here_until_the_bucket_returns_it(intercept: Any, s3: FakeS3, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", s3.url)
     digest, s3.intercept = owner.record(1), intercept
-    with pytest.raises(ChunksAway):
+    with pytest.raises(ChunksUnavailableError):
         owner.once()
     assert (owner.chunks.path(digest).read_bytes(), owner.chunks.moved(digest)) == (content(1), None)
     s3.intercept = lambda _request: None
@@ -137,7 +137,7 @@ def test_a_chunk_stays_here_until_the_bucket_returns_it(intercept: Any, s3: Fake
 def test_an_unverified_upload_is_removed_with_its_chunk(s3: FakeS3, tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", s3.url)
     digest, s3.intercept = owner.record(1), for_chunks("GET", lambda _request: Reply(200, b"garbled"))
-    with pytest.raises(ChunksAway, match="does not return it intact"):
+    with pytest.raises(ChunksUnavailableError, match="does not return it intact"):
         owner.once()
     assert content(1) in s3.objects.values()
     owner.chunks.delete(digest)
@@ -151,7 +151,7 @@ def test_a_server_that_answers_everything_alike_has_lost_nothing(reply: Reply, s
     digest = owner.record(1)
     owner.once()
     s3.intercept = lambda _request: reply
-    with pytest.raises(ChunksAway):
+    with pytest.raises(ChunksUnavailableError):
         owner.chunks.read(digest)
     assert ([*owner.chunks.scrub()], owner.chunks.unreached) == ([], 1)
 
@@ -163,7 +163,7 @@ def test_a_garbled_read_is_repeated_and_only_a_consistent_one_is_damage(s3: Fake
     s3.script = [Reply(200, b"garbled"), error(404, "NoSuchKey")]
     assert chunks_of(owner.home).read(digest) == content(1)
     s3.script = [Reply(200, b"%d" % number) for number in range(3)]
-    with pytest.raises(ChunksAway, match="different bytes"):
+    with pytest.raises(ChunksUnavailableError, match="different bytes"):
         chunks_of(owner.home).read(digest)
     name = owner.chunks.object_name(digest) or ""
     s3.objects[name] = b"rot"
@@ -187,7 +187,7 @@ def test_credentials_that_may_not_delete_or_list_still_move_and_read(method: str
     if method == "DELETE":
         assert (owner.once(), owner.chunks.deferred_removals()) == (1, 1)
     else:
-        with pytest.raises(ChunksAway, match="cannot be listed"):
+        with pytest.raises(ChunksUnavailableError, match="cannot be listed"):
             owner.once()
     assert (owner.chunks.is_local(second), owner.chunks.read(second)) == (False, content(2))
     assert [*owner.chunks.awaiting_removal()] == [first]
@@ -204,7 +204,7 @@ def test_an_empty_mount_point_gets_nothing_and_has_lost_nothing(is_legacy: bool,
     unmount(disk)
     new = owner.record(3)
     owner.chunks.delete(deleted)
-    with pytest.raises(ChunksAway, match="mount its disk"):
+    with pytest.raises(ChunksUnavailableError, match="mount its disk"):
         owner.once()
     assert ([*disk.iterdir()], owner.chunks.is_local(new)) == ([], True)
     assert ([*owner.chunks.scrub()], owner.chunks.unreached) == ([], 1)
@@ -226,7 +226,7 @@ def test_a_disk_that_is_unmounted_during_a_round_takes_no_chunk_with_it(
         put(place, name, data)
 
     monkeypatch.setattr(FolderPlace, "put", unmounting)
-    with pytest.raises(ChunksAway, match="mount its disk"):
+    with pytest.raises(ChunksUnavailableError, match="mount its disk"):
         owner.once()
     assert (owner.chunks.is_local(second), owner.chunks.moved(second)) == (True, None)
 
@@ -263,7 +263,7 @@ def test_a_disk_that_fails_to_sync_frees_nothing_here_and_still_serves_reads(
         fsync(descriptor)
 
     monkeypatch.setattr(os, "fsync", failing)
-    with pytest.raises(ChunksAway, match="cannot be written"):
+    with pytest.raises(ChunksUnavailableError, match="cannot be written"):
         owner.once()
     assert (owner.chunks.is_local(second), owner.chunks.read(first)) == (True, content(1))
 
@@ -275,7 +275,7 @@ def test_a_destination_is_changed_by_copying_it_and_not_by_naming_an_empty_one(d
     other.mkdir()
     owner = Owner(owner.home.path, other, owner.store)
     owner.record(2)
-    with pytest.raises(ChunksAway, match="neither this home's marker nor its recordings"):
+    with pytest.raises(ChunksUnavailableError, match="neither this home's marker nor its recordings"):
         owner.once()
     shutil.copytree(disk / "chunks", other / "chunks")
     assert (owner.once(), objects(other)) == (1, {content(1), content(2)})
@@ -285,7 +285,7 @@ def test_a_destination_is_changed_by_copying_it_and_not_by_naming_an_empty_one(d
 def test_the_home_itself_is_no_destination(tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", tmp_path / "a")
     digest = owner.record(1)
-    with pytest.raises(ChunksAway, match="name a folder on another disk"):
+    with pytest.raises(ChunksUnavailableError, match="name a folder on another disk"):
         owner.once()
     assert [*owner.chunks.digests()] == [digest]
 
@@ -329,7 +329,7 @@ def test_an_unreadable_marker_or_an_incomplete_listing_removes_nothing(s3: FakeS
     owner.once()
     owner.chunks.delete(digest)
     s3.intercept = lambda request: None if request.key else FakeS3().listing({})
-    with pytest.raises(ChunksAway, match="incomplete"):
+    with pytest.raises(ChunksUnavailableError, match="incomplete"):
         owner.once()
     s3.intercept = lambda _request: None
     s3.objects[f"chunk-homes/{'a' * 32}"] = b"garbled"
@@ -382,8 +382,8 @@ def test_a_lost_destination_is_replaced_only_on_request(recorded: str, typed: Ty
 def test_rounds_do_not_look_at_old_sessions_again_and_still_find_every_chunk(
     disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(chunk_moving, "PAGE_SESSIONS", 4)
-    monkeypatch.setattr(chunk_moving, "RESCAN_BYTES_PER_SESSION", 10)
+    monkeypatch.setattr(offload, "PAGE_SESSIONS", 4)
+    monkeypatch.setattr(offload, "RESCAN_BYTES_PER_SESSION", 10)
     monkeypatch.setattr(fanout, "SETTLED_NS", 0)
     owner = Owner(tmp_path / "a", disk)
     owner.chunks.put(Digest(blake3(b"dossier").digest()), memoryview(b"dossier"))  # never moves, so too much is here

@@ -9,13 +9,13 @@ import trio
 from blake3 import blake3
 
 from consensus.ids import Digest
-from node.backup.places import FolderPlace
 from node.cli import main
 from node.config import Home
-from node.sessions.chunk_moving import ChunkMoving
+from node.objectstore.backends import FolderPlace
+from node.sessions.offload import ChunkMoving
 from node.sessions.open_home import open_store
 from node.sessions.tiers import chunks_of
-from node.store.tiers import ChunksAway, TieredChunks
+from node.store.tiers import ChunksUnavailableError, TieredChunks
 from tests.node.backup.servers import KEYS, bucket, seaweedfs
 from tests.node.backup.test_backups import restored
 from tests.node.test_cli import Typed, home, passphrase, recorded, typed
@@ -62,7 +62,7 @@ def test_a_recording_that_went_to_a_bucket_is_used_as_before(
 def test_while_the_place_is_away_nothing_is_at_fault(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     made, place = Home(home), tmp_path / "disk"
     made.choose({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
-    with pytest.raises(ChunksAway, match="there is no folder"):
+    with pytest.raises(ChunksUnavailableError, match="there is no folder"):
         trio.run(moved, made)
     place.mkdir()
     assert trio.run(moved, made) >= 3

@@ -7,8 +7,8 @@ import pytest
 import zstandard
 
 from node.config import Home
+from node.network_spec.network_file import NetworkTerms, open_terms, read_file
 from node.sessions.verification import verified
-from node.terms.network_file import NetworkTerms, open_terms, read_file
 from pipeline.proofs.archive import ANCHORS, entries
 
 pytestmark = pytest.mark.component

@@ -15,7 +15,7 @@ from consensus.ids import Digest
 from node.store import Put
 from node.store.files import ChunkFiles
 from node.store.lmdb import LmdbStore
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 
 
 async def fill_store(folder: Path) -> None:
@@ -25,13 +25,13 @@ async def fill_store(folder: Path) -> None:
     value = os.urandom(100_000)
     kept = 0
     async with LmdbStore.open(folder / "store", map_bytes=1 << 30) as store:
-        with pytest.raises(NoRoom, match="is full: free some space"):
+        with pytest.raises(NoSpaceError, match="is full: free some space"):
             while True:
                 await store.commit([Put("t", (kept,), value), Put("u", (kept,), b"")])
                 kept += 1
         assert kept > 10
         print(f"after {kept} commits the disk is full")
-        with pytest.raises(NoRoom):
+        with pytest.raises(NoSpaceError):
             await store.backup(folder / "copy")
         assert sorted(path.name for path in folder.iterdir()) == ["ballast", "store"]
         print("a backup that does not fit leaves nothing")
@@ -52,13 +52,13 @@ def fill_chunks(folder: Path) -> None:
     data = memoryview(bytearray(os.urandom(300_001)))
     data[0] = 0
     first = Digest(blake3(data).digest())
-    with pytest.raises(NoRoom, match="1073741824 are reserved"):
+    with pytest.raises(NoSpaceError, match="1073741824 are reserved"):
         frugal.put(first, data)
     frugal.put(first, data, reserve=True)
     frugal.put(first, data)
     print("the reserve is kept for those who may use it")
     put = {first}
-    with pytest.raises(NoRoom, match="free some space"):
+    with pytest.raises(NoSpaceError, match="free some space"):
         while True:
             data[0] = len(put)  # 0 is the first's; the disk holds fewer than 256
             digest = Digest(blake3(data).digest())
@@ -70,7 +70,7 @@ def fill_chunks(folder: Path) -> None:
     print(f"after {len(put)} chunks the disk is full")
     _use_up(folder)
     # Neither reserve nor quota stands before the disk now: the write itself fails.
-    with pytest.raises(NoRoom, match="is full"):
+    with pytest.raises(NoSpaceError, match="is full"):
         Unaware(folder / "chunks").put(digest, data)
     assert not list((folder / "chunks").glob(".*"))
     assert list(chunks.scrub()) == []

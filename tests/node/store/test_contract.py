@@ -15,17 +15,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.ids import Digest
-from node.store import ABSENT, ANY, Chunks, Conflict, Delete, Key, OnLegalHold, Put, Store
+from node.store import ABSENT, ANY, Chunks, CommitConflictError, Delete, Key, LegalHoldError, Put, Store
 from node.store.files import ChunkFiles
 from node.store.lmdb import LmdbStore
 from node.store.memory import MemoryChunks, MemoryStore
+from node.store.migrate import STORE_ID
 from node.store.mongo import MongoStore
 from node.store.mongorows import MongoRows
-from node.store.moving import STORE_ID
 from node.store.reading import PAGE_BYTES, PAGE_ROWS
 from node.store.redo import LoggedStore
 from node.store.rows import KEY_BYTES_MAX, encode, row_key
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 from tests import mongod
 from tests.examples import examples
 
@@ -117,7 +117,7 @@ async def test_a_store_is_a_sorted_table_whose_commits_are_whole(
                 )
                 try:
                     sequence = await store.commit(ops)
-                except Conflict:
+                except CommitConflictError:
                     assert not fits
                     continue
                 done += 1
@@ -179,7 +179,7 @@ async def test_the_contract_holds_for_100_000_rows_with_keys_of_mixed_lengths(en
         for at in range(0, len(items), 10_000):
             await store.commit([Put(table, key, value, ABSENT) for (table, key), value in items[at : at + 10_000]])
         changed, deleted = items[::97], items[1::97]
-        with pytest.raises(Conflict):
+        with pytest.raises(CommitConflictError):
             await store.commit([*(Delete(*row) for row, _ in changed), Put(*deleted[0][0], b"", ABSENT)])
         ops: list[Put | Delete] = [Put(*row, b"changed", value) for row, value in changed]
         last = await store.commit([*ops, *(Delete(*row, value) for row, value in deleted)])
@@ -232,7 +232,7 @@ async def test_of_many_who_expect_absence_one_wins(engine: Engine, tmp_path: Pat
         async def race(number: int) -> None:
             try:
                 await store.commit([Put("lock", (), b"%d" % number, expect=ABSENT), Put("trace", (number,), b"")])
-            except Conflict as conflict:
+            except CommitConflictError as conflict:
                 lost.append((conflict.table, conflict.key))
             else:
                 won.append(number)
@@ -325,7 +325,7 @@ def test_a_deleted_chunk_is_gone_and_frees_its_room(chunks: Callable[[int], Chun
     first, data = named(b"1" * 600)
     second, other = named(b"2" * 600)
     kept.put(first, data)
-    with pytest.raises(NoRoom, match="600 of 1000 bytes: raise the quota"):
+    with pytest.raises(NoSpaceError, match="600 of 1000 bytes: raise the quota"):
         kept.put(second, other)
     assert list(kept.digests()) == [first]
     kept.put(first, data)  # needs no more room than it has
@@ -347,7 +347,7 @@ def test_a_held_chunk_is_not_deleted_until_it_is_held_no_more(chunks: Callable[[
     kept.put(free, other)
     kept.hold([held])
     kept.delete(free)
-    with pytest.raises(OnLegalHold, match="legal hold: release the hold first"):
+    with pytest.raises(LegalHoldError, match="legal hold: release the hold first"):
         kept.delete(held)
     assert (list(kept.digests()), kept.usage()) == ([held], 4)
     kept.hold([])

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt
 from pycrdt import Doc, Map
 
-from consensus.encoding import Malformed, Value
+from consensus.encoding import MalformedError, Value
 from consensus.ids import Millis, NodeId, SessionId
 from node.store.index import DOSSIER_BYTES_MAX, Index, IndexEntry, Remark
 from tests.examples import examples
@@ -182,7 +182,7 @@ def test_a_changed_or_cut_body_never_reaches_pycrdt(at: int, change: int, cut: b
     try:
         assert not index.take(bytes(body))
         assert at < 9  # another kind, or the name of another key
-    except Malformed:
+    except MalformedError:
         pass
 
 
@@ -192,9 +192,9 @@ def test_a_strangers_body_is_refused(junk: bytes) -> None:
     theirs = device(0, (b"x" * 32,)).label(ONE, "theirs")
     assert theirs is not None
     assert not index.take(theirs), "sealed under a key that is not ours"
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         index.take(body[:9] + theirs[9:])  # under the name of one of ours
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         index.take(body[:9] + junk)
     assert index.entries() == {}
 

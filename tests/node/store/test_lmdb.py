@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.store import ABSENT, Busy, Conflict, Put
+from node.store import ABSENT, CommitConflictError, Put, StoreBusyError
 from node.store.lmdb import LmdbStore
 from node.store.reading import read_only
 from tests.node.store.crash import ROOT, crash_rounds
@@ -44,7 +44,7 @@ async def test_a_conflict_spoils_nobody_elses_commit_in_the_same_transaction(tmp
         async def caller(number: int) -> None:
             try:
                 await store.commit([Put("u", (number,), b""), Put("t", (number % 7,), b"%d" % number, expect=ABSENT)])
-            except Conflict:
+            except CommitConflictError:
                 refused.append(number)
 
         async with trio.open_nursery() as nursery:
@@ -184,13 +184,13 @@ except Busy as busy:
     with child(opening, str(tmp_path)) as owner:
         assert owner.stdout is not None
         assert owner.stdout.readline() == "open\n"
-        with pytest.raises(Busy, match=f"is open in process {owner.pid}; stop it") as busy:
+        with pytest.raises(StoreBusyError, match=f"is open in process {owner.pid}; stop it") as busy:
             async with LmdbStore.open(tmp_path):
                 pass
         assert busy.value.pid == owner.pid
         owner.kill()
     async with LmdbStore.open(tmp_path, stays=True):
-        with pytest.raises(Busy, match=str(os.getpid())):
+        with pytest.raises(StoreBusyError, match=str(os.getpid())):
             async with LmdbStore.open(tmp_path):
                 pass
         with child(opening, str(tmp_path)) as other:
@@ -198,7 +198,7 @@ except Busy as busy:
         assert said.startswith(f"{os.getpid()} the store in {tmp_path}")
 
     async with LmdbStore.open(tmp_path):  # for a moment, which others wait for
-        with pytest.raises(Busy, match=str(os.getpid())):
+        with pytest.raises(StoreBusyError, match=str(os.getpid())):
             async with LmdbStore.open(tmp_path, patience_s=0):
                 pass
 

@@ -14,14 +14,14 @@ import trio
 from pymongo.client_session import ClientSession
 
 from node.config import Home
-from node.exits import Unavailable, Usage
-from node.sessions import storing
+from node.exits import UnavailableError, UsageError
+from node.sessions import store_location
 from node.sessions.open_home import open_store
 from node.store import Put
 from node.store.lmdb import LmdbStore
-from node.store.mongorows import MongoRows, OtherWriter, _check
-from node.store.mongourl import NoSuchCluster, checked_url
-from node.store.moving import BEGIN, STORE_ID
+from node.store.migrate import BEGIN, STORE_ID
+from node.store.mongorows import MongoRows, OtherWriterError, _check
+from node.store.mongourl import InvalidClusterUrlError, checked_url
 from node.store.rows import decode
 from pipeline import durable
 from tests import mongod
@@ -80,7 +80,7 @@ def marked(home: Home) -> bool:
     ],
 )
 def test_a_cluster_is_met_on_this_machine_and_its_password_in_a_file(url: str, why: str) -> None:
-    with pytest.raises(NoSuchCluster, match=why):
+    with pytest.raises(InvalidClusterUrlError, match=why):
         checked_url(url)
 
 
@@ -90,13 +90,13 @@ def test_a_stand_alone_server_is_refused(tmp_path: Path) -> None:
         made.mongod(mongod.PORT)
         with made.client(mongod.PORT) as asked:
             mongod.until("answer", lambda: asked.admin.command("ping"))
-        with pytest.raises(NoSuchCluster, match=r"stands alone.*make it a replica set"):
+        with pytest.raises(InvalidClusterUrlError, match=r"stands alone.*make it a replica set"):
             MongoRows.at(f"mongodb://{made.address}:{mongod.PORT}")
 
 
 @pytest.mark.parametrize("kind", ["hosts", "passives", "arbiters"])
 def test_members_that_are_called_by_names_are_refused(kind: str) -> None:
-    with pytest.raises(NoSuchCluster, match=r"called db\.example:27017.*rs\.reconfig"):
+    with pytest.raises(InvalidClusterUrlError, match=r"called db\.example:27017.*rs\.reconfig"):
         _check(
             {"setName": "rs", "hosts": ["127.0.0.1:27017"], kind: ["127.0.0.1:27018", "db.example:27017"]}, "MongoDB"
         )
@@ -106,7 +106,7 @@ def test_members_that_are_called_by_names_are_refused(kind: str) -> None:
 async def test_a_copy_that_is_behind_lost_or_anothers_is_mended_or_refused(
     url: str, home: Home, tmp_path: Path
 ) -> None:
-    await storing.move_to(home, url, "", lambda _: None)
+    await store_location.move_to(home, url, "", lambda _: None)
     old = (home.store / "data.mdb").read_bytes()
     async with open_store(home) as store:
         await store.commit([Put("sessions", (99,), b"late")])
@@ -124,11 +124,11 @@ async def test_a_copy_that_is_behind_lost_or_anothers_is_mended_or_refused(
     async with open_store(other) as store:
         await store.commit([Put("sessions", (0,), b"own")])
     other.choose({"store_at": url})
-    with pytest.raises(OtherWriter, match="lucid-node store adopt"):
+    with pytest.raises(OtherWriterError, match="lucid-node store adopt"):
         await kept(other)
     async with open_store(home) as store:
-        aside = await storing.adopt(other, url, "")
-        with pytest.raises(OtherWriter, match=r"another machine|store adopt"):
+        aside = await store_location.adopt(other, url, "")
+        with pytest.raises(OtherWriterError, match=r"another machine|store adopt"):
             await store.commit([Put("sessions", (0,), b"too late")])
     assert await kept(other) == {**ROWS, (99,): b"late", **{(number,): b"later" for number in range(100, 103)}}
     assert aside == other.store / "before-1"
@@ -136,7 +136,7 @@ async def test_a_copy_that_is_behind_lost_or_anothers_is_mended_or_refused(
         assert store.peek("sessions", (0,)) == b"own"
     async with open_store(other) as store:
         await store.commit([Put("sessions", (0,), b"theirs")])
-    await storing.adopt(home, url, "")
+    await store_location.adopt(home, url, "")
     assert (await kept(home))[0,] == b"theirs", "the older file beside the store brings nothing back"
 
 
@@ -178,10 +178,10 @@ def killed_at(step: int, move: Callable[[], object]) -> bool:
 @pytest.mark.component
 def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, home: Home) -> None:
     def there() -> None:
-        trio.run(storing.move_to, home, url, "", lambda _: None)
+        trio.run(store_location.move_to, home, url, "", lambda _: None)
 
     def back() -> None:
-        trio.run(storing.move_back, home)
+        trio.run(store_location.move_back, home)
 
     for move, is_over in ((there, lambda: home.config().store_at == url), (back, lambda: not home.config().store_at)):
         told, kills = 0, 0
@@ -190,7 +190,7 @@ def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, h
             if home.config().store_at or not marked(home):
                 assert trio.run(kept, home) == ROWS
             else:
-                with pytest.raises(Unavailable, match="`lucid-node store move` ends what was begun"):
+                with pytest.raises(UnavailableError, match="`lucid-node store move` ends what was begun"):
                     trio.run(kept, home)
                 told += 1
         assert kills >= 4
@@ -198,9 +198,9 @@ def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, h
         assert is_over()
         assert not home.moving.exists()
         assert trio.run(kept, home) == ROWS
-    with pytest.raises(Usage, match="has the records of a home already"):
+    with pytest.raises(UsageError, match="has the records of a home already"):
         there()
-    trio.run(storing.drop, home, url, "")
+    trio.run(store_location.drop, home, url, "")
     there()
     assert trio.run(kept, home) == ROWS
 
@@ -219,7 +219,7 @@ def test_a_writer_that_dies_in_a_transaction_leaves_all_of_it_or_nothing_and_no_
         if is_ours:
             os.kill(os.getpid(), signal.SIGKILL)
 
-    trio.run(storing.move_to, home, url, "", lambda _: None)
+    trio.run(store_location.move_to, home, url, "", lambda _: None)
     real = ClientSession.commit_transaction
     for value, is_kept in ((b"undone", False), (b"done", True)):
         if (child := os.fork()) == 0:
@@ -242,7 +242,7 @@ async def test_commits_go_on_when_the_primary_dies_and_none_that_returned_is_los
         url = await trio.to_thread.run_sync(made.replica_set, "three", range(mongod.PORT, mongod.PORT + 3))
         home, kept_now = Home(tmp_path / "home"), set[int]()
         home.create()
-        await storing.move_to(home, url.format("lucid"), "", lambda _: None)
+        await store_location.move_to(home, url.format("lucid"), "", lambda _: None)
         async with open_store(home) as store, trio.open_nursery() as nursery:
 
             async def write(first: int) -> None:
@@ -266,13 +266,13 @@ async def test_commits_go_on_when_the_primary_dies_and_none_that_returned_is_los
 async def test_a_sharded_cluster_spreads_the_records(home: Home) -> None:
     with mongod.servers() as made:
         url = (await trio.to_thread.run_sync(made.sharded)).format("lucid")
-        orders = await storing.spread(url, "", apply=True)
+        orders = await store_location.spread(url, "", apply=True)
         assert orders[-1] == 'sh.shardCollection("lucid.rows", {_id: "hashed"})'
         with made.client(mongod.PORT) as asked:
             assert asked["config"]["collections"].find_one({"_id": "lucid.rows"})["key"] == {"_id": "hashed"}
-        await storing.move_to(home, url, "", lambda _: None)
+        await store_location.move_to(home, url, "", lambda _: None)
         async with open_store(home) as store:
             await store.commit([Put("sessions", (99,), b"late")])
         assert await kept(home) == {**ROWS, (99,): b"late"}
-        await storing.move_back(home)
+        await store_location.move_back(home)
         assert await kept(home) == {**ROWS, (99,): b"late"}

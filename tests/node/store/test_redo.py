@@ -13,13 +13,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.store import ABSENT, Conflict, Delete, Key, Put, Store, redofile
+from node.store import ABSENT, CommitConflictError, Delete, Key, Put, Store, redofile
 from node.store import redo as module
-from node.store.damage import is_behind
+from node.store.integrity import is_behind
 from node.store.lmdb import LmdbStore
 from node.store.redo import LoggedStore
 from node.store.rows import row_key
-from pipeline.stores import NoRoom
+from pipeline.stores import NoSpaceError
 from tests.examples import examples
 
 SEEN = ("sessions", "holds")
@@ -105,7 +105,7 @@ async def test_what_is_refused_leaves_no_trace(tmp_path: Path, monkeypatch: pyte
     async with opened(tmp_path) as store:
         await store.commit([Put("sessions", (1,), b"one")])
         size = (tmp_path / "redo").stat().st_size
-        with pytest.raises(Conflict):
+        with pytest.raises(CommitConflictError):
             await store.commit([Put("sessions", (1,), b"two", ABSENT)])
         assert (tmp_path / "redo").stat().st_size == size
 
@@ -115,7 +115,7 @@ async def test_what_is_refused_leaves_no_trace(tmp_path: Path, monkeypatch: pyte
             raise OSError(errno.ENOSPC, "no space")
 
         write = os.write
-        with monkeypatch.context() as patch, pytest.raises(NoRoom):
+        with monkeypatch.context() as patch, pytest.raises(NoSpaceError):
             patch.setattr(os, "write", full)
             await store.commit([Put("sessions", (3,), b"a row of more than nine bytes")])
         assert (tmp_path / "redo").stat().st_size == size

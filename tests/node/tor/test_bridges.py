@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from node.config import Home
-from node.exits import Usage
-from node.tor.bridges import NoTransport, torrc_of
+from node.exits import UsageError
+from node.tor.bridges import NoTransportError, torrc_of
 from node.tor.control import open_control
 from node.tor.interface import ManagedTor, TorState, is_private
 from node.tor.process import OWN_TORRC_ONLY
@@ -39,9 +39,9 @@ def test_bridges_are_taken_as_web_pages_and_torrcs_have_them(tmp_path: Path) -> 
         bridges_of(tmp_path, f'bridges = ["{OBFS4}", "{plain.splitlines()[0]}"]') == f"{OBFS4}\n{plain.splitlines()[0]}"
     )
     for wrong in ("bridge.example:443", "192.0.2.7", f"{OBFS4}; rm", "192.0.2.7:70000"):
-        with pytest.raises(Usage, match=r"tor\.bridges is .* must be bridges as `obfs4 ADDRESS"):
+        with pytest.raises(UsageError, match=r"tor\.bridges is .* must be bridges as `obfs4 ADDRESS"):
             bridges_of(tmp_path, f'bridges = "{wrong}"')
-    with pytest.raises(Usage, match="put them into the torrc of that tor"):
+    with pytest.raises(UsageError, match="put them into the torrc of that tor"):
         bridges_of(tmp_path, f'mode = "system"\ncontrol = "/c"\nbridges = "{OBFS4}"')
 
 
@@ -49,9 +49,9 @@ def test_a_transport_takes_its_program(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setenv("PATH", str(tmp_path))
     assert torrc_of("") == ""
     assert torrc_of("192.0.2.8:1\n[::1]:2") == "UseBridges 1\nBridge 192.0.2.8:1\nBridge [::1]:2\n"
-    with pytest.raises(NoTransport, match="obfs4proxy or lyrebird is not installed: apt-get install obfs4proxy"):
+    with pytest.raises(NoTransportError, match="obfs4proxy or lyrebird is not installed: apt-get install obfs4proxy"):
         torrc_of(OBFS4)
-    with pytest.raises(NoTransport, match="transport carrier, and known are obfs4, "):
+    with pytest.raises(NoTransportError, match="transport carrier, and known are obfs4, "):
         torrc_of("carrier 192.0.2.7:1")
     program = tmp_path / "lyrebird"
     program.touch(0o700)

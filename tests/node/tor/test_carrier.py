@@ -11,16 +11,16 @@ import trio
 
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
-from node.carrier import Carried, carrier
 from node.config import Home
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
 from node.log import EventLog
-from node.net.swarm import Unreachable
-from node.terms.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms
+from node.net.swarm import PeerUnreachableError
+from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms
 from node.tor.control import open_control
 from node.tor.interface import TorState
 from node.tor.onion import onion_of
 from node.tor.transport import multiaddr
+from node.transport_setup import Carried, carrier
 from tests.node.tor.conftest import PrivateTor
 from tests.system.waiting import PATIENCE_S
 
@@ -68,7 +68,7 @@ async def dialled(carried: Carried, address: bytes) -> bytes:
         while True:
             try:
                 stream = await carried.transport.dial(address, b"peer")
-            except Unreachable:
+            except PeerUnreachableError:
                 continue
             async with stream:
                 return b"".join([bytes(part) async for part in stream])
@@ -112,7 +112,7 @@ async def test_homes_of_a_systems_tor_and_of_an_external_onion_meet(
 
 async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: Path) -> None:
     home = home_of(folder, "my node", "")
-    with pytest.raises(Unavailable, match=r"my node.* has a space, .* use another folder"):
+    with pytest.raises(UnavailableError, match=r"my node.* has a space, .* use another folder"):
         async with carrier(home, home.config(), TERMS, EventLog()):
             pass
 
@@ -134,6 +134,6 @@ async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: 
 )
 async def test_settings_that_lead_nowhere_are_told_with_their_name(folder: Path, settings: str, mend: str) -> None:
     home = home_of(folder, "home", f"[tor]\n{settings}\n")
-    with pytest.raises(Usage, match=mend):
+    with pytest.raises(UsageError, match=mend):
         async with carrier(home, home.config(), TERMS, EventLog()):
             pass

@@ -14,11 +14,18 @@ import trio
 import trio.testing
 
 from node.net.nursery import bare_nursery
-from node.tor.control import COLLISION, TorClosed, TorRefusal, TorSilent, TorUnreachable, open_control
+from node.tor.control import (
+    COLLISION,
+    TorClosedError,
+    TorCommandError,
+    TorUnreachableError,
+    TorUnresponsiveError,
+    open_control,
+)
 from node.tor.interface import ExternalOnion, TorLimits, TorState
 from node.tor.onion import onion_of, reader_key
 from node.tor.supervisor import open_tor
-from node.tor.wire import NotTor
+from node.tor.wire import ControlProtocolError
 from tests.node.tor.faketor import FakeTor, fake_tor
 from tests.system.waiting import PATIENCE_S
 
@@ -87,7 +94,7 @@ async def test_events_reach_every_listener_and_a_full_channel_loses_the_newest(f
 async def test_the_end_of_tor_ends_every_caller_with_a_bare_error(folder: Path) -> None:
     async with fake_tor(folder) as tor:
         tor.answer = lambda line: None
-        with pytest.raises(TorClosed):
+        with pytest.raises(TorClosedError):
             async with open_control(tor.control) as control, bare_nursery() as nursery:
                 nursery.start_soon(tor_dies, tor)
                 await control.info("version")
@@ -106,14 +113,14 @@ async def test_what_is_not_tor_ends_the_connection(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         await tor.say(b"250 nobody asked\r\n")
         assert "not asked" in await control.wait_closed()
-        with pytest.raises(TorClosed):
+        with pytest.raises(TorClosedError):
             await control.version()
 
 
 async def test_a_silent_tor_is_told_from_a_dead_one(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control, answer_s=0.01) as control:
         tor.answer = lambda line: None
-        with pytest.raises(TorSilent, match="GETINFO within"):
+        with pytest.raises(TorUnresponsiveError, match="GETINFO within"):
             await control.info("version")
 
 
@@ -124,7 +131,7 @@ async def test_a_port_that_takes_no_more_connections_holds_nobody_up() -> None:
         with suppress(TimeoutError):
             while True:
                 waiting.enter_context(socket.create_connection(place, timeout=0.2))
-        with trio.fail_after(PATIENCE_S), pytest.raises(TorUnreachable, match="takes no connection"):
+        with trio.fail_after(PATIENCE_S), pytest.raises(TorUnreachableError, match="takes no connection"):
             async with open_control(place, answer_s=0.1):
                 pass
         mode = ExternalOnion(onion_of(SEED), Path("/nonexistent"), 80, place)
@@ -162,22 +169,22 @@ async def test_proof_of_work_is_asked_for_and_left_out_where_it_is_not_known(fol
 async def test_a_collision_is_no_reason_to_try_without_proof_of_work(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         tor.answer = lambda line: b"550 Onion address collision\r\n"
-        with pytest.raises(TorRefusal) as refused:
+        with pytest.raises(TorCommandError) as refused:
             await control.add_onion(SEED, {80: folder / "b"})
         assert refused.value.code == COLLISION
         assert sum(line.startswith("ADD_ONION") for line in tor.lines) == 1
         assert "PrivateKey" not in str(refused.value)
         assert "ED25519" not in str(refused.value)
         tor.answer = lambda line: f"250-ServiceID={onion_of(bytes([1] * 32))}\r\n250 OK\r\n".encode()
-        with pytest.raises(NotTor, match="another onion"):
+        with pytest.raises(ControlProtocolError, match="another onion"):
             await control.add_onion(SEED, {80: folder / "b"})
 
 
 async def test_nothing_at_the_port_says_which_port_and_how_to_have_one(folder: Path) -> None:
-    with pytest.raises(TorUnreachable, match=f"unix:{folder}/control.*ControlSocket"):
+    with pytest.raises(TorUnreachableError, match=f"unix:{folder}/control.*ControlSocket"):
         async with open_control(folder / "control"):
             pass
-    with pytest.raises(TorUnreachable, match=r"127\.0\.0\.1:1 .*ControlPort"):
+    with pytest.raises(TorUnreachableError, match=r"127\.0\.0\.1:1 .*ControlPort"):
         async with open_control(("127.0.0.1", 1)):
             pass
 
@@ -185,17 +192,21 @@ async def test_nothing_at_the_port_says_which_port_and_how_to_have_one(folder: P
 async def test_authentication_that_fails_names_the_method_the_path_and_the_mend(folder: Path) -> None:
     async with fake_tor(folder) as tor:
         tor.methods = "HASHEDPASSWORD"
-        with pytest.raises(TorUnreachable, match=r"offers the authentication HASHEDPASSWORD.*CookieAuthentication 1"):
+        with pytest.raises(
+            TorUnreachableError, match=r"offers the authentication HASHEDPASSWORD.*CookieAuthentication 1"
+        ):
             async with open_control(tor.control):
                 pass
         tor.methods = "COOKIE,SAFECOOKIE"
         tor.knows = bytes(32)
-        with pytest.raises(TorUnreachable, match=f"does not know the cookie in {tor.cookie}"):
+        with pytest.raises(TorUnreachableError, match=f"does not know the cookie in {tor.cookie}"):
             async with open_control(tor.control):
                 pass
         assert not any(line.startswith("AUTHENTICATE") for line in tor.lines)
         tor.cookie.unlink()
-        with pytest.raises(TorUnreachable, match=f"SAFECOOKIE of tor at unix:{tor.control} should be in {tor.cookie}"):
+        with pytest.raises(
+            TorUnreachableError, match=f"SAFECOOKIE of tor at unix:{tor.control} should be in {tor.cookie}"
+        ):
             async with open_control(tor.control):
                 pass
         tor.methods = "NULL"
@@ -212,11 +223,11 @@ async def test_a_missing_permission_names_the_group(folder: Path, monkeypatch: p
     async with fake_tor(folder) as tor:
         monkeypatch.setattr(Path, "read_bytes", lambda _: (_ for _ in ()).throw(PermissionError(13, "denied")))
         with pytest.raises(
-            TorUnreachable, match=f"read the SAFECOOKIE.*{tor.cookie}.*adduser {getpass.getuser()} {group}"
+            TorUnreachableError, match=f"read the SAFECOOKIE.*{tor.cookie}.*adduser {getpass.getuser()} {group}"
         ):
             async with open_control(tor.control):
                 pass
         monkeypatch.setattr(trio, "open_unix_socket", refuse)
-        with pytest.raises(TorUnreachable, match=f"open the control socket {tor.control}.*group {group}"):
+        with pytest.raises(TorUnreachableError, match=f"open the control socket {tor.control}.*group {group}"):
             async with open_control(tor.control):
                 pass

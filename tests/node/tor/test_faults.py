@@ -26,7 +26,7 @@ from node.tor.interface import (
     TorStatus,
 )
 from node.tor.onion import Onion, onion_of
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import RUNNING, PrivateTor
 from tests.node.tor.echo import echo_at, echoed
@@ -74,7 +74,7 @@ async def answers(tor: Tor, onion: Onion) -> None:
                 async with await tor.dial(onion, 80, secrets.token_hex(8)) as stream:
                     assert await echoed(stream) == b"hello"
                     return
-            except DialFailed as failed:
+            except DialFailedError as failed:
                 if not failed.retry:
                     raise
 

@@ -15,13 +15,13 @@ from node.tor.interface import (
     SystemTor,
     Tor,
     TorLimits,
-    TorOutdated,
+    TorOutdatedError,
     TorState,
     ensure_version,
 )
 from node.tor.loopback import LoopbackOnions
 from node.tor.onion import Onion, onion_of, reader_key
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor
 from tests.node.tor.conftest import PrivateTor
 from tests.node.tor.echo import echo_at, echoed
@@ -72,7 +72,7 @@ async def test_every_tor_serves_and_dials(pair: Pair, request: pytest.FixtureReq
                 await open_service(server, client, target)
                 await replaced_service(server, client, target)
                 await service_with_readers(server, client, target, ours, others)
-            with pytest.raises(DialFailed) as failed:
+            with pytest.raises(DialFailedError) as failed:
                 await client.dial(onion_of(strangers), 80, "x")
             assert (failed.value.code, failed.value.retry) == (0xF0, True)
 
@@ -87,7 +87,7 @@ async def open_service(server: Tor, client: Tor, target: Path) -> None:
     async with await client.dial(onion, 80, "a") as stream:
         assert await echoed(stream) == b"hello"
         for port, code in ((81, 0x01), (82, 0x05)):
-            with pytest.raises(DialFailed) as failed:
+            with pytest.raises(DialFailedError) as failed:
                 await client.dial(onion, port, "a")
             assert failed.value.code == code
         await server.withdraw(onion)
@@ -111,7 +111,7 @@ async def service_with_readers(server: Tor, client: Tor, target: Path, ours: byt
     for secret, code in ((None, 0xF4), (others, 0xF5)):
         if secret is not None:
             await client.add_reader(onion, secret)
-        with pytest.raises(DialFailed) as failed:
+        with pytest.raises(DialFailedError) as failed:
             await client.dial(onion, 80, "r")
         assert (failed.value.code, failed.value.retry) == (code, False)
     await client.add_reader(onion, ours)
@@ -127,7 +127,7 @@ async def dialled(tor: Tor, onion: Onion, isolation: str) -> trio.abc.Stream:
     while True:
         try:
             return await tor.dial(onion, 80, isolation)
-        except DialFailed as failed:
+        except DialFailedError as failed:
             if not failed.retry:
                 raise
 
@@ -152,5 +152,5 @@ def test_a_tor_in_which_others_can_pose_as_an_onion_is_refused(
     if fine:
         ensure_version(version, private=private, allow_outdated=allowed)
     else:
-        with pytest.raises(TorOutdated, match="upgrade tor"):
+        with pytest.raises(TorOutdatedError, match="upgrade tor"):
             ensure_version(version, private=private, allow_outdated=allowed)

@@ -15,11 +15,11 @@ import pytest
 import trio
 
 from node.tor import network
-from node.tor.control import COLLISION, TorControl, TorRefusal, open_control
+from node.tor.control import COLLISION, TorCommandError, TorControl, open_control
 from node.tor.interface import is_private
-from node.tor.network import NoTorNetwork, TorNetwork, tor_network
+from node.tor.network import NoTorNetworkError, TorNetwork, tor_network
 from node.tor.onion import Onion, reader_key
-from node.tor.socks import DialFailed, dial_onion
+from node.tor.socks import DialFailedError, dial_onion
 from tests.node.tor.conftest import PrivateTor
 from tests.node.tor.echo import echo_at, echoed
 from tests.system.waiting import PATIENCE_S
@@ -47,7 +47,7 @@ async def reached(socks: Path, onion: Onion, isolation: str) -> trio.SocketStrea
         while True:
             try:
                 return await dial_onion(socks, onion, 80, isolation)
-            except DialFailed as failed:
+            except DialFailedError as failed:
                 if not failed.retry:
                     raise
             await trio.sleep(1)
@@ -60,7 +60,7 @@ async def test_an_onion_is_published_and_dialled_and_its_bytes_come_back(private
                 assert await echoed(stream) == b"hello"
                 async with await reached(private_tor.socks[0], onion, "hairpin") as own:
                     assert await echoed(own) == b"hello"
-                with pytest.raises(DialFailed) as failed:
+                with pytest.raises(DialFailedError) as failed:
                     await dial_onion(private_tor.socks[1], onion, 81, "a")
                 assert failed.value.code == 5
 
@@ -73,11 +73,11 @@ async def test_an_onion_with_readers_opens_for_their_key_alone(private_tor: Priv
         open_control(private_tor.controls[1]) as reader,
         published(control, target, readers=[reader_key(ours), reader_key(secrets.token_bytes(32))]) as onion,
     ):
-        with pytest.raises(DialFailed) as failed:
+        with pytest.raises(DialFailedError) as failed:
             await dial_onion(private_tor.socks[1], onion, 80, "b")
         assert (failed.value.code, failed.value.retry) == (0xF4, False)
         await reader.add_reader(onion, others)
-        with pytest.raises(DialFailed) as failed:
+        with pytest.raises(DialFailedError) as failed:
             await dial_onion(private_tor.socks[1], onion, 80, "b")
         assert (failed.value.code, failed.value.retry) == (0xF5, False)
         await reader.add_reader(onion, ours)
@@ -89,21 +89,21 @@ async def test_an_onion_is_tied_to_its_connection(private_tor: PrivateTor) -> No
     seed, target = secrets.token_bytes(32), private_tor.folder / "b3"
     async with open_control(private_tor.controls[0]) as first, open_control(private_tor.controls[0]) as second:
         onion = await first.add_onion(seed, {80: target})
-        with pytest.raises(TorRefusal) as refused:
+        with pytest.raises(TorCommandError) as refused:
             await second.add_onion(seed, {80: target})
         assert refused.value.code == COLLISION
-        with pytest.raises(TorRefusal, match="552"):
+        with pytest.raises(TorCommandError, match="552"):
             await second.del_onion(onion)
         assert onion in await first.info("onions/current")
     async with open_control(private_tor.controls[0]) as third:
-        with pytest.raises(TorRefusal):
+        with pytest.raises(TorCommandError):
             await third.del_onion(onion)
         assert await third.add_onion(seed, {80: target}) == onion
 
 
 async def test_what_is_no_onion_never_leaves_tor(private_tor: PrivateTor) -> None:
     stranger = Onion("example.com.onion.of.nobody")
-    with pytest.raises(DialFailed) as failed:
+    with pytest.raises(DialFailedError) as failed:
         await dial_onion(private_tor.socks[0], stranger, 80, "x")
     assert failed.value.code in {2, 0xF6}
 
@@ -162,7 +162,7 @@ async def test_a_missed_vote_begins_anew_with_keys_alone_and_more_time(monkeypat
         (net.relays[0].folder / "keys").mkdir(exist_ok=True)
         (net.relays[0].folder / "cached-consensus").write_text("without us")
         if len(leads) < 3:
-            raise network._MissedVote
+            raise network._MissedVoteError
 
     monkeypatch.setattr(TorNetwork, "begin", begin)
     with tempfile.TemporaryDirectory(prefix="tn") as place:
@@ -171,7 +171,7 @@ async def test_a_missed_vote_begins_anew_with_keys_alone_and_more_time(monkeypat
     leads.clear()
     monkeypatch.setattr(network, "_ATTEMPTS", 2)
     with tempfile.TemporaryDirectory(prefix="tn") as place:
-        with pytest.raises(NoTorNetwork, match=r"missed by a relay 2 times.*too busy"):
+        with pytest.raises(NoTorNetworkError, match=r"missed by a relay 2 times.*too busy"):
             async with tor_network(Path(place), lead_s=4.0):
                 pass
 
@@ -200,11 +200,11 @@ async def test_a_network_whose_consensus_no_client_takes_is_made_anew_with_its_k
 async def test_a_folder_too_deep_for_sockets_and_a_missing_tor_are_told_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with pytest.raises(NoTorNetwork, match="shorter"):
+    with pytest.raises(NoTorNetworkError, match="shorter"):
         async with tor_network(tmp_path / ("a" * 90)):
             pass
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(NoTorNetwork, match="apt-get install tor"):
+    with pytest.raises(NoTorNetworkError, match="apt-get install tor"):
         async with tor_network(tmp_path):
             pass
 

@@ -12,11 +12,11 @@ from consensus.ids import NO_NETWORK, Millis, Network, NodeId
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from node.tor.onion import (
-    BadOnion,
+    BadOnionError,
+    InvalidOnionRecordError,
     OnionBinding,
     OnionRotation,
     SignedOnion,
-    Unproven,
     address_of,
     expand,
     key_of,
@@ -59,7 +59,7 @@ def test_no_other_address_is_one_character_away(place: int, character: str) -> N
     good = onion_of(bytes(32))
     changed = good[:place] + character + good[place + 1 :]
     if changed != good:
-        with pytest.raises(BadOnion):
+        with pytest.raises(BadOnionError):
             parse_onion(changed)
 
 
@@ -89,7 +89,7 @@ NON_CANONICAL = bytes.fromhex("ee" + "ff" * 30 + "7f")
     ],
 )
 def test_what_is_no_v3_address_is_refused_with_the_reason(text: str, why: str) -> None:
-    with pytest.raises(BadOnion, match=why):
+    with pytest.raises(BadOnionError, match=why):
         parse_onion(text)
 
 
@@ -115,16 +115,16 @@ def test_a_binding_of_another_identity_network_time_or_number_is_refused() -> No
     data, us = sign_binding(BINDING, IDENTITY, NETWORK), NodeId(IDENTITY.public)
     assert open_binding(data, us, NETWORK, BINDING.not_before, above=BINDING.seq - 1) == BINDING
     assert open_binding(data, us, NETWORK, BINDING.not_after) == BINDING
-    with pytest.raises(Unproven, match="another identity"):
+    with pytest.raises(InvalidOnionRecordError, match="another identity"):
         open_binding(data, NodeId(OLD.public), NETWORK, NOW)
-    with pytest.raises(Unproven, match="signature"):
+    with pytest.raises(InvalidOnionRecordError, match="signature"):
         open_binding(data, us, NO_NETWORK, NOW)
-    with pytest.raises(Unproven, match="number"):
+    with pytest.raises(InvalidOnionRecordError, match="number"):
         open_binding(data, us, NETWORK, NOW, above=BINDING.seq)
     for moment in (BINDING.not_before - 1, BINDING.not_after + 1):
-        with pytest.raises(Unproven, match="time"):
+        with pytest.raises(InvalidOnionRecordError, match="time"):
             open_binding(data, us, NETWORK, Millis(moment))
-    with pytest.raises(Unproven, match="readable"):
+    with pytest.raises(InvalidOnionRecordError, match="readable"):
         open_rotation(data, BINDING, NETWORK)
 
 
@@ -134,7 +134,7 @@ def test_no_byte_of_a_record_can_be_changed(data: st.DataObject) -> None:
     place = data.draw(st.integers(0, len(whole) - 1))
     changed = bytearray(whole)
     changed[place] ^= data.draw(st.integers(1, 255))
-    with pytest.raises(Unproven):
+    with pytest.raises(InvalidOnionRecordError):
         open_rotation(bytes(changed), BINDING, NETWORK)
 
 
@@ -147,7 +147,7 @@ def test_no_byte_of_a_record_can_be_changed(data: st.DataObject) -> None:
     ],
 )
 def test_a_rotation_continues_only_what_is_known(known: OnionBinding, why: str) -> None:
-    with pytest.raises(Unproven, match=why):
+    with pytest.raises(InvalidOnionRecordError, match=why):
         open_rotation(bytes.fromhex(SPELLED["rotation"]), known, NETWORK)
 
 
@@ -155,10 +155,10 @@ def test_a_rotation_continues_only_what_is_known(known: OnionBinding, why: str) 
 def test_a_rotation_needs_both_onions_and_an_emergency_says_that_it_is_one(missing: str) -> None:
     whole = unpack(SignedOnion, bytes.fromhex(SPELLED["rotation"]))
     lacking = replace(whole, by_old=None) if missing == "by_old" else replace(whole, by_new=None)
-    with pytest.raises(Unproven, match="onion's signature"):
+    with pytest.raises(InvalidOnionRecordError, match="onion's signature"):
         open_rotation(pack(lacking), BINDING, NETWORK)
     swapped = replace(whole, by_old=whole.by_new, by_new=whole.by_old)
-    with pytest.raises(Unproven, match="old onion's signature"):
+    with pytest.raises(InvalidOnionRecordError, match="old onion's signature"):
         open_rotation(pack(swapped), BINDING, NETWORK)
 
 
@@ -181,11 +181,11 @@ def test_nobody_signs_a_rotation_with_keys_that_it_does_not_name() -> None:
 )
 def test_an_emergency_that_makes_no_sense_is_refused_whoever_signed_it(rotation: OnionRotation) -> None:
     data = sign_rotation(replace(rotation, emergency=True), IDENTITY, NETWORK, old=None, new=None)
-    with pytest.raises(Unproven):
+    with pytest.raises(InvalidOnionRecordError):
         open_rotation(data, BINDING, NETWORK)
 
 
 def test_records_of_one_network_are_nothing_on_another() -> None:
     data = sign_rotation(ROTATION, IDENTITY, Network(bytes(32)), old=OLD, new=NEW)
-    with pytest.raises(Unproven, match="identity's signature"):
+    with pytest.raises(InvalidOnionRecordError, match="identity's signature"):
         open_rotation(data, BINDING, NETWORK)

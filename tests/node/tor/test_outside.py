@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.carrier import outside_meanwhile
 from node.config import Home
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.net.endpoints import parse_endpoint
-from node.sandbox.running import sandbox
+from node.sandbox.process import sandbox
 from node.settings import Config
 from node.tor.interface import ManagedTor, OnionService, SystemTor, TorLimits
 from node.tor.supervisor import open_tor
-from node.tron.asking import tron
+from node.transport_setup import outside_meanwhile
+from node.tron.worker_client import tron
 from tests.node.backup.servers import KEYS, rclone
 from tests.node.tor.conftest import PrivateTor
 from tests.system.homes import typed
@@ -60,5 +60,8 @@ async def test_a_machine_without_a_node_has_its_home_back_from_a_bucket_behind_t
 
 def test_a_command_whose_tor_cannot_start_is_told_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(Unavailable, match="apt-get install tor"), outside_meanwhile(Home(tmp_path), Config(), print):
+    with (
+        pytest.raises(UnavailableError, match="apt-get install tor"),
+        outside_meanwhile(Home(tmp_path), Config(), print),
+    ):
         pass

@@ -19,8 +19,8 @@ from node.net.nursery import bare_nursery
 from node.tor.interface import Tor
 from node.tor.loopback import LoopbackOnions
 from node.tor.onion import Onion, OnionBinding, OnionRotation, key_of, onion_of, open_rotation
-from node.tor.rotation import OVERLAP_MS, NewOnionUnreachable, OnionKeys, RotatingOnion, RotationUnderway
-from node.tor.socks import DialFailed
+from node.tor.rotation import OVERLAP_MS, NewOnionUnreachableError, OnionKeys, RotatingOnion, RotationUnderwayError
+from node.tor.socks import DialFailedError
 from tests.node.tor.echo import echo_at, echoed
 from tests.node.tor.test_interface import Pair, loopback, system
 
@@ -80,7 +80,7 @@ async def reachable(tor: Tor, onion: Onion) -> bool:
     try:
         async with await tor.dial(onion, 80, secrets.token_hex(8)) as stream:
             return await echoed(stream) == b"hello"
-    except DialFailed:
+    except DialFailedError:
         return False
 
 
@@ -175,7 +175,7 @@ async def test_one_rotation_at_a_time_and_an_emergency_ends_the_old_onion_at_onc
                 first = node.onion
                 await node.rotate(IDENTITY, NETWORK)
                 second = node.onion
-                with pytest.raises(RotationUnderway):
+                with pytest.raises(RotationUnderwayError):
                     await node.rotate(IDENTITY, NETWORK)
                 assert node.onion == second
                 record = await node.rotate(IDENTITY, NETWORK, emergency=True)
@@ -190,7 +190,7 @@ async def test_an_onion_that_cannot_be_dialled_is_told_to_nobody(autojump_clock:
     first = onion_of(disk.keys.current)
     with tempfile.TemporaryDirectory(prefix="ro") as place:
         async with running(disk.rotating(onions.tor()), Path(place, "b")) as node:
-            with pytest.raises(NewOnionUnreachable, match="what should listen behind it does not"):
+            with pytest.raises(NewOnionUnreachableError, match="what should listen behind it does not"):
                 await node.rotate(IDENTITY, NETWORK)
             assert (node.onion, disk.keys.record) == (first, b"")
             begun = disk.keys.next

@@ -11,11 +11,11 @@ import trio
 
 from node.chain.jsonrpc.server import RpcServer
 from node.config import Home
-from node.daemon import RPC_PORT, Daemon
+from node.daemon.wiring import RPC_PORT, Daemon
 from node.log import EventLog
 from node.tor.interface import Tor
 from node.tor.onion import onion_of, parse_onion, reader_key
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 from tests.node.tor.test_interface import Pair, every_tor
 from tests.rpc.stage import LAW, Served
 
@@ -48,7 +48,7 @@ async def test_its_reader_asks_by_way_of_an_onion_and_nobody_else(
             )
             await Daemon._publish_rpc(daemon, rpc)
             assert rpc.onion == onion_of(Home(tmp_path).rpc_onion.read_bytes()) + ".onion"
-            with pytest.raises(DialFailed):
+            with pytest.raises(DialFailedError):
                 await asked(client, rpc.onion, rpc.onion)
             await client.add_reader(parse_onion(rpc.onion), secret)
             status, body = await asked(client, rpc.onion, f"{rpc.onion}:{RPC_PORT}")

@@ -10,10 +10,10 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.net.endpoints import BadEndpoint, checked, parse_endpoint, spelled
+from node.net.endpoints import BadEndpointError, checked, parse_endpoint, spelled
 from node.net.nursery import bare_nursery
 from node.tor.onion import onion_of
-from node.tor.socks import DialFailed, dial_onion
+from node.tor.socks import DialFailedError, dial_onion
 
 ONION = onion_of(bytes(32))
 GRANTED = b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"
@@ -64,7 +64,7 @@ async def test_each_refusal_says_what_it_is_and_whether_to_try_again(code: int) 
     answer = bytearray(GRANTED)
     answer[1] = code
     async with socks_port(answering(b"\x05\x02", b"\x01\x00" + answer)) as socks:
-        with pytest.raises(DialFailed) as failed:
+        with pytest.raises(DialFailedError) as failed:
             await dial_onion(socks, ONION, 80, "p")
     assert failed.value.code == code
     assert failed.value.retry == (code in {1, 3, 4, 6, 0xF0, 0xF2, 0xF3, 0xF7, 0x42})
@@ -85,7 +85,7 @@ async def test_each_refusal_says_what_it_is_and_whether_to_try_again(code: int) 
 )
 async def test_what_is_not_socks_fails_and_may_be_tried_again(answers: list[bytes]) -> None:
     async with socks_port(answering(*answers)) as socks:
-        with pytest.raises(DialFailed) as failed:
+        with pytest.raises(DialFailedError) as failed:
             await dial_onion(socks, ONION, 80, "p")
     assert failed.value.code is None
     assert failed.value.retry
@@ -103,14 +103,14 @@ async def test_a_dial_that_hangs_ends_by_its_own_deadline_and_closes_its_connect
 
     async with socks_port(silent) as socks:
         autojump_clock.autojump_threshold = 0.1
-        with pytest.raises(DialFailed, match="within 45 s") as failed:
+        with pytest.raises(DialFailedError, match="within 45 s") as failed:
             await dial_onion(socks, ONION, 80, "p")
         await ended.wait()
     assert failed.value.retry
 
 
 async def test_without_a_socks_port_the_sentence_names_it() -> None:
-    with pytest.raises(DialFailed, match=r"unix:/nowhere/socks.*tor running"):
+    with pytest.raises(DialFailedError, match=r"unix:/nowhere/socks.*tor running"):
         await dial_onion(Path("/nowhere/socks"), ONION, 80, "p")
     for isolation in ("", "x" * 256):
         with pytest.raises(ValueError, match="1 to 255"):
@@ -146,12 +146,12 @@ def test_endpoints_are_read(text: str, endpoint: Path | tuple[str, int]) -> None
     ],
 )
 def test_endpoints_that_are_not_of_this_machine_are_refused(text: str) -> None:
-    with pytest.raises(BadEndpoint):
+    with pytest.raises(BadEndpointError):
         parse_endpoint(text)
 
 
 @given(st.ip_addresses())
 def test_no_address_off_loopback_is_an_endpoint(address: object) -> None:
     if not getattr(address, "is_loopback"):  # noqa: B009 - typed as object
-        with pytest.raises(BadEndpoint):
+        with pytest.raises(BadEndpointError):
             checked((str(address), 80))

@@ -16,9 +16,9 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.tor.control import TorControl, TorRefusal, open_control
+from node.tor.control import TorCommandError, TorControl, open_control
 from node.tor.onion import expand, onion_of, parse_onion, reader_key
-from node.tor.socks import DialFailed, dial_onion
+from node.tor.socks import DialFailedError, dial_onion
 from node.tor.wire import pairs
 from tests.node.tor.conftest import PrivateTor
 from tests.system.waiting import PATIENCE_S
@@ -112,7 +112,7 @@ async def test_keys_make_the_onions_that_they_make_for_stem(private_tor: Private
             assert parse_onion(reply.values()["ServiceID"]) == made
             await control.del_onion(parse_onion(made))
         _, refused = await trio.to_thread.run_sync(by_stem, "NEW", "RSA1024")
-        with pytest.raises(TorRefusal, match="513") as refusal:
+        with pytest.raises(TorCommandError, match="513") as refusal:
             await control.command(f"ADD_ONION NEW:RSA1024 Port=80,unix:{nobody}")
         assert refused.rpartition(": ")[2] in str(refusal.value)
 
@@ -131,7 +131,7 @@ async def test_events_and_quoted_strings_are_read_as_stem_reads_them(private_tor
                     lambda event: trio.from_thread.run_sync(send.send_nowait, event, trio_token=token), *kinds
                 )
             )
-            with pytest.raises(DialFailed):
+            with pytest.raises(DialFailedError):
                 await dial_onion(private_tor.socks[2], onion, 80, name)
             with trio.fail_after(PATIENCE_S):
                 mine = [event async for event in about(onion, ours)]

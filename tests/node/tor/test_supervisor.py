@@ -12,9 +12,18 @@ import trio
 import trio.testing
 
 from node.tor import heartbeat
-from node.tor.interface import ManagedTor, OnionService, SystemTor, Tor, TorLimits, TorOutdated, TorState, TorStatus
+from node.tor.interface import (
+    ManagedTor,
+    OnionService,
+    SystemTor,
+    Tor,
+    TorLimits,
+    TorOutdatedError,
+    TorState,
+    TorStatus,
+)
 from node.tor.onion import Onion, expand, onion_of
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 from node.tor.supervisor import open_tor
 from tests.node.tor.faketor import FakeTor, fake_tor
 
@@ -116,7 +125,7 @@ async def test_a_public_network_is_refused_with_an_old_tor_unless_that_is_allowe
             status = await until(tor, lambda status: status.state is TorState.UP)
             assert status == TorStatus(TorState.UP, "", 100, "0.4.8.10", ())
         return
-    with pytest.raises(TorOutdated, match=r"0\.4\.8\.10.*0\.4\.9\.11.*upgrade tor"):
+    with pytest.raises(TorOutdatedError, match=r"0\.4\.8\.10.*0\.4\.9\.11.*upgrade tor"):
         async with scripted([], None, old) as (_, fake, _):
             await trio.sleep_forever()
     assert sent(fake, "ADD_ONION") == 0
@@ -376,7 +385,7 @@ async def test_who_is_dialled_again_is_dialled_with_a_newer_descriptor_whatever_
         await until(tor, lambda status: status.state is TorState.UP)
         for _ in range(3):
             for peer in peers:
-                with pytest.raises(DialFailed):
+                with pytest.raises(DialFailedError):
                     await tor.dial(peer, 80, "a")
         assert [line for line in fake.lines if "HSFETCH" in line] == [f"HSFETCH {peer}" for peer in peers * 2]
 
@@ -422,7 +431,9 @@ async def test_a_slow_dial_is_raced_by_others_with_the_descriptor_renewed(
             assert sent(fake, "HSFETCH") == 1
             assert len(set(asked)) == 2
             started = trio.current_time()
-            with pytest.raises(DialFailed, match="introduction"):  # the second's answer, which is the first to come
+            with pytest.raises(
+                DialFailedError, match="introduction"
+            ):  # the second's answer, which is the first to come
                 await tor.dial(peer, 80, "a")
             assert (trio.current_time() - started, len(asked)) == (45, 6)  # after 0, 10, 20 and 30 s
             with trio.move_on_after(5):
@@ -447,7 +458,7 @@ async def test_an_answer_in_time_is_raced_by_nobody(autojump_clock: trio.testing
         await until(tor, lambda status: status.state is TorState.UP)
         async with socks_at(fake.control.with_name("no socks"), [b"\x00", b"\xf4"]) as asked:
             await (await tor.dial(peer, 80, "a")).aclose()
-            with pytest.raises(DialFailed) as failed:
+            with pytest.raises(DialFailedError) as failed:
                 await tor.dial(peer, 80, "a")
             assert (failed.value.code, len(asked), sent(fake, "HSFETCH")) == (0xF4, 2, 1)
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.tor.wire import REPLY_BYTES_MAX, ControlReply, NotTor, ReplyParser, event_of, line_of, pairs
+from node.tor.wire import REPLY_BYTES_MAX, ControlProtocolError, ControlReply, ReplyParser, event_of, line_of, pairs
 
 TEXT = st.text(st.characters(blacklist_characters="\r\n\0", blacklist_categories=["Cs"]), max_size=20)
 CODES = st.integers(100, 999)
@@ -44,7 +44,7 @@ def test_whatever_comes_is_replies_or_not_tor(pieces: list[bytes]) -> None:
             for reply in parser.feed(piece):
                 assert isinstance(reply, ControlReply)
                 assert 100 <= reply.code <= 999
-    except NotTor:
+    except ControlProtocolError:
         pass
 
 
@@ -52,17 +52,17 @@ def test_whatever_comes_is_replies_or_not_tor(pieces: list[bytes]) -> None:
     "data", [b"SSH-2.0-x\r\n", b"HTTP/1.1 400 Bad\r\n", b"\r\n", b"250?OK\r\n", b"250-a\r\n251 b\r\n"]
 )
 def test_another_protocol_is_not_tor(data: bytes) -> None:
-    with pytest.raises(NotTor):
+    with pytest.raises(ControlProtocolError):
         ReplyParser().feed(data)
 
 
 def test_a_reply_without_end_is_refused_in_bounded_memory() -> None:
     parser, line = ReplyParser(), b"250-" + b"x" * 65_530 + b"\r\n"
-    with pytest.raises(NotTor, match="over"):
+    with pytest.raises(ControlProtocolError, match="over"):
         for _ in range(REPLY_BYTES_MAX // len(line) + 2):
             parser.feed(line)
     parser = ReplyParser()
-    with pytest.raises(NotTor, match="over"):
+    with pytest.raises(ControlProtocolError, match="over"):
         for _ in range(REPLY_BYTES_MAX // 65_536 + 2):
             parser.feed(b"2" * 65_536)
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.encoding import Malformed
+from consensus.encoding import MalformedError
 from consensus.ids import Address, Digest
-from node.exits import Usage
+from node.exits import UsageError
 from node.secp256k1 import address_of, sign_digest
 from node.tron.addresses import parse, written
 from node.tron.transactions import (
@@ -125,7 +125,7 @@ def test_one_mistyped_letter_is_noticed(at, letter) -> None:
     right = written(OWNER)
     wrong = right[:at] + letter + right[at + 1 :]
     if wrong != right:
-        with pytest.raises(Usage, match="slip"):
+        with pytest.raises(UsageError, match="slip"):
             parse(wrong)
 
 
@@ -141,7 +141,7 @@ def test_one_mistyped_letter_is_noticed(at, letter) -> None:
     ],
 )
 def test_what_is_no_address_is_refused_with_the_reason(text, says) -> None:
-    with pytest.raises(Usage, match=says) as refusal:
+    with pytest.raises(UsageError, match=says) as refusal:
         parse(text)
     assert len(str(refusal.value)) < 250
 
@@ -155,7 +155,7 @@ def test_changed_bytes_are_another_transaction_or_none(raw, at, put, taken) -> N
     changed = raw[:at] + put + raw[at + taken :]
     try:
         found = read(changed)
-    except Malformed:
+    except MalformedError:
         return
     block = BlockRef(int.from_bytes(found.ref[:2], "big"), Digest(bytes(8) + found.ref[2:] + bytes(16)))
     again = draft(found.operation, block, *found[2:])
@@ -177,7 +177,7 @@ def test_changed_bytes_are_another_transaction_or_none(raw, at, put, taken) -> N
     ids=range(7),
 )
 def test_bytes_that_say_more_than_is_shown_are_refused(raw) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedError):
         read(raw)
 
 
@@ -189,7 +189,7 @@ def test_a_signature_has_one_form() -> None:
     high = (order - int.from_bytes(signature[32:64], "big")).to_bytes(32, "big")
     mirrored = signature[:32] + high + bytes([1 - signature[64]])
     for other in (mirrored, signature[:64], signature + b"\0", signature[:64] + b"\x1b", bytes(65)):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedError):
             signer_of(raw, other)
     assert sha256(raw).digest() == txid(raw)
 

@@ -8,7 +8,7 @@ from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_encrypt
 
 from consensus.ids import Network
 from consensus.signing import KeyPair, domain
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.wallet.eras import ERAS_KEPT, EraKeyFiles, write
 from node.wallet.vault import EraSecrets
 from pipeline.sealing.seal import expand, extract
@@ -100,20 +100,20 @@ def test_keys_that_an_earlier_release_drew_sign_on_and_are_exported_until_nobody
 
 def test_a_file_of_another_identity_or_a_damaged_one_is_told(tmp_path: Path) -> None:
     EraKeyFiles(tmp_path, ME, NETWORK)
-    with pytest.raises(Unavailable, match="is damaged, or of another identity"):
+    with pytest.raises(UnavailableError, match="is damaged, or of another identity"):
         EraKeyFiles(tmp_path, OTHER, NETWORK)
     (tmp_path / "1").write_bytes(b"short")
-    with pytest.raises(Unavailable, match="1 is damaged"):
+    with pytest.raises(UnavailableError, match="1 is damaged"):
         EraKeyFiles(tmp_path, ME, NETWORK)
     (tmp_path / "1").unlink()
     (tmp_path / "1").mkdir()
-    with pytest.raises(Unavailable, match="1 cannot be read"):
+    with pytest.raises(UnavailableError, match="1 cannot be read"):
         EraKeyFiles(tmp_path, ME, NETWORK)
 
 
 def test_a_folder_that_takes_no_file_is_told(tmp_path: Path) -> None:
     (tmp_path / "eras").write_text("a file in the way")
-    with pytest.raises(Unavailable, match="cannot be written"):
+    with pytest.raises(UnavailableError, match="cannot be written"):
         EraKeyFiles(tmp_path / "eras", ME, NETWORK)
 
 

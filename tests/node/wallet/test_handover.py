@@ -12,7 +12,7 @@ from nacl.signing import SigningKey
 
 from consensus.encoding import encode
 from consensus.signing import KeyPair
-from node.exits import Refuted, Usage
+from node.exits import CheckFailedError, UsageError
 from node.wallet.handover import open_with_identity, open_with_passphrase, to_identity, to_passphrase
 from node.wallet.pairing import Cost
 from node.wallet.vault import Secrets
@@ -37,23 +37,23 @@ def test_a_passphrase_opens_what_was_sealed_to_it_and_to_no_other(phrase: bytes,
     handover = Handover(SESSION, (to_passphrase(SESSION, SECRET, phrase, CHEAP),))
     assert open_with_passphrase(handover, phrase) == SECRET
     if other != phrase:
-        with pytest.raises(Refuted, match="the passphrase is wrong"):
+        with pytest.raises(CheckFailedError, match="the passphrase is wrong"):
             open_with_passphrase(handover, other)
-    with pytest.raises(Refuted):
+    with pytest.raises(CheckFailedError):
         open_with_passphrase(replace(handover, session=OTHER), phrase)
 
 
 def test_each_recipient_that_was_named_opens_it_and_a_stranger_learns_for_whom_it_is() -> None:
     handover = to(AUDITOR, KeyPair.from_seed(b"t" * 32))
     assert open_with_identity(handover, AUDITOR) == SECRET
-    with pytest.raises(Refuted, match=AUDITOR.public.hex()):
+    with pytest.raises(CheckFailedError, match=AUDITOR.public.hex()):
         open_with_identity(handover, STRANGER)
 
 
 @pytest.mark.parametrize("key", [bytes(32), b"\1" + bytes(31), b"\xff" * 32])
 def test_what_is_nobodys_key_is_refused(key: bytes) -> None:
     """Anybody could open what is sealed to a key of small order."""
-    with pytest.raises(Usage, match="nobody's key"):
+    with pytest.raises(UsageError, match="nobody's key"):
         to_identity(SECRET, key)
 
 
@@ -69,9 +69,9 @@ def test_what_is_nobodys_key_is_refused(key: bytes) -> None:
 )
 def test_recipients_that_nobody_made_are_refuted_and_nothing_else(recipient: Recipient) -> None:
     handover = Handover(SESSION, (recipient,))
-    with pytest.raises(Refuted):
+    with pytest.raises(CheckFailedError):
         open_with_passphrase(handover, b"x")
-    with pytest.raises(Refuted):
+    with pytest.raises(CheckFailedError):
         open_with_identity(handover, AUDITOR)
 
 

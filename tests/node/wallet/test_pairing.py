@@ -10,7 +10,7 @@ from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt
 from nacl.pwhash import argon2id
 
 from consensus.ids import Millis, NodeId
-from node.exits import Refuted, Usage
+from node.exits import CheckFailedError, UsageError
 from node.wallet.pairing import LETTERS, PREFIX, Cost, Offer, new_code, read, seal, spelled, unseal
 from tests.vectors.stored import vector
 
@@ -35,15 +35,15 @@ def test_what_was_offered_comes_out(at: int, network: bytes, masters: list[bytes
     code = new_code()
     number, text = seal(offer, code, Millis(at + 1), CHEAP)
     assert (read(text).offer, unseal(read(text), code.lower(), Millis(at))) == (number, offer)
-    with pytest.raises(Refuted, match="the offer has expired"):
+    with pytest.raises(CheckFailedError, match="the offer has expired"):
         unseal(read(text), code, Millis(at + 1))
 
 
 def test_a_wrong_code_is_told_apart_from_what_cannot_be_one() -> None:
-    with pytest.raises(Refuted, match="the code is wrong"):
+    with pytest.raises(CheckFailedError, match="the code is wrong"):
         unseal(read(TEXT), OTHER, NOW)
     for wrong in ("", "0123", CODE + "0", "0123-4567-89AB-CDEU"):
-        with pytest.raises(Usage, match="16 letters and digits"):
+        with pytest.raises(UsageError, match="16 letters and digits"):
             unseal(read(TEXT), wrong, NOW)
 
 
@@ -51,17 +51,17 @@ def test_a_wrong_code_is_told_apart_from_what_cannot_be_one() -> None:
 def test_a_changed_offer_opens_with_no_code(at: int, change: int) -> None:
     data = bytearray(BODY)
     data[at] ^= change
-    with pytest.raises((Refuted, Usage)):
+    with pytest.raises((CheckFailedError, UsageError)):
         found = read(PREFIX + b32encode(data).decode().rstrip("="))
         if (found.ops, found.memory) != CHEAP:
-            raise Usage("another cost is another key, and may take longer than a test has")
+            raise UsageError("another cost is another key, and may take longer than a test has")
         unseal(found, CODE, NOW)
 
 
 @given(st.text(max_size=60))
 def test_what_is_no_offer_is_one_sentence(text: str) -> None:
     for wrong in (text, PREFIX + text, TEXT[:-9] + text):
-        with pytest.raises((Usage, Refuted)):
+        with pytest.raises((UsageError, CheckFailedError)):
             unseal(read(wrong), CODE, NOW)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Address, SessionId
-from node.exits import Unavailable, Usage
+from node.exits import UnavailableError, UsageError
 from node.wallet.rotation import GENERATIONS_MAX, rotate
 from node.wallet.vault import Secrets, close, open_vault
 
@@ -30,7 +30,7 @@ def test_a_rotation_adds_a_key_and_changes_nothing_else(vault: Path) -> None:
     assert (new.identity, new.address) == (old.identity, old.address)
     assert new.session_secret(0, SESSION) == old.session_secret(0, SESSION)
     assert new.session_secret(1, SESSION) != new.session_secret(0, SESSION)
-    with pytest.raises(Unavailable):
+    with pytest.raises(UnavailableError):
         old.session_secret(1, SESSION)
     assert vault.stat().st_mode & 0o777 == 0o600
 
@@ -47,7 +47,7 @@ def test_an_account_gets_a_new_key_and_the_former_one_stays(vault: Path) -> None
     assert newest.former == (old.account_key, new.account_key)
     assert rotate(vault, None).former == newest.former
     vault.write_bytes(close(replace(new, former=(bytes(32),) * GENERATIONS_MAX), None))
-    with pytest.raises(Usage, match="takes no more"):
+    with pytest.raises(UsageError, match="takes no more"):
         rotate(vault, None, account=True)
 
 
@@ -57,7 +57,7 @@ def test_a_closed_vault_is_rotated_under_its_passphrase_alone(vault: Path) -> No
     vault.write_bytes(close(secrets, b"correct horse"))
     before = vault.read_bytes()
     for wrong in (b"wrong horse", None):
-        with pytest.raises(Unavailable):
+        with pytest.raises(UnavailableError):
             rotate(vault, wrong)
         assert vault.read_bytes() == before
     assert rotate(vault, b"correct horse") == open_vault(vault.read_bytes(), b"correct horse")
@@ -65,7 +65,7 @@ def test_a_closed_vault_is_rotated_under_its_passphrase_alone(vault: Path) -> No
 
 def test_a_vault_that_is_full_stays_as_it_is(vault: Path) -> None:
     vault.write_bytes(close(Secrets(bytes(32), bytes(32), (bytes(32),) * GENERATIONS_MAX), None))
-    with pytest.raises(Usage):
+    with pytest.raises(UsageError):
         rotate(vault, None)
     assert len(open_vault(vault.read_bytes(), None).masters) == GENERATIONS_MAX
 

@@ -9,7 +9,7 @@ from coincurve import PublicKey
 
 from consensus.ids import Address, keccak256
 from node.config import Home
-from node.exits import Usage
+from node.exits import UsageError
 from node.secp256k1 import address_of
 from node.tron.addresses import written
 from node.wallet.signers import TronSigner, VaultSigner, signer
@@ -46,10 +46,10 @@ def test_the_vault_signs_for_its_account_and_for_former_ones_by_their_names(tmp_
         with signer(home, f"Vault:{name}") as one:
             assert one.address == former
             check(one, b"what is left there")
-    with pytest.raises(Usage, match=written(former)), signer(home, f"vault:{written(Address(bytes(20)))}"):
+    with pytest.raises(UsageError, match=written(former)), signer(home, f"vault:{written(Address(bytes(20)))}"):
         pass
 
 
 def test_a_name_that_says_nothing_is_refused_with_those_that_do(tmp_path: Path) -> None:
-    with pytest.raises(Usage, match="`vault` is the key"), signer(Home(tmp_path), "valut"):
+    with pytest.raises(UsageError, match="`vault` is the key"), signer(Home(tmp_path), "valut"):
         pass

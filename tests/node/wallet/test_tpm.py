@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from node.appliance.home import vault as findings
 from node.cli import main
 from node.config import Home
-from node.exits import Unavailable
+from node.exits import UnavailableError
+from node.health.check_home import vault as findings
 from node.wallet import tpm, vault
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, close
@@ -72,7 +72,7 @@ def test_the_vault_opens_by_itself_where_it_was_sealed_and_nowhere_else(
         assert home.tpm.stat().st_mode & 0o777 == 0o600
 
         monkeypatch.setenv("TPM2TOOLS_TCTI", thiefs)
-        with pytest.raises(Unavailable, match="sealed by another machine's TPM"):
+        with pytest.raises(UnavailableError, match="sealed by another machine's TPM"):
             unlock(home, None)
 
         monkeypatch.setenv("TPM2TOOLS_TCTI", ours)
@@ -93,12 +93,12 @@ def test_the_vault_opens_by_itself_where_it_was_sealed_and_nowhere_else(
 
 def test_what_a_tpm_lacks_is_said(home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TPM2TOOLS_TCTI", f"device:{tmp_path}/tpmrm0")
-    with pytest.raises(Unavailable, match="this machine has no TPM"):
+    with pytest.raises(UnavailableError, match="this machine has no TPM"):
         tpm.seal(home.tpm, PHRASE)
     assert not home.tpm.exists()
     home.tpm.write_bytes(b"\xa0")
-    with pytest.raises(Unavailable, match="cannot be read"):
+    with pytest.raises(UnavailableError, match="cannot be read"):
         unlock(home, None)
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(Unavailable, match="sudo apt install tpm2-tools"):
+    with pytest.raises(UnavailableError, match="sudo apt install tpm2-tools"):
         tpm.seal(home.tpm, PHRASE)

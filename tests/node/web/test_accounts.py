@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.config import Home
-from node.exits import Refuted, Usage
+from node.exits import CheckFailedError, UsageError
 from node.web.accounts import LINK_S, LOGIN_S, MEMORY_BYTES, OPS, ROLES, STEP_S, Accounts, Scope, code_at
 
 NOON = 1_000_000_020.0
@@ -69,13 +69,13 @@ def test_an_account_is_let_in_by_passphrase_and_code_and_each_code_is_good_once(
         (b"correct horse", code_at(secret, step + 2)),  # of later
         (b"correct horse", ""),
     ):
-        with pytest.raises(Refuted, match="do not fit"):
+        with pytest.raises(CheckFailedError, match="do not fit"):
             accounts.sign_in("ann", phrase, code)
     for nobody in ("bob", "", "../accounts/ann", "ann\0"):
-        with pytest.raises(Refuted, match="do not fit"):
+        with pytest.raises(CheckFailedError, match="do not fit"):
             accounts.sign_in(nobody, b"correct horse", code_at(secret, step + 1))
     accounts.confirm(who, code_at(secret, step + 1))
-    with pytest.raises(Refuted, match="was used"):
+    with pytest.raises(CheckFailedError, match="was used"):
         accounts.confirm(who, code_at(secret, step + 1))
     clock.now += LOGIN_S
     assert accounts.visitor(login) is None
@@ -84,7 +84,7 @@ def test_an_account_is_let_in_by_passphrase_and_code_and_each_code_is_good_once(
 def test_a_login_ends_with_its_account_even_if_the_name_is_given_again(accounts: Accounts) -> None:
     secret = accounts.add("ann", "operator", b"correct horse")
     login = accounts.sign_in("ann", b"correct horse", code_at(secret, int(NOON) // 30))
-    with pytest.raises(Usage, match="already"):
+    with pytest.raises(UsageError, match="already"):
         accounts.add("ann", "observer", b"correct horse")
     accounts.remove("ann")
     assert accounts.visitor(login) is None
@@ -99,11 +99,11 @@ def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, cloc
     who = accounts.visitor(login)
     assert who is not None
     assert who.scopes == {Scope.READ_SESSIONS}
-    with pytest.raises(Refuted, match="takes an account"):
+    with pytest.raises(CheckFailedError, match="takes an account"):
         accounts.confirm(who, "000000")
     clock.now += LINK_S
     for link in (used, late, "", "../logins/x"):
-        with pytest.raises(Refuted, match="was used"):
+        with pytest.raises(CheckFailedError, match="was used"):
             accounts.follow(link)
     accounts.sign_out(login)
     assert accounts.visitor(login) is None
@@ -115,7 +115,7 @@ def test_a_token_opens_until_it_is_revoked_and_is_nowhere_on_the_disk(accounts: 
     assert who is not None
     assert (who.name, who.scopes, who.csrf) == ("grafana", {Scope.READ_SESSIONS}, "")
     assert accounts.visitor(token) is None
-    with pytest.raises(Usage, match="already"):
+    with pytest.raises(UsageError, match="already"):
         accounts.issue_token("grafana", frozenset())
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert len(files) == 1
@@ -128,7 +128,7 @@ def test_a_token_opens_until_it_is_revoked_and_is_nowhere_on_the_disk(accounts: 
 @pytest.mark.parametrize("name", ["", "a b", "../x", "-x", "é", "a" * 33])
 def test_a_name_is_a_file_name_that_leads_nowhere_else(accounts: Accounts, name: str) -> None:
     for make in (lambda: accounts.add(name, "observer", b"correct horse"), lambda: accounts.remove(name)):
-        with pytest.raises(Usage, match="is no name"):
+        with pytest.raises(UsageError, match="is no name"):
             make()
 
 
@@ -137,5 +137,5 @@ def test_a_link_to_a_proof_opens_its_own_session_for_a_week(tmp_path: Path) -> N
     link = early.link_proof("ab")
     early.unlink_proof("cd")
     assert (last.linked_proof(link), last.visitor(link), last.program(link)) == ("ab", None, None)
-    with pytest.raises(Refuted, match="over a week old"):
+    with pytest.raises(CheckFailedError, match="over a week old"):
         late.linked_proof(link)

@@ -16,15 +16,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.config import Home
-from node.control.metrics import exposition
 from node.control.server import Control, Request
-from node.exits import Usage
+from node.exits import UsageError
+from node.health.metrics import exposition
 from node.web.accounts import Accounts, Scope, code_at
 from node.web.app import make_app
-from node.web.asking import Asking
+from node.web.auth import BOUNDARY, _parts, needs, second_look, visitor
+from node.web.daemon_client import Asking
 from node.web.events import NODE_FACTS, STREAMS_MAX, Changes
-from node.web.visits import BOUNDARY, _parts, needs, second_look, visitor
-from tests.node.control.test_metrics import FACTS
+from tests.node.health.test_metrics import FACTS
 from tests.system.waiting import PATIENCE_S
 
 ROWS = [{"session": f"{number:064x}", "state": "replicated"} for number in range(5)]
@@ -48,7 +48,7 @@ class Node:
         ids = [row.get("session") for row in self.rows]
         before, limit = request.args.get("before"), request.args.get("limit")
         if before is not None and before not in ids:
-            raise Usage("there is no such session")
+            raise UsageError("there is no such session")
         rows = self.rows[: None if before is None else ids.index(before)]
         return {"sessions": rows if limit is None else rows[-limit:]}
 
@@ -61,7 +61,7 @@ class Node:
 
     async def desk(self, request: Request) -> Mapping[str, Any]:
         if request.args["do"] == "end":
-            raise Usage("nobody is here whose id begins with <b>")
+            raise UsageError("nobody is here whose id begins with <b>")
         self.asked.append(request.args)
         return {"invitation": "lucid-visit:abc"} if request.args["do"] == "invite" else {}
 
@@ -74,7 +74,7 @@ class Node:
 
     async def take(self, request: Request) -> Mapping[str, Any]:
         if request.args.get("text") == "":
-            raise Usage("a label has a letter")
+            raise UsageError("a label has a letter")
         self.asked.append(request.args)
         return {"changed": True}
 

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
-from node.backup.account import BackupAccount, keep_account
-from node.backup.known import KnownCopies
-from node.backup.places import FolderPlace
-from node.backup.series import HomeCopy
+from node.backup.cache import KnownCopies
+from node.backup.last_run import BackupAccount, keep_account
+from node.backup.repository import HomeCopy
 from node.config import Home
+from node.objectstore.backends import FolderPlace
 from tests.node.web.test_app import served, signed_in
 
 pytestmark = pytest.mark.component

@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.web.events import PAGE, Changes
 from tests.node.web.test_app import STATUS, events
 
@@ -28,7 +28,7 @@ class ManySessions:
         rows = self.rows[: None if before is None else int(before, 16)][-(limit or 0) :]
         self.sizes.append(len(rows))
         if len(self.sizes) == self.fails_at:
-            raise Unavailable("the daemon is stopping")
+            raise UnavailableError("the daemon is stopping")
         return {"sessions": rows}
 
 

@@ -14,21 +14,21 @@ from consensus.ids import Address, Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.signing import KeyPair
 from node.config import Home
-from node.control.approving import Approving
-from node.control.batches import Batches
-from node.control.paying import TronPurse
 from node.control.server import Control, Request
-from node.payroll.inbox import BatchInbox
+from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, PayingTerms, seal_terms, write_file
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch_api import Batches
+from node.payouts.inbox import BatchInbox
+from node.payouts.signing_api import Approving
+from node.payouts.tron_account_api import TronPurse
 from node.secp256k1 import address_of
 from node.settings import Config
-from node.terms.network_file import TIMINGS, Carrier, Genesis, Mode, PayingTerms, seal_terms, write_file
-from node.terms.payouts import Payouts
-from node.testbed.payday import TRX
+from node.testbed.payout_demo import TRX
 from node.tron.addresses import written
 from node.tron.transactions import TrxTransfer
 from node.web.accounts import Accounts
 from tests.browser import Browser, browser
-from tests.node.payroll.payer import NETWORK, PEOPLE, SIGNERS, Lists, PayingNetwork, paying, sending
+from tests.node.payouts.payer import NETWORK, PEOPLE, SIGNERS, Lists, PayingNetwork, paying, sending
 from tests.node.web.test_accounts import new_code
 from tests.node.web.test_process import free_port, made
 from tests.system.waiting import within

@@ -11,13 +11,13 @@ import pytest
 import trio
 
 from node.config import Home
-from node.exits import Unavailable
+from node.exits import UnavailableError
 from node.log import EventLog
 from node.settings import Config
-from node.supervision import Supervision
+from node.supervisor import Supervision
 from node.tor.interface import Tor
 from node.tor.onion import parse_onion, reader_key
-from node.tor.socks import DialFailed
+from node.tor.socks import DialFailedError
 from node.web.process import ONION_PORT, PageProcess
 from tests.node.tor.test_interface import loopback
 
@@ -61,7 +61,7 @@ async def test_it_keeps_its_place_while_its_process_is_begun_anew(tmp_path: Path
 async def test_a_socket_in_the_file_system_is_its_owners_alone(tmp_path: Path) -> None:
     place = tmp_path / "page"
     place.touch()
-    with pytest.raises(Unavailable, match=r"web\.listen"):
+    with pytest.raises(UnavailableError, match=r"web\.listen"):
         await made(tmp_path, Config(web_listen=f"unix:{place}")).run()
     place.unlink()
     page = made(tmp_path, Config(web_listen=f"unix:{place}"))
@@ -88,7 +88,7 @@ async def test_its_onion_opens_for_its_reader_alone(tmp_path: Path, request: pyt
             while page.onion is None:
                 await trio.sleep(0.01)
             onion = parse_onion(page.onion)
-            with pytest.raises(DialFailed):
+            with pytest.raises(DialFailedError):
                 await client.dial(onion, ONION_PORT, "page")
             await client.add_reader(onion, secret)
             async with await client.dial(onion, ONION_PORT, "page") as stream:

@@ -6,9 +6,9 @@ from typing import Any
 import trio
 
 from node.config import Home
-from node.hosting.rights import RIGHTS
+from node.sharing.permissions import RIGHTS
 from node.web.accounts import Scope
-from node.web.asking import Asking
+from node.web.daemon_client import Asking
 from node.web.events import Changes
 from tests.node.web.test_app import bearer, events, served, signed_in
 from tests.system.waiting import PATIENCE_S

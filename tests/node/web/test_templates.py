@@ -7,9 +7,9 @@ import pytest
 
 from consensus.ids import Millis
 from consensus.rewards.revenue import USDT
-from node.sessions.drill import Drill
+from node.sessions.key_restore_test import Drill
 from node.web.accounts import ROLES, Visitor
-from node.web.pages.wording import Wording
+from node.web.pages.i18n import Wording
 from node.web.rendering import TEMPLATES
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
 from pipeline.stream import Stream

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from consensus.ids import Millis
-from node.appliance.updates.versions import Switch, Versions
-from node.appliance.updates.wishes import wished
+from node.appliance.installed_versions import Switch, Versions
 from node.config import Home
+from node.updates.preferences import wished
 from node.web.accounts import code_at
 from tests.node.web.test_app import csrf_of, served, signed_in
 

@@ -1,0 +1,168 @@
+"""Swarm testing: random small worlds under random fault plans, for as long as one likes; what breaks is shrunk and kept.
+
+    seed, number ──→ scenario, size, options, faults (all over before the network is left to settle) ──→ run under its checks
+                          └── broken? ── the plan shrunk by delta debugging ──→ a tape that runs again, exactly
+
+Each world leaves out some kinds of faults and repeats others, so that rare combinations come up (Groce et al., Swarm Testing,
+ISSTA 2012). World number k of a seed is the same whatever ran before it: what a hunt finds is found again by `--world k`.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from random import Random
+from typing import Final, NamedTuple
+
+from netsim.catalogue import MINUTE
+from netsim.engine import replay
+from netsim.engine.checks import Broken
+from netsim.engine.fault_types import (
+    Crash,
+    Cut,
+    DriftClock,
+    Fault,
+    Freeze,
+    MassRestart,
+    MissingDisk,
+    RottenDisk,
+    Slow,
+    StepClock,
+)
+from netsim.engine.faults import Plan, complaints
+from netsim.engine.replay import Build, Recipe
+from netsim.engine.seeds import derive
+from netsim.scenarios import named, recipe
+
+SHRINK_RUNS: Final = 40
+VACUOUS: Final = frozenset({"FaultsTook", "LinksTook", "LiesTold", "AttackTook", "Filled"})
+"""Checks that say that a run proves little, since what was to happen in it did not, or how many slots have a block, which faults lower."""
+FAULTS_MAX: Final = 12
+HOUR_MS: Final = 60 * MINUTE
+LIVES: Final = ("crash", "freeze", "step", "drift", "slow", "cut", "mass")
+DISKS: Final = (*LIVES, "disk", "rot")
+AGREEING: Final = (HOUR_MS, 4 * HOUR_MS)
+
+
+class Ground(NamedTuple):
+    """A scenario that is hunted in: how large its worlds are, and what in its options is drawn."""
+
+    scenario: str
+    nodes: tuple[int, int]
+    minutes: int
+    options: tuple[tuple[str, tuple[int, int]], ...] = ()
+    faults: tuple[str, ...] = LIVES
+    longest_ms: int = 4 * MINUTE
+    """Of a fault."""
+    quiet_ms: tuple[int, int] = (3 * MINUTE, 18 * MINUTE)
+    """Without faults: after the last has joined, and before the end."""
+    torn: tuple[str, ...] = ("", "lost", "half")
+    """What can become of a last write: the machine answers for its rows, but the consensus's journal is the store's to keep whole."""
+
+
+GROUNDS: Final = (
+    Ground("bootstrap", (4, 14), 32, (("messages", (1, 40)), ("look_ups", (0, 0)), ("join_s", (1, 60)))),
+    Ground("lossy", (4, 12), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("loss", (0, 200)), ("doubled", (0, 200)), ("overtaken", (0, 300)))),
+    Ground("replay", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
+    Ground("spam", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
+    Ground("agree-steady", (3, 9), 10 * 60, quiet_ms=AGREEING, torn=("",)),
+    Ground("agree-equivocate", (5, 9), 10 * 60, (("crooked", (10, 30)),), ()),
+    Ground("agree-partition", (4, 9), 12 * 60, (("share", (26, 45)), ("times", (1, 4))), quiet_ms=AGREEING, torn=("",)),
+    Ground("gossip-cold-boot", (12, 20), 4, (("sybils", (20, 200)), ("rate", (20, 60)), ("links", (1, 20))), ()),
+    Ground(
+        "durability", (14, 24), 12 * 24 * 60,
+        (("chunks", (4, 12)), ("departures", (5, 40)), ("liars", (0, 0)), ("away", (0, 10)), ("disks", (0, 50)), ("rot", (0, 2_000))),
+        DISKS, 8 * HOUR_MS, (26 * HOUR_MS, 72 * HOUR_MS), ("",),  # once all is placed, and with the time that a repair may take left
+    ),
+)  # fmt: skip
+
+
+class Prey(NamedTuple):
+    """What one world showed."""
+
+    world: int
+    recipe: Recipe
+    broken: Broken | None
+    digest: str
+
+    @property
+    def is_found(self) -> bool:
+        """Whether an invariant of the protocol broke."""
+        return self.broken is not None and self.broken.check not in VACUOUS
+
+
+def drawn(seed: int, number: int) -> Recipe:
+    """World number k of a hunt: scenario, size, options and faults."""
+    rng = derive(seed, "hunt", number)
+    ground = rng.choice(GROUNDS)
+    nodes = rng.randint(*ground.nodes)
+    options = {name: str(rng.randint(*span)) for name, span in ground.options}
+    plain = recipe(named(ground.scenario), nodes, rng.randrange(1 << 32), ground.minutes, options, Plan())
+    if not ground.faults:
+        return plain
+    joined, (before, after) = 1_000 * int(dict(plain.options).get("join_s", 0)), ground.quiet_ms
+    faults = _faults(rng, ground, nodes, joined + before, plain.duration_ms - after)
+    plan = Plan((*plain.plan.faults, *faults))
+    while complaints(plan, nodes):  # what contradicts itself is drawn again, fault by fault
+        faults = faults[:-1]
+        plan = Plan((*plain.plan.faults, *faults))
+    return Recipe(plain.scenario, plain.seed, nodes, plain.duration_ms, plain.options, plan)
+
+
+def _faults(rng: Random, ground: Ground, nodes: int, first: int, last: int) -> tuple[Fault, ...]:
+    """Some faults of some kinds; all of them are over at the end of the window, but for what a disk has lost."""
+    kinds = rng.sample(ground.faults, rng.randint(1, 4))
+    made: list[Fault] = []
+    for turn in range(rng.randint(0, FAULTS_MAX)):
+        at = rng.randrange(first, max(first + 1, last))
+        room = max(1_000, last - at)
+        span = rng.randint(500, max(501, min(room, ground.longest_ms)))
+        node = rng.randrange(nodes)
+        match rng.choice(kinds):
+            case "crash":
+                made.append(Crash(node, at, span, rng.choice(ground.torn)))
+            case "freeze":
+                made.append(Freeze(node, at, min(span, 60_000)))
+            case "step":
+                made.append(StepClock(node, at, rng.choice((-1, 1)) * rng.randint(1, 4_000)))
+            case "drift":
+                made.append(DriftClock(node, at, rng.randint(-100, 100)))
+            case "slow":
+                made.append(Slow((node,), at, rng.randint(100, 5_000), span))
+            case "disk":
+                made.append(MissingDisk(node, at, rng.choice((0, span))))
+            case "rot":
+                made.append(RottenDisk(node, at, rng.randint(100, 1_000)))
+            case "mass":
+                made.append(MassRestart(at, rng.randint(100, 600), span, rng.randint(0, 10_000)))
+            case _:
+                side = tuple(sorted(rng.sample(range(nodes), rng.randint(1, nodes - 1))))
+                rest = tuple(one for one in range(nodes) if one not in side)
+                made.append(Cut(f"cut {turn}", at, side, rest, span))
+    return tuple(sorted(made, key=lambda fault: fault.at))
+
+
+def hunt(
+    seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, tell: Callable[[Prey], None]
+) -> list[Prey]:
+    """Try worlds one after the other, those named or as many as fit into the time; what broke."""
+    until, found, number = time.monotonic() + 60 * minutes, list[Prey](), 0
+    while (number < len(worlds)) if worlds is not None else time.monotonic() < until:
+        which = number if worlds is None else worlds[number]
+        what = drawn(seed, which)
+        world, broken = replay.perform(what, build)
+        prey = Prey(which, what, broken, world.digest())
+        tell(prey)
+        if prey.is_found:
+            found.append(prey)
+        number += 1
+    return found
+
+
+def kept(prey: Prey, build: Build, folder: Path) -> tuple[Path, int, int]:
+    """The tape of what broke, its plan shrunk: its file, how many faults are left, and of how many."""
+    what = prey.recipe
+    assert prey.broken is not None, "what did not break is no prey"
+    made, _ = replay.smallest(what, build, prey.broken, prey.digest, SHRINK_RUNS)
+    path = folder / f"hunt-{what.scenario}-{prey.world}.tape"
+    replay.write(path, made)
+    return path, len(made.recipe.plan.faults), len(what.plan.faults)

@@ -1,0 +1,126 @@
+"""A siege as numbers and lines: what was lost, how late it came, and who sat in the meshes; beside what was published."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from netsim.peers.figures import siege_figures
+from netsim.peers.gossip_attacks import BYTES, THIN, MeshesSeen, SiegeStage
+from netsim.results.chart import Figure
+from netsim.results.lines import lines_of
+from netsim.results.run import Run, outcome, told
+
+
+class PublishedOutcome(NamedTuple):
+    """What others report of gossipsub v1.1 with its scores: deliveries lost, and when the last came; None where none is known."""
+
+    lost: str
+    p99_ms: int | None = None
+    most_ms: int | None = None
+    recovered: str = "not stated"
+
+
+PUBLISHED: Final[Mapping[str, PublishedOutcome]] = {
+    "gossip-eclipse-net": PublishedOutcome("none", 141, 178, "Sybils are kept out from the onset"),
+    "gossip-cold-boot": PublishedOutcome("none", 205, 1_200, "within about 1.5 min"),
+    "gossip-covert-flash": PublishedOutcome("none", 197, 1_000, "within 2 min of the turn"),
+}
+"""By way of reading notes and the authors' own article of 2020-10-06: the report's text could not be read here."""
+GENERAL: Final = PublishedOutcome("none")
+
+
+def result(stage: SiegeStage, run: Run) -> dict[str, Any]:
+    """The numbers of a run, as JSON has them."""
+    world, ledger, began_s = stage.world, stage.measures, _began_s(stage)
+    under = [one for one in ledger.watched if one.at_s >= began_s]
+    return {
+        **told(run, world, ledger.begun, stage.broken),
+        "sybils": len(ledger.sybils),
+        "messages": len(ledger.sent),
+        "copies": round(_received(stage) / max(1, ledger.wanted - ledger.lost) / BYTES, 3),
+        "deliveries_wanted": ledger.wanted,
+        "deliveries_lost": ledger.lost,
+        "delivery_ms": _spread(ledger.latencies),
+        "victim_delivery_ms": _spread(ledger.of_victim),
+        "sybil_places_most": max((round(_share(one), 4) for one in under), default=0),
+        "sybil_places_end": round(_share(under[-1]), 4) if under else 0,
+        "thin_meshes_most": max((one.thin for one in under), default=0),
+        "thin_meshes_end": under[-1].thin if under else 0,
+        "delivery_ms_end": _spread(ledger.late[max(ledger.late)] if ledger.late else ()),
+        "recovered_s": ledger.recovered_s(began_s),
+        "graylisted": sum(count for kind, count in world.facts.items() if kind.__name__ == "Graylisted"),
+        "network": dict(sorted(world.counts.items())),
+        "command": run.command,
+    }
+
+
+def _began_s(stage: SiegeStage) -> float:
+    return (stage.attack.joins_ms + stage.attack.turns_ms) / 1000
+
+
+def _received(stage: SiegeStage) -> int:
+    """Bytes that came to honest nodes."""
+    return sum(stage.world.by_id[node].bytes_in for node in stage.measures.honest)
+
+
+def _spread(latencies: Sequence[int]) -> dict[str, int | None]:
+    ranked = sorted(latencies)
+    if not ranked:
+        return {"p50": None, "p99": None, "max": None}
+    return {"p50": ranked[len(ranked) // 2], "p99": ranked[99 * len(ranked) // 100], "max": ranked[-1]}
+
+
+def _share(one: MeshesSeen) -> float:
+    return one.sybils / one.places if one.places else 0.0
+
+
+def tables(stage: SiegeStage) -> dict[str, list[dict[str, Any]]]:
+    """The rows of each CSV file."""
+    return {"meshes.csv": [one._asdict() for one in stage.measures.watched]}
+
+
+def figures(stage: SiegeStage) -> Sequence[Figure]:
+    """What is drawn."""
+    return siege_figures(stage.measures, _began_s(stage), _spread(stage.measures.latencies))
+
+
+def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
+    """The text of report.md."""
+    drawn = [f"![{name}]({name}.svg)" for name in figures]
+    text = ["# " + numbers["scenario"], *lines_of(say(numbers)), *drawn, f"    {numbers['command']}"]
+    return "\n\n".join(text) + "\n"
+
+
+def say(numbers: Mapping[str, Any]) -> list[str]:
+    """The run in a few lines, the published figures beside it."""
+    told = PUBLISHED.get(numbers["scenario"], GENERAL)
+    late, victim = numbers["delivery_ms"], numbers["victim_delivery_ms"]
+    back = numbers["recovered_s"]
+    lines = [
+        f"{numbers['scenario']}: {numbers['nodes']} honest nodes, {numbers['sybils']} Sybils, seed {numbers['seed']}: {outcome(numbers)}",
+        f"{numbers['deliveries_lost']:,} of {numbers['deliveries_wanted']:,} deliveries of {numbers['messages']} messages never came (published: {told.lost})",
+        f"they came after {late['p50']} ms (p50), {late['p99']} ms (p99), {late['max']} ms (last){_published(told)}",
+    ]
+    if victim["p50"] is not None:
+        lines.append(
+            f"the first publisher's after {victim['p50']} ms (p50), {victim['p99']} ms (p99), {victim['max']} ms (last)"
+        )
+    if numbers["sybils"]:
+        lines.append(
+            f"Sybils held {100 * numbers['sybil_places_most']:.0f} % of the places of honest meshes at the most, "
+            f"{100 * numbers['sybil_places_end']:.0f} % at the end; of {numbers['nodes']} meshes {numbers['thin_meshes_most']} "
+            f"had fewer than {THIN} honest places at the most, {numbers['thin_meshes_end']} at the end"
+        )
+        healed = "meshes did not recover" if back is None else f"meshes had recovered after {back:g} s"
+        late = numbers["delivery_ms_end"]
+        lines.append(
+            f"{healed} (published: {told.recovered}); the last half minute came after {late['p50']} ms (p50), {late['p99']} ms (p99)"
+        )
+    lines.append(f"{numbers['copies']:g} times its bytes came to a node for each message that came")
+    lines.append(f"{numbers['events']:,} events in {numbers['wall_s']} s")
+    return lines
+
+
+def _published(told: PublishedOutcome) -> str:
+    if told.p99_ms is None:
+        return "; published: not known"
+    return f"; published: {told.p99_ms} ms (p99), {told.most_ms:,} ms (last)"

@@ -1,0 +1,84 @@
+"""Two runs, or two sets of seeds, side by side as a page: what was run differently, the figures that decide, charts on the same axes."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from netsim.catalogue import SCENARIOS
+from netsim.results.chart import Figure, read, svg
+from netsim.results.comparison import InvalidResultError, leaves, spell
+from netsim.results.lines import SaidTable
+from netsim.results.page import NAME, answer, document, drawn, figured, folded, listed, tabled, text
+from netsim.scenario_kinds import KINDS
+
+
+def page(
+    sides: Sequence[Mapping[str, Any]], figures: Sequence[Sequence[Figure]], said: Sequence[str], all_of: SaidTable
+) -> str:
+    """The page of both sides, with what the terminal says of them and the table of all figures."""
+    names = [_named(side) for side in sides]
+    title = f"{' and '.join(dict.fromkeys(side['scenario'] for side in sides))}, side by side"
+    heads = [
+        f'<div><h2>{letter}: {text(name)}</h2><p class="answer{"" if side.get("ok", True) else " broke"}">{text(answer(side) if "broken" in side else "How it ended is not told.")}</p></div>'
+        for letter, name, side in zip("AB", names, sides, strict=True)
+    ]
+    a, b = figures
+    pairs = []
+    for figure in a:
+        if other := [one for one in b if one.name == figure.name]:
+            pairs += drawn([figure], other, "A: ") + drawn(other, [figure], "B: ")
+    return document(
+        title,
+        [
+            f"<h1>{text(title)}</h1>",
+            f'<div class="figures">{"".join(heads)}</div>',
+            listed("Compared", said),
+            "<h2>What decides</h2>" + _deciding(sides),
+            *([f"<h2>What it shows</h2>{figured(pairs)}"] if pairs else []),
+            folded("All numbers", tabled(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
+        ],
+    )
+
+
+def write(
+    folder: Path, runs: Sequence[Path], sides: Sequence[Mapping[str, Any]], said: Sequence[str], all_of: SaidTable
+) -> Path:
+    """Write the page of two runs, named by their folders or results, into a folder of its own; raises OSError, NoResult."""
+    folder.mkdir(parents=True, exist_ok=True)
+    path = folder / NAME
+    figures = [_figures(run if run.is_dir() else run.parent) for run in runs]
+    path.write_text(page(sides, figures, said, all_of))
+    return path
+
+
+def _figures(folder: Path) -> list[Figure]:
+    """The figures of a run that somebody may have changed since."""
+    try:
+        found = read(folder)
+        for figure in found:
+            svg(figure).encode()
+    except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as error:
+        raise InvalidResultError(
+            f"a figure in {folder} is damaged: run it again with --out, or remove its *.svg"
+        ) from error
+    return found
+
+
+def _named(side: Mapping[str, Any]) -> str:
+    seeds = f"seeds {side['seeds'][0]} to {side['seeds'][-1]}" if "runs" in side else f"seed {side['seed']}"
+    return f"{side['scenario']}, {side['nodes']} nodes, {seeds}"
+
+
+def _deciding(sides: Sequence[Mapping[str, Any]]) -> str:
+    """The figures that decide runs of this kind, of both sides."""
+    known = [
+        {name: one["mean"] for name, one in side["figures"].items()} if "runs" in side else dict(leaves(side))
+        for side in sides
+    ]
+    kinds = [KINDS[SCENARIOS[side["scenario"]].kind] for side in sides if side["scenario"] in SCENARIOS]
+    rows = [
+        (f"{name}, {meaning}", *(spell(one.get(name)) for one in known))
+        for name, meaning in (kinds[0].decides if kinds else {}).items()
+        if any(name in one for one in known)
+    ]
+    return tabled(("figure", "A", "B"), rows, 1)

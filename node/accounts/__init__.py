@@ -1,0 +1,1 @@
+"""Coins of a node: balances, transfers, sweeps and earnings."""

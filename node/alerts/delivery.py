@@ -1,0 +1,77 @@
+"""Alerts on their way: each goes to every channel of its owner until that has taken it, and a channel that fails is tried later and later."""
+
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from consensus.ids import Millis
+from node.alerts import forget_old, keep, kept
+from node.alerts.channels import AlertChannel
+from node.config import Home
+from node.exits import CommandError
+from node.log import EventLog
+
+LOOK_S: Final = 5.0
+AT_ONCE_MAX: Final = 100
+PAUSE_S: Final = 15.0
+PAUSE_MOST_S: Final = 6 * 3600.0
+
+
+class AlertSending:
+    """Sends what waits in a home, for as long as it runs."""
+
+    def __init__(
+        self,
+        home: Home,
+        node: str,
+        channels: Mapping[str, AlertChannel],
+        log: EventLog,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._home, self._node, self._channels, self._log, self._now = home, node, channels, log, now
+        self._pauses, self._next = dict[str, float](), dict[str, float]()
+        self._sent = set[tuple[Path, str]]()
+        """What a channel has, and the disk perhaps not: a full one is no reason to send it again."""
+
+    async def run(self) -> None:
+        """Look now and then, until cancelled."""
+        while True:
+            await trio.to_thread.run_sync(self.look, abandon_on_cancel=True)
+            await trio.sleep(LOOK_S)
+
+    def look(self) -> None:
+        """Send what waits, by the channels whose pause is over; blocking."""
+        if self._channels and all(self._next.get(name, 0) > self._now() for name in self._channels):
+            return  # reading a thousand waiting alerts every few seconds would keep an idle node busy
+        waiting = kept(self._home, "json")
+        for name, channel in self._channels.items():
+            lacking = [one for one in waiting if name not in one.taken and (one.file, name) not in self._sent]
+            if not lacking or self._next.get(name, 0) > self._now():
+                continue
+            part = lacking[:AT_ONCE_MAX]
+            try:
+                channel.send([one.alert for one in part], self._node)
+            except CommandError as error:
+                pause = self._pauses[name] = min(2 * self._pauses.get(name, PAUSE_S / 2), PAUSE_MOST_S)
+                self._next[name] = self._now() + pause
+                self._log.warning(
+                    "alerts.wait", channel=name, count=len(lacking), reason=str(error), again_s=int(pause)
+                )
+            else:
+                self._pauses.pop(name, None)
+                self._sent |= {(one.file, name) for one in part}
+        now = Millis(time.time_ns() // 1_000_000)
+        for one in waiting:
+            taken = (*one.taken, *[name for name in self._channels if (one.file, name) in self._sent])
+            is_told = self._channels.keys() <= set(taken)
+            if is_told or taken != one.taken:
+                with suppress(OSError):
+                    keep(replace(one, taken=taken, told=now if is_told else Millis(0)))
+                    self._sent -= {(one.file, name) for name in taken}
+        with suppress(OSError):
+            forget_old(kept(self._home) if waiting else ())

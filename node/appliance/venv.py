@@ -1,0 +1,117 @@
+"""A Python environment made of wheels alone: by unpacking, without pip and without network, also for another architecture.
+
+    FOLDER/pyvenv.cfg  bin/python → the machine's Python  bin/PROGRAM  lib/pythonX.Y/site-packages/
+
+Source: the binary distribution format (PEP 427), entry points and pyvenv.cfg (PEP 405).
+"""
+
+import configparser
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path, PurePosixPath
+from typing import Final
+from zipfile import BadZipFile, ZipFile, ZipInfo
+from zlib import crc32
+
+from node.exits import UsageError
+
+_SHEBANG_BYTES_MAX: Final = 127
+
+
+def make_environment(
+    folder: Path, at: Path, python: Path, minor: str, wheels: Iterable[Path], before: Path | None = None
+) -> None:
+    """Fill a new folder, which will be used at another place, for a Python as "3.11"; raises Usage, OSError.
+
+    What is the same in an environment from `before` is linked to, and not written again: the disk may be an SD card.
+    """
+    interpreter = at / "bin" / "python"
+    if " " in str(at) or len(f"#!{interpreter} -P".encode()) > _SHEBANG_BYTES_MAX:
+        raise UsageError(f"{at} cannot hold programs: take a folder with a short name and without blanks")
+    packages, programs = folder / "lib" / f"python{minor}" / "site-packages", folder / "bin"
+    packages.mkdir(parents=True)
+    programs.mkdir()
+    (programs / "python").symlink_to(python)
+    (folder / "pyvenv.cfg").write_text(f"home = {python.parent}\ninclude-system-site-packages = false\n")
+    for wheel in wheels:
+        _unpack(wheel, packages, None if before is None else before / packages.relative_to(folder))
+    for name, module, function in _programs(packages):
+        file = programs / name
+        file.write_text(
+            f"#!{interpreter} -P\nimport sys\n\nfrom {module} import {function}\n\nsys.exit({function}())\n"
+        )
+        file.chmod(0o755)
+
+
+def take_compiled(ours: Path, made: Path) -> None:
+    """Spare the compiler what is compiled here already: most packages are the same in the next version."""
+    for source in made.rglob("*.py"):
+        if source.stat().st_nlink > 1:
+            continue  # an older version has it as well, with what was compiled of it
+        known = ours / source.relative_to(made)
+        compiled = known.parent / "__pycache__" / f"{known.stem}.{sys.implementation.cache_tag}.pyc"
+        if compiled.exists() and known.read_bytes() == source.read_bytes():
+            cache = source.parent / "__pycache__"
+            cache.mkdir(exist_ok=True)
+            shutil.copyfile(compiled, cache / compiled.name)
+            shutil.copystat(known, source)  # by which Python knows whether it is that of this source
+
+
+def compile_below(folder: Path, made: Path, at: Path, python: Path | str = sys.executable, *options: str) -> None:
+    """Compile a folder of what was made here and will be used at another place: nothing can be written there, and each start would do it.
+
+    The Python is isolated, since a setting of the shell's may have it write elsewhere.
+    """
+    command = [python, "-I", "-m", "compileall", "-q", "-j0", *options, "-s", made, "-p", at, folder]
+    subprocess.run(command, check=False, capture_output=True)
+
+
+def _linked(known: Path, item: ZipInfo, target: Path) -> bool:
+    """Whether a file is in an older version as well, by its size and CRC-32, and could be linked to with what is compiled of it."""
+    try:
+        if known.stat().st_size != item.file_size or crc32(known.read_bytes()) != item.CRC:
+            return False
+        os.link(known, target)
+    except OSError:
+        return False
+    compiled = Path("__pycache__", f"{known.stem}.{sys.implementation.cache_tag}.pyc")
+    if known.suffix == ".py" and (known.parent / compiled).exists():
+        (target.parent / compiled).parent.mkdir(exist_ok=True)
+        os.link(known.parent / compiled, target.parent / compiled)
+    return True
+
+
+def _unpack(wheel: Path, packages: Path, before: Path | None) -> None:
+    """What a wheel has for the folder of packages; its manual pages and headers stay out."""
+    try:
+        with ZipFile(wheel) as archive:
+            for item in archive.infolist():
+                place = PurePosixPath(item.filename)
+                if place.parts[0].endswith(".data"):
+                    if place.parts[1] not in {"purelib", "platlib"}:
+                        continue
+                    place = PurePosixPath(*place.parts[2:])
+                if ".." in place.parts or place.is_absolute() or item.is_dir():
+                    continue
+                target = packages / place
+                target.parent.mkdir(parents=True, exist_ok=True)
+                if before is not None and _linked(before / place, item, target):
+                    continue
+                with archive.open(item) as source, target.open("wb") as out:
+                    shutil.copyfileobj(source, out)
+    except (BadZipFile, EOFError, NotImplementedError, IndexError) as error:
+        raise UsageError(f"{wheel.name} is no wheel: {error}") from error
+
+
+def _programs(packages: Path) -> Iterator[tuple[str, str, str]]:
+    """The programs of our own wheel: name, module, function."""
+    for file in packages.glob("lucid_node-*.dist-info/entry_points.txt"):
+        found = configparser.ConfigParser(delimiters=("=",))
+        found.read_string(file.read_text())
+        for name, place in found["console_scripts"].items():
+            if entry := re.fullmatch(r"([\w.]+)\s*:\s*(\w+)", place):
+                yield name, entry[1], entry[2]

@@ -1,0 +1,292 @@
+"""A backup run: identify and lock the destination, upload what it lacks, write the snapshot, then prune.
+
+That order makes an interruption harmless: a snapshot that can be listed is complete, and nothing that it refers to is removed.
+"""
+
+import fcntl
+import os
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from consensus.ids import Millis
+from consensus.records import pack
+from node.backup.cache import KnownCopies
+from node.backup.contents import Pieces, records, write_files
+from node.backup.destination import DestinationKey, identify
+from node.backup.digests import DigestTable
+from node.backup.inventory import Coverage, SessionInventory
+from node.backup.last_run import account_of, keep_account
+from node.backup.listing import cache_chunks, cached_chunks, digest_of, list_chunks
+from node.backup.locks import DestinationLocks, LockedError
+from node.backup.prune import Pruner, compare_all
+from node.backup.recordings import RecordingBackup
+from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError, staying
+from node.backup.snapshots import SnapshotCatalog, StoredSnapshot
+from node.backup.upload import PieceUploader
+from node.backup.vaults import store_vault
+from node.backup.workers import Told
+from node.config import Home
+from node.console import counted
+from node.exits import CommandError, UnavailableError, reason
+from node.objectstore.backends import BackupPlace, DeleteRefusedError, FolderPlace, ObjectNotFoundError
+from node.sessions.read_home import is_outdated, reading
+from node.settings import Config
+from node.store.integrity import MEND
+from node.store.reading import Reader, has_store
+from node.wallet.vault import Secrets
+
+DAMAGED: Final = "damaged"
+"""The note that lists the objects to upload again."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupWish:
+    """What a backup shall hold, and how many copies of a day, a week, a month stay."""
+
+    chunks: bool = False
+    chain: bool = False
+    days: int = 7
+    weeks: int = 4
+    months: int = 12
+    append_only: bool = False
+    """Whether to delete nothing at the destination."""
+    init: bool = False
+    """Whether to start over at a destination that has lost this home's backups."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupMade:
+    """What a backup came to."""
+
+    copy: HomeCopy
+    name: str
+    sent: int
+    """Bytes that the place lacked."""
+    left_out: int
+    """Bytes of sealed chunks on this disk that are not among them."""
+    removed: int
+    """Objects that were removed there."""
+    faults: tuple[str, ...]
+    """What the copy lacks though it should have it, a sentence each."""
+    warnings: tuple[str, ...]
+    """What you should know although the snapshot is complete."""
+
+
+class BackupRunningError(UnavailableError):
+    """Another backup of this home is running; that one records its own result."""
+
+
+@contextmanager
+def alone(home: Home) -> Iterator[None]:
+    """One run at a time; raises Unavailable while there is another."""
+    with suppress(OSError):
+        home.backups.mkdir(mode=0o700, exist_ok=True)
+    lock = os.open(home.version, os.O_RDONLY | os.O_CLOEXEC)  # which is there on a disk that takes no new file, too
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+    except BlockingIOError:
+        raise BackupRunningError(f"another backup of {home.path} runs: wait for its end") from None
+    finally:
+        os.close(lock)
+
+
+def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
+    """Make a copy of a home, also beside a running node; raises Unavailable, Usage, Refuted, OSError."""
+    known = KnownCopies(home, place)
+    locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=wish.append_only)
+    with alone(home), ExitStack() as stack:
+        # `reading` refuses a home whose store is gone while its redo log can still restore it.
+        reader = stack.enter_context(reading(home)) if has_store(home.store) or home.redo.exists() else None
+        warnings = identify(home, secrets, place, known, init=wish.init)
+        stack.enter_context(locks.writing())
+        made = _BackupRun(home, SnapshotCatalog(place, CopySeries.all_of(secrets), known), known, locks, wish).run(
+            reader, stack, tell
+        )
+    return replace(made, warnings=(*warnings, *made.warnings))
+
+
+class _BackupRun:
+    """One backup, under the destination's write lock."""
+
+    def __init__(
+        self, home: Home, catalog: SnapshotCatalog, known: KnownCopies, locks: DestinationLocks, wish: BackupWish
+    ) -> None:
+        self._home, self._catalog, self._known, self._locks, self._wish = home, catalog, known, locks, wish
+        self._place, self._series = catalog.place, catalog.series[0]
+        self._at = Millis(time.time_ns() // 1_000_000)
+        self._faults, self._warnings = list[str](), list[str]()
+        self._retired = set(known.note("retired"))
+        """Former series of which nothing is left, and which are not listed again."""
+
+    def run(self, reader: Reader | None, stack: ExitStack, tell: Told) -> BackupMade:
+        home, series, place, catalog = self._home, self._series, self._place, self._catalog
+        listed, chunks = cached_chunks(series, place, self._known, catalog.names(), self._at)
+        pieces = series.objects(place, "pieces")
+        damaged = self._recheck_damaged(pieces, chunks)
+        formers = [one for one in catalog.series[1:] if one.name not in self._retired or catalog.names(one)]
+        stored = {series: chunks} | {former: list_chunks(former, place) for former in formers}
+        uploader = PieceUploader(home, series, place, pieces, stack)
+        inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
+        sent = self._upload(uploader, recordings, tell)
+        has_vault = store_vault(series, place, home.vault.read_bytes())
+        copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
+        name = self._write_snapshot(copy, formers)
+        pruner = Pruner(catalog, Coverage(place, inventory, series, copy, inventory_pieces), self._locks)
+        self._prune(pruner, name, uploader.stored, recordings, has_vault=has_vault)
+        for object_name in pruner.damaged:
+            chunks.discard(digest_of(object_name))
+            self._faults.append(f"{object_name} cannot be read back from {place.title}: run the backup again")
+        still = [one for one in damaged if one not in uploader.uploaded and digest_of(one) not in chunks]
+        self._known.keep_note(DAMAGED, sorted({*still, *pruner.damaged}))
+        self._known.forget_others(catalog.readable)
+        cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
+        left_out = 0 if self._wish.chunks else recordings.pending_bytes
+        faults, warnings = (*self._faults, *recordings.faults.messages()), (*self._warnings, *pruner.warnings)
+        return BackupMade(copy, name, sent, left_out, pruner.removed, faults, warnings)
+
+    def _recheck_damaged(self, pieces: dict[str, int], chunks: DigestTable) -> list[str]:
+        """Read the objects that a drill reported, and drop those that are still damaged from the listings. Return those."""
+        damaged = []
+        for name in self._known.note(DAMAGED):
+            if not name.startswith(f"{self._series.name}/"):
+                continue
+            with suppress(ObjectNotFoundError, ObjectChangedError):
+                if self._wish.chunks or not name.startswith(self._series.folder("chunks")):
+                    self._series.get(self._place, name)
+                    continue
+            if name in self._catalog.readable:  # from the cache
+                self._series.put(self._place, name, pack(self._catalog.readable[name].copy))
+            elif name in pieces:
+                damaged.append(name)
+                del pieces[name]
+            elif name.startswith(self._series.folder("chunks")) and digest_of(name) in chunks:
+                damaged.append(name)
+                chunks.discard(digest_of(name))
+        return damaged
+
+    def _collect(
+        self, reader: Reader | None, uploader: PieceUploader, stored: dict[CopySeries, DigestTable]
+    ) -> tuple[SessionInventory, RecordingBackup, int]:
+        """Cut the home into pieces and survey its recordings. The last result is the number of the inventory's pieces."""
+        home, wish, pieces, inventory = self._home, self._wish, Pieces(uploader.add), SessionInventory()
+        # Journals before the records: a chunk is then in one of them, or in both.
+        self._faults += write_files(home, pieces, (self._place.title, home.config().store_chunks_to))
+        if reader is not None:
+            if is_outdated(home, reader):
+                self._faults.append(f"the newest records, because {home.store} is older than its redo log: {MEND}")
+            for key, value in records(reader, chain=wish.chain):
+                inventory.observe(key, value)
+                pieces.add(key, value)
+            pieces.end()
+        recordings = RecordingBackup(home, reader, self._place, stored)
+        recordings.survey(inventory.sessions, wanted=wish.chunks)
+        recordings.write_dossiers(pieces)
+        if wish.chunks:
+            self._faults += recordings.storage_faults()
+        if recordings.only_there:
+            count = counted(recordings.only_there, "chunk is", "chunks are")
+            self._warnings.append(f"{count} in the backup but missing from this home: `lucid-node scrub` shows which")
+        count_before = len(uploader.digests)
+        inventory.write(pieces, with_recordings=wish.chunks)
+        uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
+        return inventory, recordings, len(uploader.digests) - count_before
+
+    def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, tell: Told) -> int:
+        """Return how many bytes were stored."""
+        total = uploader.pending_bytes + (recordings.pending_bytes if self._wish.chunks else 0)
+        done = sent = 0
+        for size in uploader.upload():
+            tell(done := done + size, total)
+        for size, is_stored in recordings.upload() if self._wish.chunks else ():
+            sent += size if is_stored else 0
+            tell(done := done + size, total)
+        return sent + sum(uploader.uploaded.values())
+
+    def _write_snapshot(self, copy: HomeCopy, formers: list[CopySeries]) -> str:
+        series, place, catalog = self._series, self._place, self._catalog
+        previous = self._known.note("covered")[:1]
+        if previous and previous[0] not in catalog.names():
+            self._warnings.append(f"the last snapshot that this home wrote is gone from {place.title}")
+        for former in formers:
+            if catalog.names(former) and not place.names(former.rotated):
+                former.put(place, former.rotated, b"")
+        self._locks.confirm()
+        name = series.write(place, copy, "".join(catalog.names()[-1:]))
+        self._known.claim([name])
+        self._known.keep(name, copy)
+        catalog.readable[name] = StoredSnapshot(series, name, copy)
+        return name
+
+    def _prune(
+        self, pruner: Pruner, newest: str, pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
+    ) -> None:
+        """Compare the older snapshots with the new one, and remove what is provably not needed."""
+        covered, faults, warnings = compare_all(self._catalog, pruner.coverage, self._known.note("covered"))
+        self._known.keep_note("covered", [newest, *sorted(covered - {newest})])
+        self._faults += faults
+        self._warnings += warnings
+        try:
+            if not self._wish.append_only:
+                self._locks.confirm()
+                self._remove(pruner, covered, pieces, recordings, has_vault=has_vault)
+        except DeleteRefusedError as error:
+            self._warnings.append(
+                f"the snapshot is complete, but old data was kept: {error}. If that is intended, use --append-only or "
+                "set append_only = true under [backup]"
+            )
+        except LockedError as error:
+            self._warnings.append(f"old data stays at {self._place.title} until the next backup, because {error}")
+        if count := sum(1 for _ in recordings.of_deleted_sessions()):
+            self._warnings.append(
+                f"{counted(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup may delete"
+            )
+
+    def _remove(
+        self, pruner: Pruner, covered: set[str], pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
+    ) -> None:
+        catalog, series, wish, written = self._catalog, self._series, self._wish, self._known.written()
+        ours = {name: one.copy for name, one in catalog.readable.items() if name in written and one.series == series}
+        pruner.remove_deleted(recordings)
+        expired = ours.keys() - staying(ours, wish.days, wish.weeks, wish.months)
+        pruner.remove_snapshots(sorted(expired & covered))
+        pruner.sweep(series, pieces)
+        if isinstance(self._place, FolderPlace):
+            self._place.remove_leftovers(series.name)
+        for former in list(recordings.stored)[1:]:
+            names = {name for name in catalog.names(former) if name in catalog.readable}
+            self._retired.discard(former.name)
+            if names <= covered & written and pruner.retire(former, recordings, with_vault=has_vault):
+                self._retired.add(former.name)
+            elif names <= covered and not names <= written:
+                self._warnings.append(
+                    "the backup under a former master key was kept, because another machine wrote some of its snapshots: "
+                    "if that machine is gone, run `lucid-node backup forget --before now`"
+                )
+        self._known.keep_note("retired", sorted(self._retired))
+
+
+def wish_of(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupWish:
+    """What the settings want of backups, and somebody besides."""
+    what = (chunks or config.backup_chunks, chain or config.backup_chain)
+    kept = (config.backup_days, config.backup_weeks, config.backup_months)
+    return BackupWish(*what, *kept, append_only=config.backup_append_only)
+
+
+def accounted(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
+    """Back a home up, and keep for `status` and `doctor` how it went; raises as `back_up` does."""
+    account = replace(account_of(home), tried=Millis(time.time_ns() // 1_000_000))
+    try:
+        made = back_up(home, secrets, place, wish, tell)
+    except BackupRunningError:
+        raise
+    except (CommandError, OSError) as error:
+        why = reason(error) if isinstance(error, OSError) else str(error)
+        keep_account(home, replace(account, trouble=why[:2000]))
+        raise
+    at, trouble = made.copy.at, "; ".join(made.faults[:3])[:2000]
+    keep_account(home, replace(account, made=at, tried=at, place=place.title[:4096], trouble=trouble))
+    return made

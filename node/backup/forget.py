@@ -1,0 +1,81 @@
+"""`backup forget`: removes snapshots on their owner's order."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from consensus.ids import Millis
+from node.backup.cache import KnownCopies
+from node.backup.create import alone
+from node.backup.destination import DestinationKey, identify
+from node.backup.inventory import Coverage
+from node.backup.locks import DestinationLocks
+from node.backup.prune import Pruner
+from node.backup.repository import CopySeries, ObjectChangedError
+from node.backup.snapshots import SnapshotCatalog, no_snapshot, snapshot_id
+from node.config import Home
+from node.exits import UsageError
+from node.objectstore.backends import BackupPlace
+from node.wallet.vault import Secrets
+
+
+@dataclass(frozen=True, slots=True)
+class Forgotten:
+    """The result of `forget`."""
+
+    count: int
+    kept: tuple[str, ...]
+    """Why snapshots or records that were to be removed are still there."""
+
+
+def forget(
+    home: Home,
+    secrets: Secrets,
+    place: BackupPlace,
+    before: Millis | None,
+    ids: Collection[str] = (),
+    *,
+    force: bool = False,
+) -> Forgotten:
+    """Remove the snapshots with these IDs, and those from before a time except the newest.
+
+    A date alone removes no snapshot with sessions that the newest one lacks; that takes its ID, or `force`.
+    Raises Usage, Unavailable, and Changed if the newest snapshot is damaged.
+    """
+    known, series = KnownCopies(home, place), CopySeries.all_of(secrets)
+    locks = DestinationLocks(place, DestinationKey.of(secrets), known)
+    with alone(home):
+        if not any(one.copies(place) for one in series):
+            raise no_snapshot(SnapshotCatalog(place, series))
+        identify(home, secrets, place, known)
+        with locks.writing():
+            catalog = SnapshotCatalog(place, series)  # not from the cache: the snapshot that stays must be readable
+            named = {name for wanted in ids for name in catalog.named(wanted)}
+            remaining = [snapshot for name, snapshot in catalog.readable.items() if name not in named]
+            if not remaining:
+                raise UsageError(f"no intact snapshot would remain at {place.title}: run `lucid-node backup` first")
+            *older, newest = remaining
+            if missing := newest.pieces() - newest.series.objects(place, "pieces").keys():
+                raise ObjectChangedError(
+                    min(missing), place.title, "is missing, so nothing was removed: run `lucid-node backup` first"
+                )
+            pruner = Pruner(catalog, Coverage.load(place, newest.series, newest.copy), locks)
+            going, kept, before_count = set(named), list[str](), len(catalog.names())
+            for snapshot in (one for one in older if before is not None and one.copy.at < before):
+                # Earlier releases name a snapshot by the full second that follows it.
+                is_named = before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written()
+                if force or is_named or pruner.coverage.compare(snapshot.series, snapshot.copy).is_covered:
+                    going.add(snapshot.name)
+                else:
+                    kept.append(
+                        f"{snapshot.title} was kept, because it may have sessions that the newest one lacks: "
+                        f"--snapshot {snapshot_id(snapshot.name)} or --force gives them up"
+                    )
+            unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
+            affected = [one for one in series if force or catalog.names(one)]
+            locks.confirm()
+            pruner.remove_snapshots(sorted(going))
+            known.forget_others(catalog.readable)
+            for one in affected:
+                if not pruner.sweep(one, one.objects(place, "pieces"), force=force or one in unreadable):
+                    kept.append(pruner.warnings[-1])
+    return Forgotten(before_count - len(catalog.names()), tuple(kept))

@@ -1,0 +1,168 @@
+"""Every deletion of backed-up data, each with the proof that it requires. The caller holds the destination's write lock.
+
+Snapshots are deleted before their pieces, so an interrupted run leaves no snapshot that cannot be restored.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+
+from node.backup.inventory import Coverage
+from node.backup.locks import DestinationLocks
+from node.backup.recordings import RecordingBackup
+from node.backup.repository import CopySeries, ObjectChangedError
+from node.backup.snapshots import SnapshotCatalog, snapshot_id
+from node.backup.vaults import vault_names
+from node.backup.workers import as_finished
+from node.console import counted
+from node.objectstore.backends import ObjectNotFoundError
+from pipeline.proofs.manifest import Chunk
+
+
+class Pruner:
+    """Deletes from one destination. `coverage` compares with a snapshot that stays.
+
+    Its methods raise DeleteRefusedError, LockedError, LockLostError and Unavailable.
+    """
+
+    def __init__(self, catalog: SnapshotCatalog, coverage: Coverage, locks: DestinationLocks) -> None:
+        self._catalog, self._place, self.coverage, self._locks = catalog, catalog.place, coverage, locks
+        self._released = set[str]()
+        """The pieces of the snapshots that were removed."""
+        self.removed = 0
+        self.warnings = list[str]()
+        self.damaged = list[str]()
+        """Objects that failed a check, for the next backup to upload again."""
+
+    def _remove(self, names: Iterable[str]) -> None:
+        def remove(name: str) -> None:
+            self._locks.check_before_delete()
+            self._place.remove(name)
+
+        for _ in as_finished(remove, names):
+            self.removed += 1
+
+    def remove_snapshots(self, names: Iterable[str]) -> None:
+        """Remove snapshots that the caller has proved to be covered or unwanted."""
+        for name in list(names):
+            self._remove([name])
+            self._catalog.damaged.pop(name, None)
+            if (snapshot := self._catalog.readable.pop(name, None)) is not None:
+                self._released |= snapshot.pieces()
+
+    def sweep(self, series: CopySeries, pieces: Mapping[str, int], *, force: bool = False) -> bool:
+        """Remove the pieces that no snapshot refers to, and damaged snapshots. Return whether that was safe.
+
+        Pieces of unknown origin are read first, unless `force` is set. Most are leftovers of an interrupted run, but they may
+        belong to a snapshot that is damaged, or that a file synchroniser has not delivered yet.
+        """
+        unreferenced = self._catalog.unreferenced(series, pieces)
+        damaged = [name for name in self._catalog.names(series) if name in self._catalog.damaged]
+        unknown = [] if force else sorted(unreferenced - self._released)
+        if not all(self._is_redundant(series, name, pieces[name]) for name in unknown):
+            self.warnings.append(
+                f"{self._place.title} has records that no intact snapshot refers to and that may hold other sessions, so "
+                "they were kept: `lucid-node backup forget --force` removes them"
+            )
+            return False
+        if doubtful := [name for name in damaged if not self._is_damaged(series, name, self._catalog.damaged[name])]:
+            self.warnings.append(
+                f"snapshot {snapshot_id(doubtful[0])} at {self._place.title} could not be read, so no records were removed: "
+                f"if this persists, run `lucid-node backup forget --snapshot {snapshot_id(doubtful[0])}`"
+            )
+            return False
+        self.remove_snapshots(damaged)
+        self.warnings += [f"removed the damaged snapshot {snapshot_id(name)}" for name in damaged]
+        self._remove(sorted(unreferenced))
+        return True
+
+    def _is_redundant(self, series: CopySeries, piece: str, size: int) -> bool:
+        try:
+            return self.coverage.covers_piece(series, piece)
+        except ObjectChangedError:
+            return self._is_damaged(series, piece, size)
+
+    def _is_damaged(self, series: CopySeries, name: str, size: int) -> bool:
+        """Return whether the stored object itself is damaged, and not just the responses that carried it."""
+        with suppress(ObjectNotFoundError):
+            first = self._place.get(name)
+            try:
+                series.get(self._place, name)
+            except ObjectChangedError:
+                return len(first) == size and self._place.get(name) == first
+        return False
+
+    def remove_deleted(self, recordings: RecordingBackup) -> None:
+        """Remove the chunks of sessions that their owner has deleted."""
+        self._remove(series.chunk(file) for series, file in recordings.of_deleted_sessions())
+        for series, file in recordings.of_deleted_sessions():
+            recordings.stored[series].discard(series.chunk_id(file))
+
+    def retire(self, former: CopySeries, recordings: RecordingBackup, *, with_vault: bool) -> bool:
+        """Remove the backup under a former master key, whose readable snapshots the caller has proved to be covered.
+
+        Each of its chunks is first read back from the current series. Chunks that this home has no record of stay, since the
+        records may return. Return whether nothing of the series is left.
+        """
+        if not all(map(recordings.is_current, recordings.stored_under(former))):
+            self.warnings.append(
+                "the backup under a former master key was kept, because it has recordings that the current one lacks: "
+                "a complete `lucid-node backup --chunks` replaces it"
+            )
+            return False
+        failed = [name for name in as_finished(self._read_back, recordings.stored_under(former)) if name]
+        if failed:
+            self.damaged += failed
+            return False
+        pieces = former.objects(self._place, "pieces")
+        if not self.sweep(former, pieces):
+            return False
+        self.remove_snapshots(self._catalog.names(former))
+        self._remove(sorted(self._released & pieces.keys()))
+        before = self.removed
+        self._remove(former.chunk(chunk.file) for chunk in recordings.stored_under(former))
+        unknown = len(recordings.stored[former]) - (self.removed - before)
+        self._remove(
+            [*(vault_names(self._place, former.name) if with_vault else []), *self._place.names(former.rotated)]
+        )
+        if unknown:
+            self.warnings.append(
+                f"{counted(unknown, 'chunk')} without a record in this home stayed in {former.folder('chunks')} at "
+                f"{self._place.title}: delete that directory if you do not want those recordings"
+            )
+        return not unknown
+
+    def _read_back(self, chunk: Chunk) -> str | None:
+        """Return the name of a chunk's object in the current series if it cannot be read."""
+        series = self._catalog.series[0]
+        try:
+            series.get(self._place, series.chunk(chunk.file))
+        except (ObjectNotFoundError, ObjectChangedError):
+            return series.chunk(chunk.file)
+        return None
+
+
+def compare_all(
+    catalog: SnapshotCatalog, coverage: Coverage, proven: Collection[str]
+) -> tuple[set[str], list[str], list[str]]:
+    """Compare all snapshots with a new one. Return the names of those that it covers, faults and warnings.
+
+    `proven` is what the previous run returned, with that run's snapshot as the first name. Whatever covers that one covers all.
+    """
+    covered, faults, warnings = set[str](), list[str](), list[str]()
+    previous = next(iter(proven), "")
+    for name, snapshot in reversed(catalog.readable.items()):
+        if name in covered:
+            continue
+        result = coverage.compare(snapshot.series, snapshot.copy)
+        forget = f"`lucid-node backup forget --snapshot {snapshot_id(name)}`"
+        if result.is_covered:
+            covered |= {name, *(proven if name == previous else ())}
+        elif result.extra:
+            faults.append(
+                f"{counted(result.extra, 'session')} of {snapshot.title}, which this home has lost or another machine "
+                f"recorded. That snapshot was kept: `lucid-node backup restore DIR --snapshot {snapshot_id(name)}` "
+                f"restores it, and {forget} gives it up"
+            )
+        elif not result.is_readable:
+            warnings.append(f"{snapshot.title} is damaged and was kept: {forget} removes it")
+    return covered & catalog.readable.keys(), faults, warnings

@@ -1,0 +1,175 @@
+"""One home's copies at one place: what they are called there, how they are sealed, and which of them stay.
+
+    series key = RecordKey(identity's seed ‖ newest master key)     name of a piece = BLAKE3 keyed by the name key, of its content
+
+Whoever keeps the copies sees how many objects there are, how large and when they came. After `keys rotate` another series
+begins: who has the former keys reads nothing that comes later.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Annotated, ClassVar, Final, TypeVar
+
+from blake3 import blake3
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest, Millis
+from consensus.records import Most, Size, pack, unpack
+from node.exits import CheckFailedError, UnavailableError
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.wallet.vault import Secrets
+from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey, expand, extract
+
+_SALT: Final = b"lucid/backup"
+OVERHEAD: Final = RecordKey.OVERHEAD
+READ_ATTEMPTS: Final = 3
+"""An object counts as damaged only after this many bad reads, since a proxy or a cable can garble one."""
+_OBJECT: Final = re.compile(r"[0-9a-f]{32}/(?:copies/[0-9a-f]{16}|(?:pieces|chunks)/([0-9a-f]{2})/\1[0-9a-f]{62})")
+_Plain = TypeVar("_Plain")
+
+
+class ObjectChangedError(CheckFailedError):
+    """An object is not what was put there, or is gone."""
+
+    def __init__(self, name: str, place: str, what: str = "was changed or damaged") -> None:
+        super().__init__(f"{name} at {place} {what}")
+        self.name = name
+
+
+@dataclass(frozen=True, slots=True)
+class HomeCopy:
+    """What a home was at one moment."""
+
+    VERSION: ClassVar = 1
+    at: Millis
+    sessions: int
+    chunks: int
+    """Sealed chunks that were at the place by then."""
+    size: int
+    """Bytes of its records and files."""
+    pieces: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(1 << 20)]
+
+
+@dataclass(frozen=True, slots=True)
+class CopySeries:
+    """The copies of one home under one master key."""
+
+    name: str
+    key: RecordKey = field(repr=False)
+    name_key: bytes = field(repr=False)
+
+    @classmethod
+    def of(cls, secrets: Secrets, generation: int = -1) -> "CopySeries":
+        """That of a home, by a generation of its master keys: the newest, if none is named."""
+        secret = secrets.identity_seed + secrets.masters[generation]
+        names = expand(extract(_SALT, secret), b"lucid/backup names/v1", 48)
+        return cls(names[:16].hex(), RecordKey.derive(_SALT, secret, b"lucid/backup/v1"), names[16:])
+
+    @classmethod
+    def all_of(cls, secrets: Secrets) -> list["CopySeries"]:
+        """Return the series of every master key, the newest first."""
+        return [cls.of(secrets, generation) for generation in reversed(range(len(secrets.masters)))]
+
+    @property
+    def rotated(self) -> str:
+        """The object whose presence shows that the backups continue under a newer master key."""
+        return f"{self.name}/rotated"
+
+    @property
+    def vault(self) -> str:
+        """The object with the home's vault."""
+        return f"keys/{self.name}"
+
+    def folder(self, kind: str) -> str:
+        """The prefix of its `copies`, `pieces` or `chunks`."""
+        return f"{self.name}/{kind}/"
+
+    def piece(self, content: bytes) -> Digest:
+        """The name of a piece."""
+        return Digest(blake3(content, key=self.name_key).digest())
+
+    def object_of(self, piece: Digest) -> str:
+        """Where a piece lies."""
+        return f"{self.folder('pieces')}{piece.hex()[:2]}/{piece.hex()}"
+
+    def chunk_id(self, file: Digest) -> bytes:
+        """Return the digest that names the object of a sealed chunk."""
+        return blake3(b"chunk" + file, key=self.name_key).digest()
+
+    def chunk(self, file: Digest) -> str:
+        """Where a sealed chunk lies, by its file's BLAKE3."""
+        name = self.chunk_id(file).hex()
+        return f"{self.folder('chunks')}{name[:2]}/{name}"
+
+    def objects(self, place: BackupPlace, kind: str, shard: str = "") -> dict[str, int]:
+        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes them."""
+        found = place.names(self.folder(kind) + (f"{shard}/" if shard else ""))
+        return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
+
+    def put(self, place: BackupPlace, name: str, plain: bytes) -> int:
+        """Seal an object and have it there; its size."""
+        sealed = self.key.seal(plain, name.encode())
+        place.put(name, sealed)
+        return len(sealed)
+
+    def get(self, place: BackupPlace, name: str) -> bytes:
+        """An object's plain bytes; raises Absent, Changed, Unavailable."""
+        return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
+
+    def get_into(self, place: BackupPlace, name: str, room: memoryview) -> memoryview:
+        """As `get`, into the beginning of a buffer; one that does not fit was never put there."""
+
+        def decrypt(sealed: bytes) -> memoryview:
+            if len(sealed) > OVERHEAD + len(room):
+                raise ChunkAuthenticationError
+            return self.key.open_into(sealed, name.encode(), room)
+
+        return read_sealed(place, name, decrypt)
+
+    def copies(self, place: BackupPlace) -> list[str]:
+        """The names of the copies, the oldest first."""
+        return sorted(self.objects(place, "copies"))
+
+    def read(self, place: BackupPlace, name: str) -> HomeCopy:
+        """A copy by its name; raises Changed, Unavailable."""
+        try:
+            return unpack(HomeCopy, self.get(place, name))
+        except ObjectNotFoundError:
+            raise UnavailableError(f"the snapshot {name} was removed from {place.title} meanwhile: try again") from None
+        except MalformedError as error:
+            raise UnavailableError(
+                f"{name} was written by a newer lucid-node ({error}): update this program"
+            ) from error
+
+    def write(self, place: BackupPlace, copy: HomeCopy, last: str = "") -> str:
+        """Keep a copy all of whose pieces are there; its name, which comes behind that of the `last` one, whatever the clock said then."""
+        name = f"{self.folder('copies')}{max(copy.at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
+        self.put(place, name, pack(copy))
+        if self.read(place, name) != copy:  # older snapshots are deleted on the strength of this one
+            raise ObjectChangedError(name, place.title)
+        return name
+
+
+def read_sealed(place: BackupPlace, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:
+    """Fetch and decrypt an object, retrying if it fails authentication. Raises Absent, Changed, Unavailable."""
+    for _ in range(READ_ATTEMPTS):
+        sealed = place.get(name)
+        with suppress(ChunkAuthenticationError):
+            if len(sealed) >= OVERHEAD:
+                return decrypt(sealed)
+    raise ObjectChangedError(name, place.title)
+
+
+def staying(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
+    """The copies that stay: the newest of each of so many days, weeks and months that have one, and the newest of all."""
+    newest = sorted(copies, reverse=True)
+    kept = set(newest[:1])
+    for count, form in ((days, "%Y-%j"), (weeks, "%G-%V"), (months, "%Y-%m")):
+        first = dict[str, str]()
+        for name in newest:
+            first.setdefault(datetime.fromtimestamp(copies[name].at / 1000, UTC).strftime(form), name)
+        kept.update(list(first.values())[:count])
+    return kept

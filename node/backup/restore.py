@@ -1,0 +1,270 @@
+"""A home made from a copy; and the same on trial, which is what tells that a backup is one.
+
+Until its last file is there, which is the vault, the folder is no home, and a marker in it names the copy: whoever restores into
+it again goes on with that.
+"""
+
+import os
+import shutil
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from itertools import islice
+from mmap import mmap
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Digest
+from consensus.records import unpack
+from node.backup.cache import KnownCopies
+from node.backup.contents import FILE, RECORD, place_of, rows_in
+from node.backup.destination import DestinationKey
+from node.backup.inventory import END, WITH_RECORDINGS, fetch_piece
+from node.backup.listing import list_chunks
+from node.backup.recordings import FaultReport
+from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
+from node.backup.vaults import OpenedSeries
+from node.backup.workers import Told, as_finished, in_order
+from node.config import Home
+from node.console import counted
+from node.exits import UnavailableError, UsageError, reason
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.key_export import era_keys
+from node.sessions.open_home import open_store
+from node.sessions.records import Row
+from node.sessions.tiers import chunks_of
+from node.store import Put
+from node.store.reading import Reader, has_store, read_only
+from node.store.rows import decode
+from node.wallet.eras import write
+from node.wallet.vault import Secrets
+from pipeline import durable
+from pipeline.sealing.sealed_file import OVERHEAD, PLAIN_BYTES_MAX
+from pipeline.stores import NoSpaceError
+
+__all__ = ["ChunkLocator", "OpenedSeries", "Restored", "chunks_in", "restore", "restore_records", "vanished"]
+
+BATCH: Final = 1000
+SEALED_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """What a restore came to."""
+
+    sessions: int
+    chunks: int
+    """Sealed chunks that are in the home now."""
+    absent: int
+    """Chunks that the destination does not have: other nodes may have them."""
+    faults: tuple[str, ...]
+    """Chunks that are damaged at the destination, or missing although the snapshot should include them."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredRecords:
+    """The result of `restore_records`."""
+
+    copy: HomeCopy
+    version: bytes
+    """The content of the home's version file, which is written last."""
+    with_recordings: bool
+
+
+class ChunkLocator:
+    """Finds chunks at a destination under any of a home's master keys. A series is listed when it is first needed."""
+
+    def __init__(self, place: BackupPlace, secrets: Secrets) -> None:
+        self._series = CopySeries.all_of(secrets)
+        self._table = cache(partial(list_chunks, place=place))
+
+    def holders(self, file: Digest) -> Iterator[tuple[CopySeries, int]]:
+        """Yield each series that has a chunk, the newest first, with the size of the object."""
+        for series in self._series:
+            if (size := self._table(series).get(series.chunk_id(file))) is not None:
+                yield series, size
+
+    def size(self, file: Digest) -> int | None:
+        """Return the size of a chunk's object, or None if no series has one."""
+        return next((size for _, size in self.holders(file)), None)
+
+
+def restore(
+    home: Home,
+    found: OpenedSeries,
+    place: BackupPlace,
+    copy: str,
+    tell: Told,
+    *,
+    chunks: bool = True,
+    all_here: bool = False,
+) -> Restored:
+    """Make a home of a copy, or go on with it; raises Usage, Unavailable, and Changed for a copy that is damaged.
+
+    With `all_here` also the chunks that the home had moved elsewhere come onto its disk.
+    """
+    try:
+        records = restore_records(home, found.secrets, place, copy)
+        result = Restored(0, 0, 0, ())
+        if has_store(home.store):
+            with read_only(home.store) as reader:
+                if chunks:
+                    result = _fetch_chunks(home, reader, found.secrets, place, records, tell, all_here=all_here)
+                result = replace(result, sessions=reader.count("sessions"))
+        # The settings may name this destination, and its first daily backup must not fill an empty mount point.
+        KnownCopies(home, place).keep_marker_id(
+            DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
+        )
+        _sync_small_files(home)
+        if home.eras.exists():  # its keys may have signed since: it listens before it votes
+            eras = era_keys(home, found.secrets.identity).secrets
+            write(home.eras, found.secrets.identity, replace(eras, has_signed=True))
+        durable.replace(home.vault, found.vault)
+        durable.replace(home.version, records.version, 0o644)
+        home.restoring.unlink()
+    except NoSpaceError as error:
+        raise UnavailableError(str(error)) from error
+    except OSError as error:
+        raise UnavailableError(f"{error.filename or home.path} cannot be written: {reason(error)}") from error
+    return result
+
+
+def restore_records(home: Home, secrets: Secrets, place: BackupPlace, name: str) -> RestoredRecords:
+    """Write the records and small files of a snapshot into an empty directory. Raises as `restore` does, and OSError."""
+    series = next(series for series in CopySeries.all_of(secrets) if name.startswith(f"{series.name}/"))
+    _begin(home, name)
+    copy = series.read(place, name)
+    return RestoredRecords(copy, *_fill(home, series, place, copy.pieces))
+
+
+def _begin(home: Home, copy: str) -> None:
+    """An empty folder, or one with what came of this copy before."""
+    # With a vault and a version the directory is a home, and may have been used since the marker was left behind.
+    if home.restoring.exists() and not (home.vault.exists() and home.version.exists()):
+        if (begun := home.restoring.read_text()) != copy:
+            raise UsageError(f"{home.path} has half of another copy, {begun}: remove the folder, or name another one")
+    elif home.path.exists() and any(home.path.iterdir()):
+        raise UsageError(f"{home.path} is not empty: name a new folder; nothing was changed")
+    home.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    durable.replace(home.restoring, copy.encode())
+    shutil.rmtree(home.store, ignore_errors=True)
+    home.redo.unlink(missing_ok=True)
+
+
+def _fill(home: Home, series: CopySeries, place: BackupPlace, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
+    """Write the files and records of a snapshot. Return the home's version, and whether recordings were backed up."""
+    version, with_recordings = b"", False
+
+    def rows() -> Iterator[Put]:
+        nonlocal version, with_recordings
+        for piece in in_order(partial(fetch_piece, series, place), map(series.object_of, pieces)):
+            for key, value in rows_in(piece):
+                if key.startswith(RECORD):
+                    table, *rest = decode(key[len(RECORD) :])
+                    yield Put(str(table), tuple(rest), value)
+                elif key.startswith(FILE) and (path := place_of(home, key)) != home.version:
+                    _write_small_file(home, path, value)
+                elif key.startswith(FILE):
+                    version = value
+                elif key == END:
+                    with_recordings = value == WITH_RECORDINGS
+
+    async def commit() -> None:
+        found = rows()
+        if not (batch := list(islice(found, BATCH))):
+            return
+        async with open_store(home) as store:
+            while batch:
+                await store.commit(batch)
+                batch = await trio.to_thread.run_sync(lambda: list(islice(found, BATCH)))
+
+    try:
+        trio.run(commit)
+    except (MalformedError, ValueError) as error:
+        raise UnavailableError(f"this copy was written by a newer lucid-node ({error}): update this program") from error
+    return version, with_recordings
+
+
+def _write_small_file(home: Home, path: Path, data: bytes) -> None:
+    """Write without waiting for the disk: a resumed restore writes all of these again, and there can be a million."""
+    if not path.parent.is_dir():
+        for folder in reversed(path.relative_to(home.path).parents):
+            (home.path / folder).mkdir(mode=0o700, exist_ok=True)
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb") as file:
+        file.write(data)
+
+
+def _sync_small_files(home: Home) -> None:
+    """Flush the home's filesystem once, instead of each file."""
+    import ctypes  # Python has no syncfs
+
+    folder = os.open(home.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        if ctypes.CDLL(None, use_errno=True).syncfs(folder) != 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    finally:
+        os.close(folder)
+
+
+def _fetch_chunks(
+    home: Home,
+    reader: Reader,
+    secrets: Secrets,
+    place: BackupPlace,
+    records: RestoredRecords,
+    tell: Told,
+    *,
+    all_here: bool,
+) -> Restored:
+    """Fetch the sealed chunks that are not here yet."""
+    locator, files, faults = ChunkLocator(place, secrets), chunks_of(home), FaultReport()
+    idle = list[mmap]()  # buffers that begin at a page, from which the disk takes chunks without another copy
+
+    def is_here(file: Digest) -> bool:
+        return files.path(file).exists() if all_here else files.has(file)
+
+    def fetch(chunk: tuple[Digest, str]) -> tuple[int, str]:
+        (file, title), fault = chunk, ""
+        room = idle.pop() if idle else mmap(-1, SEALED_BYTES_MAX)
+        try:
+            for series, size in locator.holders(file):
+                try:
+                    with memoryview(room) as whole, series.get_into(place, series.chunk(file), whole) as data:
+                        files.put(file, data)
+                        return size, ""
+                except (ObjectNotFoundError, ObjectChangedError) as error:
+                    fault = f"{title}: {error}"
+        finally:
+            idle.append(room)
+        return 0, fault
+
+    count = stored = absent = done = total = 0
+    for file, _ in chunks_in(reader):
+        size, has = locator.size(file), is_here(file)
+        count, stored, absent = count + 1, stored + (size is not None), absent + (size is None and not has)
+        total += 0 if has else size or 0
+    todo = (chunk for chunk in chunks_in(reader) if locator.size(chunk[0]) is not None and not is_here(chunk[0]))
+    for size, fault in as_finished(fetch, todo):
+        if fault:
+            faults.add(fault)
+        tell(done := done + size, total)
+    return Restored(0, count - absent - faults.count, absent, (*faults.messages(), *vanished(records, stored, absent)))
+
+
+def vanished(records: RestoredRecords, stored: int, absent: int) -> list[str]:
+    """Report chunks that the destination lacks although the snapshot was to include them."""
+    missing = absent if records.with_recordings else min(absent, records.copy.chunks - stored)
+    return [f"{counted(missing, 'chunk')} of this snapshot missing at the destination"] if missing > 0 else []
+
+
+def chunks_in(reader: Reader) -> Iterator[tuple[Digest, str]]:
+    """The files of the chunks of sessions that were not deleted, each with what people call it."""
+    deleted = {key[0] for key, _ in reader.scan(DELETIONS)}
+    for key, value in reader.scan("chunks"):
+        if key[0] not in deleted:
+            chunk = unpack(Row, value).chunk
+            yield chunk.file, f"{chunk.name} of session {bytes(key[0]).hex()[:12]}"  # type: ignore[arg-type]

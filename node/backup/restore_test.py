@@ -1,0 +1,155 @@
+"""A restore test: the newest snapshot is restored into a scratch directory, opened, and compared record by record.
+
+A drill deletes nothing at the destination. It notes damaged objects, and the next backup checks and uploads them again.
+"""
+
+import shutil
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from consensus.ids import Digest, Millis
+from node.backup.cache import KnownCopies
+from node.backup.create import DAMAGED, alone
+from node.backup.destination import DestinationKey
+from node.backup.last_run import account_of, keep_account
+from node.backup.locks import DestinationLocks
+from node.backup.recordings import FaultReport
+from node.backup.repository import CopySeries, ObjectChangedError
+from node.backup.restore import ChunkLocator, RestoredRecords, chunks_in, restore_records, vanished
+from node.backup.snapshots import SnapshotCatalog, choose, no_snapshot
+from node.backup.vaults import OpenedSeries, has_vault
+from node.backup.workers import Told, as_finished
+from node.config import Home
+from node.exits import UnavailableError
+from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.sessions.key_restore_test import drill
+from node.sessions.read_home import reading
+from node.sessions.records import load, sessions
+from node.store.reading import Reader, has_store, read_only
+from node.wallet.vault import Secrets, needs_passphrase
+from pipeline.proofs.manifest import Chunk
+from pipeline.stores import NoSpaceError
+
+FIXED: Final = ("sessions", "chunks", "heads", "manifests")
+"""Tables whose rows never change."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupDrill:
+    """What a drill found."""
+
+    at: Millis
+    """When the copy was made: since then it could be restored."""
+    sessions: int
+    since: int
+    """Sessions that were opened after it."""
+    chunks: int
+    """Sealed chunks that were fetched and opened."""
+    absent: int
+    """Chunks that are not at the place."""
+    faults: tuple[str, ...]
+
+
+class BackupTrial:
+    """One drill of a home's copies at a place; `held` are the keys in use."""
+
+    def __init__(
+        self, home: Home, held: Secrets, found: OpenedSeries, place: BackupPlace, *, append_only: bool = False
+    ) -> None:
+        self._home, self._held, self._found, self._place = home, held, found, place
+        self._locks = DestinationLocks(place, DestinationKey.of(held), None, append_only=append_only)
+        self._locator = ChunkLocator(place, found.secrets)
+        self._faults, self._damaged = FaultReport(), set[str]()
+
+    def run(self, *, whole: bool, tell: Told) -> BackupDrill:
+        """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises Unavailable, Usage."""
+        known, made = KnownCopies(self._home, self._place), BackupDrill(Millis(0), 0, 0, 0, 0, ())
+        with alone(self._home), self._locks.reading():
+            known.take_listing()
+            catalog, written = SnapshotCatalog(self._place, CopySeries.all_of(self._found.secrets)), known.written()
+            if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
+                raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` makes one")
+            self._check_keys()
+            self._check_choice(catalog)
+            scratch = Home(self._home.backups / "drill")
+            shutil.rmtree(scratch.path, ignore_errors=True)
+            try:
+                records = restore_records(scratch, self._found.secrets, self._place, names[-1])
+                made = replace(made, at=records.copy.at)
+                scratch.config()
+                if has_store(scratch.store):
+                    with read_only(scratch.store) as copied:
+                        made = self._compared(copied, records, whole=whole, tell=tell)
+            except ObjectChangedError as error:
+                self._report(error, "the records")
+            except NoSpaceError as error:
+                raise UnavailableError(str(error)) from error
+            finally:
+                shutil.rmtree(scratch.path, ignore_errors=True)
+                known.keep_note(DAMAGED, sorted({*known.note(DAMAGED), *self._damaged}))
+            if not self._faults.count:
+                keep_account(self._home, replace(account_of(self._home), drilled=made.at))
+        return replace(made, faults=tuple(self._faults.messages()))
+
+    def _check_keys(self) -> None:
+        vault = self._home.vault.read_bytes()
+        if needs_passphrase(vault) and not has_vault(CopySeries.of(self._held), self._place, vault):
+            self._faults.add("the destination lacks this home's current key vault, which a restore by passphrase needs")
+
+    def _check_choice(self, catalog: SnapshotCatalog) -> None:
+        """Report what a restore would report about the destination, such as the sessions of a second home."""
+        if catalog.readable:
+            with suppress(ObjectChangedError):  # restoring this machine's snapshot reports the damage that concerns it
+                for fault in choose(catalog).faults:
+                    self._faults.add(fault)
+
+    def _compared(self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: Told) -> BackupDrill:
+        at, locator, count = records.copy.at, self._locator, copied.count("sessions")
+        stored = absent = done = total = 0
+        for file, _ in chunks_in(copied):
+            size = locator.size(file)
+            stored, absent, total = stored + (size is not None), absent + (size is None), total + (size or 0)
+        kept = (one for session in sessions(copied) if (one := load(copied, session)) is not None)
+
+        def read(chunk: Chunk) -> bytes | None:
+            return self._read(chunk.file, chunk.name, is_reported=not whole)
+
+        def has(chunk: Chunk) -> bool:
+            return locator.size(chunk.file) is not None
+
+        tried = drill(at, self._place.title, self._found.secrets, self._held, kept, read, has)
+        for fault in (*tried.faults, *vanished(records, stored, absent)):
+            self._faults.add(fault)
+        opened = 0 if whole else tried.opened
+        for data in as_finished(lambda chunk: self._read(*chunk), chunks_in(copied) if whole else ()):
+            opened += data is not None
+            tell(done := done + len(data or b""), total)
+        since = 0
+        if has_store(self._home.store):
+            with reading(self._home) as ours:
+                since = max(0, ours.count("sessions") - count)
+                if any(ours.get(table, key) != value for table in FIXED for key, value in copied.scan(table)):
+                    self._faults.add("the snapshot's records of sessions are not those of this home")
+        return BackupDrill(at, count, since, opened, absent, ())
+
+    def _read(self, file: Digest, title: str, *, is_reported: bool = True) -> bytes | None:
+        """Fetch a sealed chunk; return None if it is absent or damaged."""
+        for series, _ in self._locator.holders(file):
+            name = series.chunk(file)
+            try:
+                return series.get(self._place, name)
+            except (ObjectNotFoundError, ObjectChangedError) as error:
+                if is_reported:
+                    self._report(
+                        error
+                        if isinstance(error, ObjectChangedError)
+                        else ObjectChangedError(name, self._place.title, "is gone"),
+                        title,
+                    )
+                break
+        return None
+
+    def _report(self, error: ObjectChangedError, title: str) -> None:
+        self._faults.add(f"{title}: {error}")
+        self._damaged.add(error.name)

@@ -1,0 +1,76 @@
+"""Uploads the pieces of a snapshot that the destination lacks."""
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from tempfile import TemporaryFile
+from typing import BinaryIO, Final
+
+from consensus.ids import Digest
+from node.backup.repository import OVERHEAD, CopySeries
+from node.backup.workers import as_finished
+from node.config import Home
+from node.exits import UnavailableError
+from node.objectstore.backends import BackupPlace
+from pipeline.stores import free_bytes
+
+SPOOL_FREE_BYTES: Final = 256 << 20
+
+
+class PieceUploader:
+    """Collects a snapshot's pieces. `stored` lists the intact pieces at the destination.
+
+    New pieces wait in a temporary file, because the store grows for as long as its read transaction is open. If the home's disk
+    is full or read-only they are uploaded at once: they contain keys, so they go to no other disk.
+    """
+
+    def __init__(
+        self, home: Home, series: CopySeries, place: BackupPlace, stored: dict[str, int], stack: ExitStack
+    ) -> None:
+        self._home, self._series, self._place, self.stored = home, series, place, stored
+        self._spool: BinaryIO | None = None
+        with suppress(OSError):
+            self._spool = stack.enter_context(TemporaryFile(buffering=0, dir=home.backups))  # noqa: SIM115 - the stack closes it
+        self._waiting = dict[str, tuple[int, int]]()
+        """The offset and length of each spooled piece."""
+        self.uploaded = dict[str, int]()
+        self.digests = list[Digest]()
+        self.size = 0
+
+    def add(self, piece: bytes) -> None:
+        """Append a piece to the snapshot."""
+        self.digests.append(digest := self._series.piece(piece))
+        self.size += len(piece)
+        name = self._series.object_of(digest)
+        if self.stored.get(name) == len(piece) + OVERHEAD or name in self._waiting or name in self.uploaded:
+            return
+        with suppress(OSError):
+            if self._spool is not None and free_bytes(self._home.path) >= SPOOL_FREE_BYTES + len(piece):
+                offset = self._spool.tell()
+                if self._spool.write(piece) == len(piece):
+                    self._waiting[name] = offset, len(piece)
+                    return
+        self.uploaded[name] = self._series.put(self._place, name, piece)
+
+    @property
+    def pending_bytes(self) -> int:
+        """The bytes that `upload` will send."""
+        return sum(length + OVERHEAD for _, length in self._waiting.values())
+
+    def upload(self) -> Iterator[int]:
+        """Upload the spooled pieces and yield their sizes. Then check that the destination lists all new pieces."""
+        for name, size in as_finished(self._upload, self._waiting):
+            self.uploaded[name] = size
+            yield size
+        if self.uploaded:
+            self.stored = self._series.objects(self._place, "pieces")
+            if any(self.stored.get(name) != size for name, size in self.uploaded.items()):
+                raise UnavailableError(f"{self._place.title} does not list the records that were just stored there")
+
+    def _upload(self, name: str) -> tuple[str, int]:
+        assert self._spool is not None
+        offset, length = self._waiting[name]
+        piece = os.pread(self._spool.fileno(), length, offset)
+        if self._series.object_of(self._series.piece(piece)) != name:
+            raise UnavailableError(f"the disk of {self._home.path} returns other data than was written: check `dmesg`")
+        return name, self._series.put(self._place, name, piece)

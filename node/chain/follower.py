@@ -1,0 +1,336 @@
+"""The execution layer beside the consensus: payloads judged and built as the participant asks, its head followed, transactions spread.
+
+    participant: ExecutePayload, BuildPayload ──→ executor ──→ PayloadJudged, PayloadBuilt ──→ participant
+    participant: NewBlock, votes               ──→ head    ──→ executor.follow, mempool.settle, whoever waits for a head
+    gossip topic "transactions" ──→ mempool            submit ──→ mempool, gossip
+
+What the executor lacks of our own chain (a folder that was lost) it is given again from the blocks that the node kept.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+import trio
+
+from consensus.blocks.actions import BeginsLater, BuildPayload, ExecutePayload, NewBlock
+from consensus.blocks.block import FIRST, read_block
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest, Millis, NodeId
+from consensus.machine.participant import ConsensusParticipant
+from consensus.reasons import Acceptance
+from node.chain import oracle_updates
+from node.chain.contract_calls import Order, mint
+from node.chain.execution.genesis import BASE_FEE
+from node.chain.execution.transactions import Transaction, read, sign
+from node.chain.executor import Executor, PayloadRefusedError, TransactionAt
+from node.chain.mempool import DuplicateTransactionError, Mempool
+from node.exits import UnavailableError
+from node.log import EventLog
+from node.net.host import Host
+from node.overlay.consensus.agreement import MempoolChanged, PayloadBuilt, PayloadJudged
+from node.overlay.pubsub.topics import Delivered, Publish, Subscribe
+from node.secp256k1 import address_of
+
+TOPIC: Final = "transactions"
+MINT_FEE_WEI: Final = 1_000_000 * BASE_FEE
+"""The most that a publisher pays for gas to mint: without it its block is none."""
+LOOK_S: Final = 1.0
+"""How often votes may have moved the head without a block."""
+AGAIN_SLOTS: Final = 32
+"""What was submitted here and still waits is spread again after 2, 4, 8 … slots, and then once in so many."""
+AGAIN_MOST: Final = 64
+"""Transactions at a time: this node's votes leave by the same queue."""
+
+
+class AccountBalance(NamedTuple):
+    """What an account has at the head."""
+
+    address: Address
+    wei: int
+    lucid: int
+    """In base units, 10¹⁸ a LUCID."""
+
+
+class Chain:
+    """One node's execution layer; its host runs the machine of which the participant is a part."""
+
+    def __init__(
+        self,
+        host: Host,
+        participant: ConsensusParticipant,
+        executor: Executor,
+        secret: bytes,
+        log: EventLog,
+        former: Sequence[bytes] = (),
+    ) -> None:
+        self._host, self.participant, self.executor, self._log = host, participant, executor, log
+        self._account = address_of(secret)
+        """Of the account that is looked at whenever the head moves."""
+        self._keys = {address_of(one): one for one in (*former, secret)}
+        """That of the account with which this node is registered mints: a new one is not registered before the next ERA."""
+        self.mempool = Mempool()
+        self._told_empty = True
+        self.balance: AccountBalance | None = None
+        self._began = 0
+        self.head_slot = 0
+        self.head: Digest = FIRST
+        """The payload of the head, once it is executed."""
+        self.final_number, self._final = 0, FIRST
+        """The last final payload below it. The participant's can be on a branch that the executor does not follow yet."""
+        self._submitted: dict[bytes, int] = {}
+        """For how many slots transactions have waited that came in here, by their hashes."""
+        self._asked, self._asks = trio.open_memory_channel[ExecutePayload | BuildPayload](float("inf"))
+        self._stirred = trio.Event()
+        self._moved = trio.Event()
+        self._arrived = trio.Event()
+        host.on_fact(ExecutePayload, self._asked.send_nowait)
+        host.on_fact(BuildPayload, self._asked.send_nowait)
+        host.on_fact(NewBlock, lambda _fact: self._stirred.set())
+        host.on_fact(Delivered, self._delivered)
+        host.on_fact(BeginsLater, self._tell_of_window)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Run until cancelled; starts when the executor has all that the node's chain has. The host runs already."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self.executor.run)
+            self._host.tell(Subscribe(TOPIC))
+            self._began = self.participant.head().height
+            await self._catch_up(self.participant.head().id)
+            await self._settle()
+            task_status.started()
+            nursery.start_soon(self._answer)
+            nursery.start_soon(self._follow)
+            nursery.start_soon(self._learn)
+            nursery.start_soon(self._spread_again)
+
+    def _tell_of_window(self, fact: BeginsLater) -> None:
+        """No peer has the blocks that this node lacks."""
+        mend = "`lucid-node checkpoint load FILE` with a file from a node of the network, or reach one that keeps the whole chain"
+        self._log.error("chain.begins_later", peer=fact.peer, slot=fact.slot, mend=mend)
+
+    async def moved(self) -> None:
+        """Wait for another head."""
+        await self._moved.wait()
+
+    # ------------------------------------------------------------------ payloads
+
+    async def _answer(self) -> None:
+        """One question after the other: the executor has one core."""
+        async for asked in self._asks:
+            if isinstance(asked, ExecutePayload):
+                await self._judge(asked)
+            else:
+                await self._build(asked)
+
+    async def _judge(self, asked: ExecutePayload) -> None:
+        header, payload = asked.block.header, asked.block.body.payload
+        try:
+            try:
+                await self.executor.judge(asked.terms, header.payload, payload)
+            except KeyError:
+                await self._catch_up(header.parent)
+                await self.executor.judge(asked.terms, header.payload, payload)
+        except (
+            KeyError
+        ):  # a block that nobody kept here: it is not its proposer's fault, and the next start asks peers again
+            mend = "restart the node: it asks its peers again for what it lacks"
+            self._log.error("payload.parent_unknown", slot=header.slot, parent=header.parent, mend=mend)
+            return
+        except PayloadRefusedError as error:
+            self._log.warning("payload.refused", slot=header.slot, proposer=header.entity, reason=str(error))
+            self._host.tell(PayloadJudged(asked.call, False))
+            return
+        self._host.tell(PayloadJudged(asked.call, True))
+
+    async def _build(self, asked: BuildPayload) -> None:
+        terms = asked.terms
+        own = (
+            [] if terms.payout is None else [mint(terms.payout, self.executor.law.time_of(terms.slot), terms.siblings)]
+        )
+        own += await oracle_updates.orders(self.executor, terms, asked.state)
+        account = terms.recipient if terms.recipient in self._keys else self._account
+        signed = await self._signed(terms.parent, own, account)
+        # What else the account has waiting goes into a later block: these take its next numbers.
+        waiting = self.mempool.best(BASE_FEE, [account] if signed else [])
+        try:
+            name, payload = await self.executor.build(terms, [*signed, *waiting])
+        except PayloadRefusedError as error:
+            self._log.error("payload.unbuilt", slot=terms.slot, reason=str(error), mend="what waited is let go of")
+            self.mempool = Mempool()
+            self._tell_of_mempool()
+            return
+        self._host.tell(PayloadBuilt(asked.call, name, payload))
+
+    async def _signed(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:
+        """The calls with which this node's payload begins: the first of them mints what the block before is worth."""
+        law, account = self.executor.law, await self.executor.account(parent, payer)
+        fee = min(MINT_FEE_WEI, account.wei // max(1, sum(one.gas for one in own)))
+        return [
+            sign(self._keys[payer], law.chain_id, account.nonce + at, one.to, one.data, one.gas, tip=0, fee=fee)
+            for at, one in enumerate(own)
+        ]
+
+    async def _catch_up(self, block: Digest) -> None:
+        """Give the executor the payloads of our chain up to a block that it lacks, from where it has them on."""
+        missing: list[bytes] = []
+        at = block
+        while at != self.participant.finalised.past.genesis:
+            data = self.participant.block(at)
+            if data is None:  # below the checkpoint at which this node began
+                break
+            kept = read_block(data)
+            if await self.executor.knows(kept.header.payload):
+                break
+            missing.append(kept.body.payload)
+            at = kept.header.parent
+        if missing:
+            self._log.info("chain.replayed", blocks=len(missing))
+        for payload in reversed(missing):
+            try:
+                await self.executor.replay(payload)
+            except KeyError:
+                raise UnavailableError(
+                    "what the chain's accounts had is gone, and the blocks from which it would follow are not kept here: "
+                    "`lucid-node checkpoint load FILE` with a file of another node, which brings it back"
+                ) from None
+
+    # ------------------------------------------------------------------ the head
+
+    async def _follow(self) -> None:
+        while True:
+            self._stirred = trio.Event()
+            if self.participant.head().payload != self.head:
+                await self._settle()
+            else:
+                self.final_number, self._final = self._last_final()
+            with trio.move_on_after(LOOK_S):
+                await self._stirred.wait()
+
+    async def _settle(self) -> None:
+        """Follow the participant's head, and let go of what it has of the transactions that wait."""
+        head, final = self.participant.head(), self._last_final()
+        name = head.payload
+        try:
+            await self.executor.follow(name)
+        except KeyError:  # of a branch that was nobody's head when the chain was pruned
+            await self._catch_up(head.id)
+            await self.executor.follow(name)
+        whose = [*{*self.mempool.senders, self._account}]
+        found = dict(zip(whose, await self.executor.accounts(name, whose), strict=True))
+        self.mempool.settle(found)
+        lucid = await self.executor.lucid(name, self._account)
+        self.balance = AccountBalance(self._account, found[self._account].wei, lucid)
+        self._tell_of_mempool()
+        self.head, self.head_slot = name, head.slot
+        self.final_number, self._final = final
+        moved, self._moved = self._moved, trio.Event()
+        moved.set()
+
+    def _last_final(self) -> tuple[int, Digest]:
+        return self.participant.finalised.past.height, self.tags["finalized"]
+
+    # ------------------------------------------------------------------ transactions
+
+    def judge(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
+        """Gossip's rule for transactions."""
+        del topic, author
+        try:
+            read(data, self.executor.law.chain_id)
+        except MalformedError:
+            return Acceptance.REJECT
+        return Acceptance.ACCEPT
+
+    def _delivered(self, fact: Delivered) -> None:
+        if fact.topic != TOPIC:
+            return
+        try:
+            self.mempool.take(read(fact.data, self.executor.law.chain_id), fact.data)
+        except (DuplicateTransactionError, MalformedError) as error:
+            self._log.debug("transaction.left", reason=str(error) or "known")
+        self._arrived.set()
+        self._tell_of_mempool()
+
+    def _tell_of_mempool(self) -> None:
+        """Say when something waits, or nothing any more: so whoever may publish does."""
+        is_empty = not len(self.mempool)
+        if is_empty != self._told_empty:
+            self._told_empty = is_empty
+            self._host.tell(MempoolChanged(is_empty))
+
+    async def _learn(self) -> None:
+        """Ask what those have whose transactions have come since the last head."""
+        while True:
+            await self._arrived.wait()
+            self._arrived = trio.Event()
+            whose = self.mempool.unknown
+            for sender, known in zip(whose, await self.executor.accounts(self.head, whose), strict=True):
+                self.mempool.learn(sender, *known)
+
+    async def _spread_again(self) -> None:
+        """Gossip says a thing once: no peer may have listened, or all let go of it for a block that did not stay."""
+        while True:
+            await trio.sleep(self.executor.law.slot_s)
+            self._submitted = {one: slots + 1 for one, slots in self._submitted.items() if one in self.mempool}
+            due = {
+                self.mempool.get(one)
+                for one, slots in self._submitted.items()
+                if slots > 1 and (slots.bit_count() == 1 or slots % AGAIN_SLOTS == 0)
+            }
+            if not due:
+                continue
+            for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:AGAIN_MOST]:
+                self._host.tell(Publish(TOPIC, data))
+
+    @property
+    def tags(self) -> dict[str, Digest]:
+        """The payloads of the last justified and the last final checkpoint, as Ethereum's tags."""
+        tree = self.participant.tree
+        final, justified = tree.state(tree.root), tree.state(tree.justified.block)
+        known = final if justified is None else justified
+        return {} if final is None or known is None else {"finalized": final.payload, "safe": known.payload}
+
+    @property
+    def catching_up(self) -> tuple[int, int, int] | None:
+        """While the node is: the number of the payload where it began, of its head, and the highest that there may be."""
+        if not self.participant.is_behind:
+            return None
+        head = self.participant.head()
+        return self._began, head.height, head.height + self.participant.slot_at(self._host.clock.now()) - head.slot
+
+    async def rpc(self, method: str, params: str) -> list[Any]:
+        """What Ethereum's JSON-RPC answers: 0 and the result as JSON, or a code, a message, and data or nothing."""
+        found: list[Any] = await self.executor.ask("rpc", method, params, dict(self.tags))
+        return found
+
+    async def final_nonce(self, address: Address) -> int:
+        """An account's number after the last final payload."""
+        return (await self.executor.account(self._final, address)).nonce
+
+    async def has_since(self, time: Millis) -> bool:
+        """Whether all payloads since a time are here: a node that began at a checkpoint lacks those before it."""
+        slot_began = time // 1000 - self.executor.law.slot_s
+        first, _, _, whole = await self.executor.ask("between", slot_began, slot_began)
+        return bool(whole <= 1 or whole < first)
+
+    async def account_of(self, address: Address) -> tuple[int, int]:
+        """An account's number and coins at the head."""
+        return await self.executor.account(self.head, address)
+
+    async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
+        """Where each transaction is on the head's branch, if it is."""
+        return await self.executor.places(transactions)
+
+    def waits(self, transaction: bytes) -> bool:
+        """Whether a transaction waits in the mempool."""
+        return transaction in self.mempool
+
+    async def submit(self, data: bytes) -> Transaction:
+        """Take a transaction in and spread it; raises Malformed with what is wrong, Known for one that is here."""
+        one = read(data, self.executor.law.chain_id)
+        if not self.mempool.knows(one.sender):
+            self.mempool.learn(one.sender, *await self.account_of(one.sender))
+        self.mempool.take(one, data)
+        self._submitted[one.hash] = 0
+        self._tell_of_mempool()
+        self._host.tell(Publish(TOPIC, data))
+        return one

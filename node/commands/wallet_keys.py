@@ -1,0 +1,71 @@
+"""wallet keys and wallet keys new: who can sign on TRON from this machine, and a key made in a token."""
+
+import argparse
+from collections.abc import Iterator
+
+from consensus.ids import Address
+from node.config import Home
+from node.console import Console
+from node.exits import DONE, CommandError, UnavailableError, UsageError
+from node.secp256k1 import address_of
+from node.tron.addresses import written
+from node.wallet.passphrases import unlock
+from node.wallet.signers import DeviceSigner, named, signer
+
+
+def show(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """`lucid-node wallet keys`: each signer by the name that other commands take, with its account on both chains."""
+    home.check()
+    found, absent = list[dict[str, object]](), list[dict[str, str]]()
+    for kind in ("vault", "pkcs11", "ledger"):
+        try:
+            for name, address in _signers(home, kind, args.passphrase_file):
+                found.append({"signer": name, "account": address, "tron": written(address)})
+                console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
+        except CommandError as error:
+            if kind == "vault":
+                raise  # every home has one
+            absent.append({"signer": kind, "why": str(error)})
+    for one in absent:
+        console.say(f"{one['signer']}: {one['why']}")
+    console.result({"signers": found, "absent": absent})
+    return DONE
+
+
+def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tuple[str, Address]]:
+    if kind == "pkcs11":
+        from node.wallet import pkcs11_token
+
+        found = pkcs11_token.accounts(home)
+        if not found:
+            raise UnavailableError(
+                "no token shows a key without its PIN: `lucid-node wallet keys new --in pkcs11:TOKEN` makes one"
+            )
+        for name, public in found.items():
+            yield f"pkcs11:{name}", DeviceSigner(public, bytes).address
+    elif kind == "vault":
+        secrets = unlock(home, passphrase_file)
+        yield kind, secrets.address
+        for key in secrets.former:
+            yield f"vault:{written(address_of(key))}", address_of(key)
+    else:
+        with signer(home, kind) as one:
+            yield kind, one.address
+
+
+def new(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """`lucid-node wallet keys new`: a key that signs in a token and cannot be copied out of it."""
+    from node.wallet import pkcs11_token
+
+    home.check()
+    kind, name = named(args.place)
+    place, _, label = name.partition("/")
+    if kind != "pkcs11" or not place:
+        raise UsageError(f"{args.place} names no token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
+    with pkcs11_token.token(home, place, writes=True) as session:
+        made = pkcs11_token.make(session, label or pkcs11_token.LABEL)
+    address = DeviceSigner(made.public, bytes).address
+    console.say(f"Made the key pkcs11:{place}/{made.label}. It cannot be copied: if the token is lost, so is the key.")
+    console.say(f"  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
+    console.result({"signer": f"pkcs11:{place}/{made.label}", "account": address, "tron": written(address)})
+    return DONE

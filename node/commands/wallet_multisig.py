@@ -1,0 +1,160 @@
+"""wallet read, sign, send and signers: transactions of TRON that several people sign, as files from one to the other.
+
+A file has the JSON that tronweb makes of a transaction, so that its programs and ours can sign the same one.
+"""
+
+import argparse
+import json
+import time
+from pathlib import Path
+from typing import Any
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address
+from node.commands.keys import put
+from node.config import Home
+from node.console import Console, moment, shell_word
+from node.control.client import ask
+from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError, reason
+from node.input_files import contents
+from node.network_spec.membership import joined
+from node.network_spec.network_file import payouts_of
+from node.tron.addresses import written
+from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
+from node.value_parsers import decoded
+from node.wallet.describe_transaction import USDT, meaning
+from node.wallet.signers import signer
+from pipeline import durable
+
+
+def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """`lucid-node wallet read`: what a transaction does by its own bytes, whoever sent them and whatever he said."""
+    _, signed = _opened(args.file)
+    _tell(home, signed, console)
+    found = meaning(signed.raw, _names(home))
+    signers = [signer_of(signed.raw, one) for one in signed.signatures]
+    console.result({"txid": txid(signed.raw), **found._asdict(), "signers": signers})
+    return DONE
+
+
+def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """`lucid-node wallet sign`: one more signature in the file, once its owner has read what it is for."""
+    home.check()
+    said, signed = _opened(args.file)
+    _tell(home, signed, console)
+    if (until := read(signed.raw).expires_ms) < time.time() * 1000:
+        raise UsageError(f"it counted until {moment(until)}: have it made anew")
+    if not console.agrees("Sign it?", "nothing was signed", yes=args.yes):
+        return NO
+    with signer(home, args.by, args.passphrase_file) as key:
+        if key.address in {signer_of(signed.raw, one) for one in signed.signatures}:
+            raise CheckFailedError(f"{written(key.address)} has signed it already: hand it to the next signer")
+        signatures = [*signed.signatures, key.sign(signed.raw)]
+        address = key.address
+    try:
+        durable.replace(Path(args.file), _json(said | {"signature": [one.hex() for one in signatures]}))
+    except OSError as error:
+        raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
+    console.say(f"Signed by {written(address)}; {args.file} has {len(signatures)} of its signatures now.")
+    console.say(f"Hand it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
+    console.result({"file": args.file, "txid": txid(signed.raw), "signer": address, "signatures": len(signatures)})
+    return DONE
+
+
+def send(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """`lucid-node wallet send`: ends when the transaction counts for good, or never can."""
+    home.check()
+    _, signed = _opened(args.file)
+    _tell(home, signed, console)
+    progress = console.progress("Sending", "")
+    asked = {"raw": signed.raw.hex(), "signatures": [one.hex() for one in signed.signatures]}
+    found = ask(
+        home.path, "send_signed", asked, progress=lambda _: progress.tell("TRON has it; a minute until it is for good")
+    )
+    progress.end()
+    console.say(f"It is done, for good, in block {found['block']}, for {found['fee'] / 10**6:g} TRX.")
+    console.result(found)
+    return DONE
+
+
+def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
+    """`lucid-node wallet signers`: who opens the treasury, beside whom the nodes have voted for; exit 1 if they differ."""
+    home.check()
+    found = ask(home.path, "treasury_signers")
+    present, voted = ([written(Address(bytes.fromhex(one))) for one in found[name]] for name in ("present", "voted"))
+    for one in present:
+        console.say(f"{one}  signs for the treasury{'' if one in voted else ', and was voted out'}")
+    for one in voted:
+        if one not in present:
+            console.say(f"{one}  was voted in, and cannot sign yet")
+    if found["raw"] is not None and args.out:
+        put(Path(args.out), _json(_made(bytes.fromhex(found["raw"]))))
+        console.say(
+            f"Wrote {args.out}. Two of those who sign now bring the change about: `lucid-node wallet sign {shell_word(args.out)}`"
+        )
+    elif found["raw"] is not None:
+        console.say("With --out FILE this command writes the change, for two of those who sign now.")
+    console.result(found | {"file": args.out})
+    return DONE if found["raw"] is None else NO
+
+
+def _tell(home: Home, signed: SignedTransaction, console: Console) -> None:
+    """What a transaction does."""
+    found = meaning(signed.raw, _names(home))
+    console.say(f"{found.does}.")
+    for term in found.terms:
+        console.say(f"  It {term}.")
+    for danger in found.dangers:
+        console.say(f"  Mind: {danger}.")
+    console.say(f"  Its number is {txid(signed.raw).hex()}.")
+    for one in signed.signatures:
+        console.say(f"  {written(signer_of(signed.raw, one))} has signed it.")
+
+
+def _names(home: Home) -> dict[Address, str]:
+    """What this home's network calls accounts of TRON."""
+    terms = joined(home) if home.path.exists() else None
+    payouts = None if terms is None else payouts_of(terms)
+    if payouts is None:
+        return {}
+    names = {payouts.usdt: USDT, payouts.treasury: "the treasury", payouts.router: "the payout router"}
+    return names | {payouts.kyc_router: "the KYC payout router", payouts.compliance: "the compliance key"}
+
+
+def _opened(name: str) -> tuple[dict[str, Any], SignedTransaction]:
+    """A file's JSON, and the transaction in it; raises Usage for what is none that is known here."""
+    data = contents(name, 4 * RAW_BYTES_MAX, "transaction")
+    try:
+        said = _said(data)
+        raw = bytes.fromhex(said["raw_data_hex"])
+        signatures = [bytes.fromhex(one) for one in said.get("signature") or ()]
+        # Some programs write v as 27 or 28.
+        plain = tuple(
+            [one[:64] + bytes([one[64] - 27]) if one[64:] in {b"\x1b", b"\x1c"} else one for one in signatures]
+        )
+        read(raw)
+        for one in plain:
+            signer_of(raw, one)
+    except (MalformedError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise UsageError(f"{name} holds no transaction that is known here ({error}): do not sign it") from error
+    return said, SignedTransaction(raw, plain)
+
+
+def _said(data: bytes) -> dict[str, Any]:
+    """The JSON of a transaction that came as such, in hex or in bytes."""
+    try:
+        text = decoded(data).strip()
+    except ValueError:
+        return _made(data)
+    if text.startswith("{"):
+        found: dict[str, Any] = json.loads(text)
+        return found
+    return _made(bytes.fromhex(text.removeprefix("0x")) if text.isascii() and text[:1].isalnum() else data)
+
+
+def _made(raw: bytes) -> dict[str, Any]:
+    return {"txID": txid(raw).hex(), "raw_data_hex": raw.hex(), "signature": []}
+
+
+def _json(said: dict[str, Any]) -> bytes:
+    return json.dumps(said, indent=1).encode() + b"\n"

@@ -1,0 +1,1 @@
+"""The daemon: wires the features together and runs them."""

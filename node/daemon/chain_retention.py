@@ -1,0 +1,202 @@
+"""The network's chain on this disk, cut to a window; what old blocks alone could show of this home is kept before they go.
+
+    blocks before the window ──→ evidence of this home's sessions, rewards of its accounts ──→ the blocks go, a page at a time
+    what was executed ──→ `node.chain.pruning`, in the process that keeps it, whenever that has grown by a quarter
+
+Each payroll follows from the one before it, so MONTHs are closed before their blocks go; the last two stay in any case.
+"""
+
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from typing import Any, Final
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.history.ancestry import key_of
+from consensus.history.proof import genesis_trust
+from consensus.history.succession import HAND_OVERS
+from consensus.ids import Address, Millis, NodeId, SessionId
+from node.accounts.rewards_api import Earnings
+from node.chain.follower import Chain
+from node.chain.outbox_rows import OUTBOX, read_wanted
+from node.control.server import Control
+from node.exits import CommandError
+from node.log import EventLog
+from node.network_spec.consensus_rules import law_of
+from node.network_spec.network_file import NetworkTerms
+from node.payouts.month_close import Closing
+from node.sessions.onchain.anchor_evidence import EVIDENCE, NotAnchoredError, gather, kept_parts, kept_row
+from node.sessions.open_home import OpenHome
+from node.store import Delete, Key, Put, Store
+from node.store.chainrows import read_rows
+
+PAGE_BLOCKS: Final = 256
+"""That go in one commit."""
+PARTS: Final = 30
+"""The window moves on by so many parts of it at a time."""
+
+
+class KeptRows:
+    """Some rows of a store, to be read by a thread: the store itself may have to move meanwhile."""
+
+    def __init__(self, rows: Mapping[tuple[str, Key], bytes | None]) -> None:
+        self._rows = {key: value for key, value in rows.items() if value is not None}
+
+    def get(self, table: str, key: Key) -> bytes | None:
+        """The value of a row."""
+        return self._rows.get((table, key))
+
+    def scan(
+        self, table: str, prefix: Key = (), start: Key | None = None, reverse: bool = False, limit: int | None = None
+    ) -> Iterable[tuple[Key, bytes]]:
+        """All rows of a table whose keys begin so, in their order."""
+        del start, reverse, limit
+        return sorted(
+            (key, row) for (of, key), row in self._rows.items() if of == table and key[: len(prefix)] == prefix
+        )
+
+    def count(self, table: str) -> int:
+        """How many rows of a table are here."""
+        return sum(of == table for of, _ in self._rows)
+
+
+class _FetchedRows(KeptRows):
+    """The given rows for scans, and any single row of the store, which trio's thread fetches.
+
+    The blocks of a session that ran for months do not fit into memory together.
+    """
+
+    def __init__(self, rows: Mapping[tuple[str, Key], bytes], store: Store) -> None:
+        super().__init__(rows)
+        self._store = store
+
+    def get(self, table: str, key: Key) -> bytes | None:
+        """Return the value of a row."""
+        return trio.from_thread.run_sync(self._store.peek, table, key)
+
+
+class History:
+    """What one node keeps of its network's chain: as much as its settings say."""
+
+    def __init__(
+        self,
+        desk: OpenHome,
+        terms: NetworkTerms,
+        chain: Chain,
+        closing: Closing,
+        accounts: Collection[Address],
+        control: Control,
+        now: Callable[[], Millis],
+        log: EventLog,
+    ) -> None:
+        self._store, self._folder, self._chain = desk.store, desk.home.chain, chain
+        self._trust, self._log = genesis_trust(law_of(terms)), log
+        self._closing = closing
+        self._earnings = Earnings(chain, accounts, now, desk.store)
+        self._earnings.offer(control)
+        timing = terms.genesis.timing
+        self._hour_s = timing.hour_slots * timing.slot_s
+        me = NodeId(desk.secrets.identity.public)
+        wanted = desk.config.chain_blocks(timing.slot_s, is_met_first=me in {one.node for one in terms.bootstrap})
+        self._blocks = wanted and max(wanted, 2 * timing.month_hours * timing.hour_slots)
+        """Of the window; 0 where all are kept."""
+        self._is_asked = bool(desk.config.rpc)
+        """Whether programs may want to know what accounts had at any block of the window."""
+
+    async def run(self) -> None:
+        """Keep to the window until cancelled."""
+        while self._blocks:
+            await self.cut()
+            await trio.sleep(self._hour_s)
+
+    async def cut(self) -> None:
+        """Let go of what is older than the window, if that is worth a look, and of what accounts had before the last snapshot."""
+        final = self._chain.participant.finalised
+        first, begins = max(0, final.past.height - self._blocks), await self._begins()
+        if (
+            first - begins > self._blocks // PARTS
+            and await self._keep_payrolls(first - begins)
+            and await self._keep_evidence(first)
+        ):
+            await self._earnings.keep(begins, first)
+            await self._let_go(first)
+            self._log.info("chain.cut", first=first, blocks=first - begins)
+        else:
+            first = min(first, begins)  # evidence, rewards and payrolls are read from what the blocks executed
+        at = final.snapshots.point
+        accounts = first if self._is_asked or at is None else final.past.height_of(at.block) or first
+        if accounts:
+            await self._chain.executor.ask("prune", first, accounts)
+
+    async def _keep_payrolls(self, overdue: int) -> bool:
+        """Close the MONTHs that are over; false where that has to be tried again, which it is for half a window."""
+        try:
+            await self._closing.catch_up()
+        except CommandError as error:
+            self._log.warning("payroll.unclosed", reason=str(error))
+            return overdue >= self._blocks // 2
+        return True
+
+    async def _begins(self) -> int:
+        """The first block that is here."""
+        async for key, _ in self._store.scan("chain", limit=1):
+            return int.from_bytes(bytes(key[0]), "big")  # type: ignore[arg-type]
+        return 0
+
+    async def _let_go(self, first: int) -> None:
+        while True:
+            rows = [(key, name) async for key, name in self._store.scan("chain", limit=PAGE_BLOCKS)]
+            gone = [(key, name) for key, name in rows if key < (key_of(first),)]
+            tables = ("blocks", "heights")
+            ops = [Delete("chain", key) for key, _ in gone]
+            ops += [Delete(table, (name,)) for table in tables for _, name in gone]
+            if not gone:
+                return
+            await self._store.commit(ops)
+
+    # ------------------------------------------------------------------ evidence
+
+    async def _keep_evidence(self, first: int) -> bool:
+        """Keep evidence of the sessions that were opened before a block, and have none yet; false where that has to be tried again.
+
+        A session of which there is none after half a window more has none: it went on for too long.
+        """
+        again = False
+        hand_overs = {(HAND_OVERS, key): row async for key, row in self._store.scan(HAND_OVERS)}
+        async for session, rows in self._unproven():
+            wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
+            places = [one.block for one in wanted if one.name]
+            if places and min(places) < first:
+                is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2  # it may be closed yet
+                is_kept = is_kept and await self._keep_one(session, {**rows, **hand_overs})
+                again |= not is_kept and first - min(places) < self._blocks // 2
+        return not again
+
+    async def _unproven(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:
+        """Yield each session that has no stored evidence with its rows of the outbox, one session at a time."""
+        session, is_proven, rows = SessionId(b""), True, dict[tuple[str, Key], bytes]()
+        async for key, row in self._store.scan(OUTBOX):
+            if not isinstance(key[0], bytes):
+                continue
+            if key[0] != session:
+                if rows:
+                    yield session, rows
+                session, rows = SessionId(key[0]), {}
+                is_proven = self._store.peek(EVIDENCE, (session,)) is not None
+            if not is_proven:
+                rows[OUTBOX, key] = row
+        if rows:
+            yield session, rows
+
+    async def _keep_one(self, session: SessionId, rows: Mapping[tuple[str, Key], bytes]) -> bool:
+        try:
+            row = await trio.to_thread.run_sync(self._gathered, session, _FetchedRows(rows, self._store))
+        except (NotAnchoredError, MalformedError, OSError) as error:
+            self._log.warning("chain.unproven", session=session, reason=str(error))
+            return False
+        await self._store.commit([Put(EVIDENCE, key, part) for key, part in kept_parts(session, row).items()])
+        return True
+
+    def _gathered(self, session: SessionId, rows: Any) -> bytes:
+        with read_rows(self._folder) as chain:
+            return kept_row(gather(session, rows, chain.get, self._trust))

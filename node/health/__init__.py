@@ -1,0 +1,1 @@
+"""Health checks: `doctor`, `status`, metrics and the periodic monitor that raises alerts."""

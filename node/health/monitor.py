@@ -1,0 +1,241 @@
+"""A look at a node every few minutes, as `status` and `doctor` look, in a process of its own: what lasts becomes an alert.
+
+python -P -m node.health.monitor HOME [quiet]        quiet: what the disk cannot keep was sent a while ago
+
+The daemon has the records open, and no process may open them twice.
+"""
+
+import math
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from consensus.errors import LucidError
+from consensus.ids import Millis
+from node.alerts import Alert, AlertState, Severity, told
+from node.alerts.channels import channels_of
+from node.alerts.findings import Check, Finding
+from node.alerts.rules import BLIND_MS, DAY_MS, judged
+from node.alerts.state import NodeWatch, keep_watched, watched
+from node.alerts.weekly_report import WEEKLY, report
+from node.config import Home
+from node.console import counted, size, span
+from node.control.client import PATIENCE_S, connect, served_by
+from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
+from node.health import check_exposure, check_system, doctor
+from node.health import check_home as at_home
+from node.health.check_sessions import held_bytes, session_alerts
+from node.health.report_data import week_of
+from node.health.status import status_of
+from node.log import EventLog
+from node.net.leaks import forbid_leaks
+from node.network_spec.membership import joined
+from node.overlay.consensus.clocks import OFFSET_MS_MAX
+from node.overlay.consensus.witness_frames import ENTRIES_MAX
+from node.sessions.read_home import reading
+from node.store.reading import has_store
+from node.transport_setup import onions_by
+from node.updates.status import updates
+from pipeline.child import child
+
+LOOK_S: Final = 300.0
+OWED_MS: Final = 2 * DAY_MS
+STALLED_HOURS: Final = 6
+WEEK_MS: Final = 7 * DAY_MS
+HELD_PART: Final = 0.8
+STDERR: Final = 2
+SENT: Final = 10
+"""The exit code of a look whose alerts the disk could not keep, and somebody has."""
+
+
+class NodeLooking:
+    """Has a home looked at now and then, for as long as it runs."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        command = [sys.executable, "-P", "-m", "node.health.monitor", str(self._home.path)]
+        sent = -math.inf
+        while True:
+            await trio.sleep(LOOK_S)
+            quiet = ["quiet"] if trio.current_time() - sent < DAY_MS / 1000 else []
+            async with child([*command, *quiet], stderr=STDERR) as running:
+                status = await running.wait()
+            if status == SENT:
+                sent = trio.current_time()
+            elif status not in {DONE, UNAVAILABLE}:
+                raise UnavailableError(f"the process that looks at the node ended (status {status})")
+
+
+class AlertWriteError(LucidError):
+    """The home's disk takes nothing: these alerts are lost unless they are sent at once."""
+
+    def __init__(self, alerts: Sequence[Alert], node: str) -> None:
+        super().__init__(f"the disk takes nothing, and {len(alerts)} alerts could not be kept")
+        self.alerts, self.node = alerts, node
+
+
+def look(home: Home, now: Millis) -> NodeWatch:
+    """Look once, and have told what there is to tell; raises Ended, OSError, Unkept."""
+    before, status = watched(home), None
+    with suppress(CommandError):  # as of damaged records, which are told where they are looked at
+        status = status_of(home)
+    checks: dict[str, Check] = {
+        "home": at_home.folder,
+        "permissions": check_exposure.readonly,
+        "records": at_home.records,
+        "restore drill": at_home.drilled,
+        "backup": at_home.backed_up,
+        "updates": updates,
+        "disk": check_system.disk,
+        "clock": check_system.clock,
+    }
+    if status is not None:
+        checks |= {"holds": holds, "daemon": partial(_daemon, status, before.figures, now)}
+    found: dict[str, str] = {}
+    for _, findings in doctor.examined(home, checks):
+        for one in findings:
+            found[one.code] = f"{found[one.code]}; {one.mend}" if one.code in found else one.mend
+    held, alerts = judged(before.held, found, before.looked, now, has_daemon=status is not None and status["running"])
+    if before.looked and now - before.looked > BLIND_MS:
+        off = f"the node was off, or could not look, for {span(now - before.looked)}"
+        alerts.append(Alert("NodeDown", off, state=AlertState.RESOLVED, since=before.looked, until=now))
+    figures = dict(before.figures)
+    if status is not None:
+        odd, figures = session_alerts(home, before.figures, now)
+        alerts += odd
+        figures |= _figures(status)
+    if home.config().alerts_report and abs(now - figures.setdefault("reported", now)) >= WEEK_MS:
+        figures["reported"] = now
+        if text := report(week_of(home, now)):
+            alerts.append(Alert(WEEKLY, text, Severity.INFO))
+    if lost := [alert for alert in alerts if not told(home, alert)]:
+        raise AlertWriteError(lost, (status or {}).get("node", ""))
+    keep_watched(home, after := NodeWatch(now, found, held, figures))
+    return after
+
+
+def _figures(status: Mapping[str, Any]) -> dict[str, int]:
+    """What the next look compares with."""
+    chain = status.get("chain") or {}
+    backup = status["backup"] or {}
+    figures = {"backup_made": backup.get("made", 0)}
+    if status["running"]:
+        figures |= {"failures": sum(status["failures"].values()), "final_hour": chain.get("final_hour", 0)}
+    return figures
+
+
+def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
+    """What of a daemon's status is wrong, or is so once it lasts."""
+    if status["payouts_unsigned"]:
+        mend = "`lucid-node payout sign` shows them first"
+        yield Finding("payouts.unsigned", f"payouts of {len(status['payouts_unsigned'])} MONTHs wait: {mend}")
+    if status["payouts_unattested"]:
+        mend = "`lucid-node payout attest --approved FILE` names those whose papers were seen"
+        yield Finding("payouts.unattested", f"payouts of {len(status['payouts_unattested'])} MONTHs wait: {mend}")
+    if status["network"] is None:
+        return
+    if not status["running"]:
+        yield Finding("node.absent", status["reason"])
+        return
+    yield from doctor.told(status)
+    with connect(home.path, PATIENCE_S) as sock:
+        yield from check_exposure.leaks(served_by(sock))
+    if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
+        mend = "look at this machine's line, and whether `lucid-node status` has a tor that is up"
+        yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {mend}")
+    if (chain := status["chain"]) is not None:
+        yield from _chain(chain, status["hour"], before)
+        yield from uncredited(status["replicas_held"])
+    count = sum(status["failures"].values())
+    if count and count != before.get("failures", 0):  # since the program was started
+        parts = ", ".join(f"{part} {count}" for part, count in status["failures"].items())
+        yield Finding("part.failed", f"begun anew so often: {parts}; `part.failed` in the node's log says why")
+    since = status["owed_since"]
+    if since and now - since > OWED_MS:
+        yield Finding(
+            "replicas.owed",
+            f"{counted(status['chunks_owed'], 'chunk lacks', 'chunks lack')} holders, the oldest for {span(now - since)}: the network has too little room, or "
+            "too few nodes; `lucid-node backup --chunks` keeps them safe meanwhile",
+        )
+
+
+def uncredited(held: int) -> Iterator[Finding]:
+    """Report replicas that do not fit into a claim, and so earn no storage credit."""
+    if held > ENTRIES_MAX:
+        yield Finding(
+            "replicas.uncredited",
+            f"this node holds {held:,} replicas, and the protocol credits at most {ENTRIES_MAX:,}: the others are kept and "
+            "served, but earn nothing. Lower `replicas_gb` under [store] in config.toml if you want to accept no more",
+        )
+
+
+def _knows_others(home: Home, me: str) -> bool:
+    terms = joined(home)
+    return terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
+
+
+def _chain(chain: Mapping[str, Any], hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
+    offset = chain["clock_offset_ms"]
+    if offset is not None and abs(offset) > OFFSET_MS_MAX:
+        yield Finding("clock.off", f"this machine's clock is {span(abs(offset))} from that of its peers: set it")
+    final = chain["final_hour"]
+    if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
+        mend = "the network goes on by itself once two thirds of its voters are there; see whether yours is up"
+        yield Finding("chain.stalled", f"no HOUR became final since HOUR {final}, and it is HOUR {hour}: {mend}")
+
+
+def holds(home: Home) -> Iterator[Finding]:
+    """Whether what may not be deleted leaves too little room for anything else."""
+    if not has_store(home.store):
+        return
+    with reading(home) as reader:
+        count, taken = held_bytes(reader)
+    room = home.config().quota_gb * 10**9 or taken + check_system.free_bytes(home)
+    if taken > HELD_PART * room:
+        mend = (
+            "run `lucid-node hold SESSION --release` for those that nobody needs any more, or give the home more room"
+        )
+        yield Finding(
+            "hold.room",
+            f"{counted(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {mend}",
+        )
+
+
+def main(folder: str, quiet: str = "") -> int:
+    """Look once; the exit code."""
+    forbid_leaks()
+    home, log = Home(Path(folder)), EventLog()
+    try:
+        look(home, Millis(time.time_ns() // 1_000_000))
+    except AlertWriteError as error:
+        return UNAVAILABLE if quiet else _send(home, error, log)
+    except (CommandError, OSError) as error:
+        log.warning("look.failed", reason=str(error))
+        return UNAVAILABLE
+    return DONE
+
+
+def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
+    """Send past the disk what it cannot keep, to whom will have it now."""
+    log.error("alerts.unkept", alerts=", ".join([one.alert for one in lost.alerts]), reason="the disk takes nothing")
+    config, taken = home.config(), False
+    for name, channel in channels_of(config, partial(onions_by, home, config)).items():
+        try:
+            channel.send(lost.alerts, lost.node)
+            taken = True
+        except CommandError as error:
+            log.warning("alerts.lost", channel=name, reason=str(error))
+    return SENT if taken else UNAVAILABLE
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

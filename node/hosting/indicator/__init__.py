@@ -1,6 +1,0 @@
-"""What the owner sees on their own desktop during a shared session: an indicator, notifications and a hotkey."""
-
-from node.hosting.indicator.owner_desktop import OwnerDesktop
-from node.hosting.indicator.view import Decision, DesktopView, GuestView, Question
-
-__all__ = ["Decision", "DesktopView", "GuestView", "OwnerDesktop", "Question"]

@@ -1,0 +1,215 @@
+"""Payments of a MONTH over the control socket: prepared, reviewed for whoever signs them, and sent.
+
+Batches come as open files and go back as base64: one of 10,000 payments has over a megabyte.
+"""
+
+import os
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Any, Final
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Network
+from consensus.records import pack
+from node.control.server import Control, Request
+from node.exits import UnavailableError, UsageError
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch import BATCH_BYTES_MAX, BatchFile, PayoutAddress, read_address, read_batch
+from node.payouts.disburse import Disbursing
+from node.payouts.prepare import Preparing
+from node.payouts.setup import Founding, PayoutsWanted
+from node.secp256k1 import sign_digest
+from node.tron import routers
+from node.tron.addresses import parse, written
+from node.tron.outbox import TronOutbox
+from node.tron.quorum import BroadcastRefusedError
+from node.tron.responses import OutcomeState
+from node.tron.routers import Caps
+from node.tron.transactions import ContractCall, SignedTransaction, draft, txid
+from node.tron.worker_client import Tron
+from node.wallet.signers import suited
+
+ELSEWHERE_MAX: Final = 1_000
+
+
+class FoundingCalls:
+    """Has this node's account found the payouts of a network whose author it is."""
+
+    def __init__(self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes) -> None:
+        self._tron, self._outbox, self._network, self._secret = tron, outbox, network, secret
+
+    def offer(self, control: Control) -> None:
+        """Add the call to the table."""
+        control.add("found_payouts", self._found)
+
+    async def _found(self, request: Request) -> Mapping[str, Any]:
+        """Do what is not done yet, and say what the network's file has to name."""
+        args = request.args
+        try:
+            first, second, third = map(parse, args["signers"])
+            payment_cap, day_cap = map(int, args["caps"])
+            wanted = PayoutsWanted(
+                parse(args["usdt"]),
+                (first, second, third),
+                parse(args["compliance"]),
+                Caps(payment_cap, day_cap),
+                int(args["first_month"]),
+            )
+        except (KeyError, TypeError, ValueError) as error:
+            raise UsageError(
+                "payouts have a token, three signers, a compliance key, two caps and a first MONTH"
+            ) from error
+
+        async def tell(said: str) -> None:
+            await request.progress({"doing": said})
+
+        founding = Founding(self._tron, self._outbox, self._network, self._secret, tell)
+        return {"payouts": pack(await founding.found(await self._tron.genesis(), wanted)).hex()}
+
+
+class PausingCalls:
+    """Stops a network's routers, or lets them go on: their pauser's alone, the author of the network's file."""
+
+    def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
+        self._payouts, self._tron, self._outbox, self._keys = payouts, tron, outbox, keys
+
+    def offer(self, control: Control) -> None:
+        """Add the call to the table."""
+        control.add("pause_payouts", self._pause)
+
+    async def _pause(self, request: Request) -> Mapping[str, Any]:
+        """Pause both routers, or have them go on; which of them it changed."""
+        pause, changed = request.args.get("pause") is not False, []
+        for router in (self._payouts.router, self._payouts.kyc_router):
+            data = routers.PAUSE if pause else routers.UNPAUSE
+            pauser = (await self._tron.view(router, routers.call("pauser()"), self._payouts.treasury)).output[12:]
+            own = suited(self._keys, [Address(pauser)])
+            now = await self._tron.view(router, routers.call("paused()"), own)
+            if bool(int.from_bytes(now.output, "big")) is pause:
+                continue
+            tried = await self._tron.view(router, data, own)
+            if tried.refusal is not None:
+                raise UnavailableError(routers.refusal(tried.output))
+            newest = await self._tron.newest()
+            limit = 2 * tried.energy * (await self._tron.prices()).energy
+            raw = draft(ContractCall(own, router, data), newest.ref, newest.time, newest.time + 600_000, limit)
+            key = ("payout pause", router, newest.time)
+            await self._outbox.put({key: SignedTransaction(raw, (sign_digest(self._keys[own], txid(raw)),))})
+            try:
+                row = await self._outbox.settled(key)
+            except BroadcastRefusedError as error:
+                raise UnavailableError(f"TRON does not take it: {error}") from error
+            if row.state is not OutcomeState.SOLID:
+                raise UnavailableError(
+                    f"{written(router)} goes on as it was: {row.reason or 'TRON took nothing in time'}"
+                )
+            changed.append(router)
+        return {"paused": pause, "changed": changed}
+
+
+class Batches:
+    """Answers by the batches of one network; `signers` tells who signs now."""
+
+    def __init__(
+        self,
+        network: Network,
+        preparing: Preparing,
+        disbursing: Disbursing,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+    ) -> None:
+        self._network, self._preparing, self._disbursing, self._signers = network, preparing, disbursing, signers
+
+    def offer(self, control: Control) -> None:
+        """Add the calls to the table."""
+        control.add("prepare_batch", self._prepare)
+        control.add("review_batch", self._review)
+        control.add("send_batch", self._send)
+
+    async def _prepare(self, request: Request) -> Mapping[str, Any]:
+        """The payments of a MONTH that are not made yet, for signers; nothing is signed or sent."""
+        month, price, said = (request.args.get(name) for name in ("month", "trx_price", "elsewhere"))
+        if not isinstance(month, int) or month < 0 or not isinstance(price, int) or price < 1:
+            raise UsageError("a batch has a MONTH's number and the price of a TRX, in millionths of a USDT")
+        if not isinstance(said, list) or len(said) > ELSEWHERE_MAX:
+            raise UsageError(f"the argument elsewhere is a list of at most {ELSEWHERE_MAX} records")
+        batch, later, too_large = await self._preparing.prepare(month, price, self._wishes(said))
+        file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
+        return {"batch": file, "later": later, "too_large": [one.account for one in too_large]}
+
+    def _wishes(self, said: list[Any]) -> dict[Address, PayoutAddress]:
+        """The latest wish of each account."""
+        found = dict[Address, PayoutAddress]()
+        try:
+            for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in said), key=_since):
+                found[one.account] = one
+        except (MalformedError, TypeError, ValueError) as error:
+            raise UsageError(f"somebody's wish to be paid elsewhere is damaged or not his ({error})") from error
+        return found
+
+    async def _review(self, request: Request) -> Mapping[str, Any]:
+        """Work out the MONTH of a batch, and say what its transactions do; ends with the first thing that this node cannot follow."""
+        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        found, sent = await self._preparing.review(file), self._disbursing.progress(file)
+        return {
+            "month": file.batch.month,
+            "orders": len(found.orders),
+            "waiting": [one.account for one in found.waiting],
+            "signers": list(await self._signers()),
+            "sent": sent,
+        }
+
+    async def _send(self, request: Request) -> Mapping[str, Any]:
+        """Send a batch that two signers have signed, and tell what became of each payment."""
+        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        await self._preparing.review(file)
+        await self._preparing.check_news(file)
+        if request.args.get("wait") is False:
+            await self._disbursing.begin(file)
+            return {"month": file.batch.month, "transactions": []}
+
+        async def tell(done: int, of: int) -> None:
+            await request.progress({"done": done, "of": of})
+
+        found = await self._disbursing.send(file, tell)
+        why = {
+            one.sent.txid: await self._preparing.why(one.order)
+            for one in found
+            if one.sent.state is OutcomeState.FAILED
+        }
+        return {
+            "month": file.batch.month,
+            "transactions": [
+                {
+                    "txid": one.sent.txid,
+                    "account": None if one.order.payment is None else one.order.payment.account,
+                    "to": one.order.to,
+                    "amount": one.order.amount,
+                    "state": one.sent.state.name.lower(),
+                    "done": one.sent.state is OutcomeState.SOLID,
+                    "fee": one.sent.fee,
+                    "reason": why.get(one.sent.txid) or one.sent.reason,
+                }
+                for one in found
+            ],
+        }
+
+
+def _since(one: PayoutAddress) -> int:
+    return one.since
+
+
+def read_handed(fd: int) -> BatchFile:
+    """The batch in a file; raises Usage, Unavailable."""
+    try:
+        with os.fdopen(fd, "rb") as file:
+            data = file.read(BATCH_BYTES_MAX + 1)
+    except OSError as error:
+        raise UnavailableError(f"the batch cannot be read: {error.strerror}") from error
+    try:
+        return read_batch(data)
+    except MalformedError as error:
+        raise UsageError(
+            f"this is no batch of payments ({error}): `lucid-node payout prepare MONTH --trx-price USDT` writes one"
+        ) from error

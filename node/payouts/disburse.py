@@ -1,0 +1,189 @@
+"""A signed batch sent to TRON, whole, whatever dies meanwhile.
+
+    HOME/payrolls/MONTH-….batch ──→ the routers' money, until it is there for good ──→ all payments ──→ what became of each
+
+Each transaction is in the outbox before anybody else has it, by the MONTH and the account that it is for. A batch that was begun goes on
+at the next start. The routers pay no id twice, whoever else sends the same MONTH.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address
+from consensus.records import pack
+from node.exits import CheckFailedError, UnavailableError, reason
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch import (
+    NEEDED,
+    Approval,
+    BatchFile,
+    PayrollOrder,
+    check_approval,
+    read_batch,
+    signed,
+    transactions,
+)
+from node.store import Key
+from node.tron.outbox import OPEN, TronOutbox, TronSending
+from node.tron.responses import OutcomeState
+from node.tron.transactions import SignedTransaction
+from pipeline import durable
+
+LOOK_S: Final = 0.5
+AGAIN_S: Final = 60.0
+"""What could not be done now is tried again so often."""
+PAYING, FUNDING = "payout", "payout funds"
+"""What the outbox knows these transactions by."""
+SUFFIX: Final = ".batch"
+
+
+class Disbursed(NamedTuple):
+    """A transaction of a batch, and what became of it."""
+
+    order: PayrollOrder
+    sent: TronSending
+
+
+Tell = Callable[[int, int], Awaitable[None]]
+"""Is told how many transactions of how many have come to an end."""
+
+
+async def _to_nobody(_done: int, _of: int) -> None:
+    """Nobody waits."""
+
+
+class Disbursing:
+    """Sends one node's batches; `signers` tells who signs now."""
+
+    def __init__(
+        self,
+        payouts: Payouts,
+        outbox: TronOutbox,
+        folder: Path,
+        signers: Callable[[], Awaitable[Collection[Address]]],
+        log: EventLog,
+    ) -> None:
+        self._payouts, self._outbox, self._folder, self._signers, self._log = payouts, outbox, folder, signers, log
+        self._stirred = trio.Event()
+
+    async def send(self, file: BatchFile, tell: Tell = _to_nobody) -> list[Disbursed]:
+        """Send a batch that two of the signers have signed, and wait until it is over; raises Refuted, Unavailable."""
+        orders, approvals = await self._approved(file)
+        place = self._keep(file)
+        try:
+            return await self._sent(file, list(zip(orders, signed(orders, approvals), strict=True)), place, tell)
+        except trio.Cancelled:  # who waited has gone, as by Ctrl-C: `run` sees to the rest
+            self._stirred.set()
+            raise
+
+    async def _sent(
+        self, file: BatchFile, orders: Sequence[tuple[PayrollOrder, SignedTransaction]], place: Path, tell: Tell
+    ) -> list[Disbursed]:
+        posted = {self._key(file, one[0]): one for one in orders}
+        funding = {key: one for key, one in posted.items() if one[0].payment is None}
+        found = await self._over(funding, 0, len(posted), tell)
+        if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
+            place.unlink(missing_ok=True)
+            raise UnavailableError(
+                f"the routers did not get their money ({lost[0].reason or lost[0].state.name.lower()}), so nobody was paid: "
+                "prepare another batch"
+            )
+        payments = {key: one for key, one in posted.items() if key not in funding}
+        found += await self._over(payments, len(found), len(posted), tell)
+        place.unlink(missing_ok=True)
+        return found
+
+    async def begin(self, file: BatchFile) -> None:
+        """Have `run` send a batch, for whoever does not wait for the end; raises Refuted, Unavailable."""
+        await self._approved(file)
+        self._keep(file)
+        self._stirred.set()
+
+    def progress(self, file: BatchFile) -> Mapping[str, int]:
+        """How many transactions of a batch this node has sent, by what has become of them."""
+        orders = transactions(file.network, self._payouts, file.batch)
+        rows = [self._outbox.status(self._key(file, one)) for one in orders]
+        return Counter(row.state.name.lower() for row in rows if row is not None)
+
+    async def _approved(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
+        """A batch's transactions, and the signatures of those who sign now; raises Refuted where there are too few."""
+        orders = transactions(file.network, self._payouts, file.batch)
+        now = await self._signers()
+        approvals = [one for one in file.approvals if one.signer in now]
+        try:
+            for one in approvals:
+                check_approval(orders, one)
+        except MalformedError as error:
+            raise CheckFailedError(str(error)) from error
+        if len(approvals) < NEEDED:
+            raise CheckFailedError(
+                f"this batch has {len(approvals)} of the {NEEDED} signatures that it needs: `lucid-node payout sign`"
+            )
+        return orders, approvals
+
+    def _key(self, file: BatchFile, order: PayrollOrder) -> Key:
+        if order.payment is None:
+            return FUNDING, file.batch.month, order.to, file.batch.made
+        return PAYING, file.batch.month, order.payment.account
+
+    async def _over(
+        self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, tell: Tell
+    ) -> list[Disbursed]:
+        """Have transactions sent, and see each to its end. Who is being paid by another batch, or was, is left to that."""
+        rows = {key: self._outbox.status(key) for key in posted}
+        await self._outbox.put(
+            {key: one for key, (_, one) in posted.items() if (row := rows[key]) is None or row.state not in OPEN}
+        )
+        while True:
+            found = [Disbursed(order, self._row(key)) for key, (order, _) in posted.items()]
+            over = sum(one.sent.state is not OutcomeState.WAITING for one in found)
+            await tell(done + over, of)
+            if over == len(found):
+                return found
+            await trio.sleep(LOOK_S)
+
+    def _row(self, key: Key) -> TronSending:
+        row = self._outbox.status(key)
+        assert row is not None, "it was put there"
+        return row
+
+    # ------------------------------------------------------------------ what was begun
+
+    def _keep(self, file: BatchFile) -> Path:
+        place = self._folder / f"{file.batch.month}-{file.batch.made}{SUFFIX}"
+        try:
+            self._folder.mkdir(mode=0o700, exist_ok=True)
+            durable.replace(place, pack(file))
+        except OSError as error:
+            raise UnavailableError(f"{self._folder} cannot be written: {reason(error)}") from error
+        return place
+
+    def _begun(self) -> Iterator[BatchFile]:
+        for place in sorted(self._folder.glob("*" + SUFFIX)):
+            try:
+                yield read_batch(place.read_bytes())
+            except (OSError, MalformedError) as error:
+                self._log.warning("payout.damaged", file=str(place), reason=str(error), mend="prepare another batch")
+
+    async def run(self) -> None:
+        """Go on with what was begun, before this start or by `begin`, until cancelled."""
+        while True:
+            self._stirred, again_s = trio.Event(), math.inf
+            for file in self._begun():
+                try:
+                    found = await self.send(file)
+                except (CheckFailedError, UnavailableError) as error:
+                    again_s = AGAIN_S if isinstance(error, UnavailableError) else again_s
+                    self._log.warning("payout.stopped", month=file.batch.month, reason=str(error))
+                else:
+                    paid = sum(one.sent.state is OutcomeState.SOLID for one in found)
+                    self._log.info("payout.sent", month=file.batch.month, transactions=len(found), done=paid)
+            with trio.move_on_after(again_s):
+                await self._stirred.wait()

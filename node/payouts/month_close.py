@@ -1,0 +1,277 @@
+"""MONTHs closed by one node: it asks its chain and TRON, and keeps what follows, so that the next MONTH can follow from it.
+
+    the MONTH's end is final ──→ who holds LUCID, who registered ─┐
+    solid transfers into the treasury ────────────────────────────┼──→ payroll ──→ HOME/payrolls/MONTH.payroll
+    payroll of the MONTH before ──────────────────────────────────┘
+
+Balances that add up to the supply are those of all holders, whoever named them. A node whose chain begins later than a MONTH takes
+the accounts from another's list, proves them so, and keeps the result as MONTH.taken: what it could not see it signs no payment for.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.calendar import Timeline
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest
+from consensus.records import pack
+from node.chain.contract_calls import calldata
+from node.chain.execution.genesis import PLACES
+from node.chain.execution.worker_protocol import number_of
+from node.chain.follower import Chain
+from node.console import moment
+from node.exits import CheckFailedError, UnavailableError, UsageError, reason
+from node.network_spec.network_file import NetworkTerms, payouts_of
+from node.network_spec.payout_config import Payouts
+from node.payouts.income import income
+from node.payouts.payroll import (
+    MonthSpan,
+    Payroll,
+    Snapshot,
+    closed,
+    first_difference,
+    payment_id,
+    read_payroll,
+    sharing,
+)
+from node.payouts.received import PaymentsSeen, TronBlocks, received
+from pipeline import durable
+
+PAGE_BLOCKS: Final = 2_000
+PAGE_ACCOUNTS: Final = 2_000
+"""Asked for at once, so that blocks that come meanwhile wait for a moment alone."""
+Tell = Callable[[str], Awaitable[None]]
+"""Is told how far it is."""
+
+
+async def _to_nobody(_said: str) -> None:
+    """Nobody waits."""
+
+
+class ListVerdict(NamedTuple):
+    """What a node says of another's list."""
+
+    difference: str | None
+    """The first one; None where both are equal."""
+    not_proven: tuple[str, ...]
+    """What this node took from the list."""
+
+
+class Closing:
+    """The payrolls of one network."""
+
+    def __init__(
+        self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: TronBlocks | None
+    ) -> None:
+        self._chain, self._terms, self._calendar = chain, terms, calendar
+        self._folder, self._tron, self._one = folder, tron, trio.Lock()
+
+    @property
+    def payouts(self) -> Payouts:
+        """What the network's file says of payouts; raises Unavailable."""
+        found = payouts_of(self._terms)
+        if found is None:
+            raise UnavailableError("this network pays nothing out: its file names no treasury")
+        return found
+
+    @property
+    def _asked(self) -> TronBlocks:
+        if self._tron is None:
+            raise UnavailableError(
+                "this node asks no node of TRON: name two, of different operators, under [tron] in config.toml, and start it anew"
+            )
+        return self._tron
+
+    @property
+    def name(self) -> str:
+        """The network's."""
+        return self._terms.genesis.name
+
+    @property
+    def last(self) -> int:
+        """The last MONTH whose end is final; below 0 before there is one."""
+        return self._chain.participant.final.hour // self._terms.genesis.timing.month_hours - 1
+
+    def span(self, month: int) -> MonthSpan:
+        """When a MONTH is."""
+        hours = self._terms.genesis.timing.month_hours
+        return MonthSpan(month, *(self._calendar.starts(at * hours) for at in (month, month + 1)))
+
+    def file_of(self, month: int) -> tuple[Path, bool]:
+        """Where the payroll that `known` gave is kept, and whether this node saw all that it follows from."""
+        own, taken = (self._folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
+        return (taken, False) if taken.exists() else (own, True)
+
+    async def closed(self, month: int, tell: Tell = _to_nobody) -> Payroll:
+        """The payroll of a MONTH, all of it worked out by this node; raises Usage, Unavailable."""
+        self._check(month)
+        async with self._one:
+            return await self._closed(month, tell)
+
+    async def known(self, month: int, tell: Tell = _to_nobody) -> Payroll:
+        """The same, also where another's list had to complete what this node could not see."""
+        self._check(month)
+        async with self._one:
+            return await self._known(month, tell)
+
+    async def catch_up(self) -> None:
+        """Close all MONTHs that are over, on a node that takes part in payouts; raises Usage, Unavailable."""
+        payouts = payouts_of(self._terms)
+        if payouts is not None and self._tron is not None and self.last >= payouts.first_month:
+            await self.known(self.last)
+
+    async def received(self, accounts: Collection[Address]) -> PaymentsSeen:
+        """What TRON shows of payments to accounts, for all MONTHs that are closed; raises Unavailable."""
+        payouts, tron, file = self.payouts, self._asked, self._folder / "received"
+        first, until = self.span(payouts.first_month), (await tron.newest()).time
+        over = range(first.month, self._calendar.hour(until) // self._terms.genesis.timing.month_hours)
+        ours = {payment_id(self._terms.network, month, one) for month in over for one in accounts}
+        async with self._one:
+            return await received(tron, payouts, file, ours, first.ends, until)
+
+    async def check(self, listed: Payroll, tell: Tell = _to_nobody) -> ListVerdict:
+        """Work out the same MONTH, and compare; raises Refuted, Usage, Unavailable."""
+        if listed.network != self._terms.network:
+            raise CheckFailedError("this is the payroll of another network")
+        self._check(listed.month)
+        async with self._one:
+            if (kept := await self._kept(listed.month, "payroll")) is not None:
+                return ListVerdict(first_difference(kept, listed), ())
+            made, unseen = await self._work_out(listed.month, tell, listed)
+            difference = first_difference(made, listed)
+            if difference is None:
+                await self._keep(made, "taken" if unseen else "payroll")
+            return ListVerdict(difference, unseen)
+
+    def _check(self, month: int) -> None:
+        first = self.payouts.first_month
+        if month < first:
+            raise UsageError(f"MONTH {month} pays nothing: the first with payouts is {first}")
+        if month > self.last:
+            span = self.span(month)
+            raise UnavailableError(
+                f"MONTH {month} is not closed yet: that takes a final block after {moment(span.ends)}"
+            )
+
+    # ------------------------------------------------------------------ one MONTH after the other
+
+    async def _closed(self, month: int, tell: Tell) -> Payroll:
+        kept = await self._kept(month, "payroll")
+        if kept is None:
+            kept, unseen = await self._work_out(month, tell)
+            if unseen:
+                raise UnavailableError(
+                    f"this node's chain begins after MONTH {month} did, so it cannot tell {' and '.join(unseen)}: "
+                    "ask a node that has the whole chain"
+                )
+            await self._keep(kept, "payroll")
+        return kept
+
+    async def _before(self, month: int, tell: Tell) -> Payroll | None:
+        """The payroll of the MONTH before; those that it follows from are closed one after the other, however many they are."""
+        earlier, made = range(self.payouts.first_month, month), None
+        kept = next((one for one in reversed(earlier) if self.file_of(one)[0].exists()), earlier.start)
+        for one in range(kept, month):
+            made = await self._known(one, tell)
+        return made
+
+    async def _known(self, month: int, tell: Tell) -> Payroll:
+        return await self._kept(month, "taken") or await self._closed(month, tell)
+
+    async def _work_out(self, month: int, tell: Tell, listed: Payroll | None = None) -> tuple[Payroll, tuple[str, ...]]:
+        """A MONTH's payroll, and what of it this node did not see itself."""
+        tron, before, span = self._asked, await self._before(month, tell), self.span(month)
+        found, unseen = await self._snapshot(span, before, tell, listed)
+        await tell(f"MONTH {month}: income")
+        came = await income(tron, self.payouts, span)
+        await tell(f"MONTH {month}: shares")
+        return await trio.to_thread.run_sync(closed, self._terms.network, span, found, came, before), unseen
+
+    # ------------------------------------------------------------------ the chain
+
+    async def _snapshot(
+        self, span: MonthSpan, before: Payroll | None, tell: Tell, listed: Payroll | None
+    ) -> tuple[Snapshot, tuple[str, ...]]:
+        timing = self._terms.genesis.timing
+        times = [
+            self._chain.executor.law.time_of(at * timing.month_hours * timing.hour_slots)
+            for at in (span.month, span.month + 1)
+        ]
+        while self._chain.participant.head().payload != self._chain.head:
+            await self._chain.moved()  # the branch that is asked has to be the one with the final block
+        begin, last, name, whole = await self._chain.executor.ask("between", *times)
+        rows = [] if listed is None else listed.rows()
+        unseen = []
+        if whole > max(1, begin):
+            unseen.append("who worked")
+            workers = {one.account for one in rows if one.is_worker}
+        else:
+            workers = set()
+        if name is None:
+            unseen.append("which block was its last")
+            last, name = (0, b"") if listed is None else (listed.block, listed.payload)
+            if last >= whole:
+                raise CheckFailedError(
+                    f"MONTH {span.month} was over before block {last}, which the list calls its last"
+                )
+        known = {one.account for one in (rows if before is None else [*rows, *before.rows()])}
+        for page in _pages(max(whole, 1 if before is None else begin), begin, last):
+            await tell(f"MONTH {span.month}: holders, block {page.start} of {last}")
+            given, registered = await self._chain.executor.ask("named_in", page.start, page.stop - 1)
+            known |= {*map(Address, given)}
+            workers |= {*map(Address, registered)} if page.start >= begin else set()
+        balances = await self._balances(span, last, sorted(known), tell)
+        return Snapshot(last, Digest(name), balances, workers), tuple(unseen)
+
+    async def _balances(
+        self, span: MonthSpan, block: int, accounts: Sequence[Address], tell: Tell
+    ) -> Mapping[Address, int]:
+        """What those who share have after a block; raises Unavailable unless the supply was found whole."""
+        found = dict[Address, int]()
+        for at in range(0, len(accounts), PAGE_ACCOUNTS):
+            await tell(f"MONTH {span.month}: balances, {at} of {len(accounts)}")
+            page = accounts[at : at + PAGE_ACCOUNTS]
+            had = await self._chain.executor.ask("balances", self._chain.head, block, page)
+            found |= {one: amount for one, word in zip(page, had, strict=True) if (amount := number_of(word))}
+        asked = [calldata("LucidToken", "totalSupplyAt", block)]
+        (supply,) = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
+        if (missing := number_of(supply or b"") - sum(found.values())) != 0:
+            raise UnavailableError(
+                f"the holders of {missing / 10**18:.6f} LUCID are not known here: this node's chain begins after they got them. "
+                "Check the list of a node that has the whole chain: `lucid-node payroll check FILE`"
+            )
+        return sharing(found)
+
+    # ------------------------------------------------------------------ what is kept
+
+    async def _kept(self, month: int, kind: str) -> Payroll | None:
+        def read() -> Payroll | None:
+            try:
+                return read_payroll((self._folder / f"{month}.{kind}").read_bytes())
+            except (OSError, MalformedError):
+                return None  # it is worked out anew
+
+        return await trio.to_thread.run_sync(read)
+
+    async def _keep(self, payroll: Payroll, kind: str) -> None:
+        def write() -> None:
+            self._folder.mkdir(mode=0o700, exist_ok=True)
+            durable.replace(self._folder / f"{payroll.month}.{kind}", pack(payroll))
+
+        try:
+            await trio.to_thread.run_sync(write)
+        except OSError as error:
+            raise UnavailableError(f"{self._folder} cannot be written: {reason(error)}") from error
+
+
+def _pages(first: int, begin: int, last: int) -> Iterator[range]:
+    """The numbers from the first to the last, a page after the other; one begins where the MONTH does."""
+    while first <= last:
+        end = min(first + PAGE_BLOCKS, last + 1)
+        if first < begin < end:
+            end = begin
+        yield range(first, end)
+        first = end

@@ -1,0 +1,119 @@
+"""Payrolls over the control socket: a MONTH closed by this node, and another's list of it checked."""
+
+import os
+from collections.abc import Collection, Mapping
+from typing import Any
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address
+from consensus.rewards.revenue import PAYABLE_MIN, goal
+from node.control.server import Control, Request
+from node.exits import UsageError
+from node.payouts.month_close import Closing, Tell
+from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, name_of, payment_id, read_payroll
+from node.payouts.received import SeenPayment
+
+
+class Payrolls:
+    """Answers by the payrolls of one network."""
+
+    def __init__(self, closing: Closing, accounts: Collection[Address]) -> None:
+        self._closing, self._accounts = closing, accounts
+
+    def offer(self, control: Control) -> None:
+        """Add the calls to the table."""
+        control.add("payroll", self._payroll)
+        control.add("check_payroll", self._check)
+        control.add("payouts", self._payouts)
+
+    async def _payroll(self, request: Request) -> Mapping[str, Any]:
+        """Close a MONTH, or the last one that is over; the list itself is in the file that the answer names."""
+        month, last = request.args.get("month"), self._closing.last
+        if month is None:
+            month = max(last, self._closing.payouts.first_month)
+        if not isinstance(month, int) or month < 0:
+            raise UsageError("the argument month is a MONTH's number")
+        made = await self._closing.known(month, _telling(request))
+        file, is_proven = self._closing.file_of(month)
+        return {**_facts(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
+
+    async def _check(self, request: Request) -> Mapping[str, Any]:
+        """Work out the MONTH of a list that was handed over as an open file, and name the first difference."""
+        listed = await trio.to_thread.run_sync(_read, request.take_fd())
+        found = await self._closing.check(listed, _telling(request))
+        return {"month": listed.month, **found._asdict()}
+
+    async def _payouts(self, request: Request) -> Mapping[str, Any]:
+        """What each closed MONTH owes to this node's accounts, in µUSDT, and what TRON shows of its payment."""
+        closing, tell, due = self._closing, _telling(request), list[dict[str, Any]]()
+        for month in range(closing.payouts.first_month, closing.last + 1):
+            payroll = await closing.known(month, tell)
+            due += [
+                {
+                    "month": month,
+                    "ends": payroll.ends,
+                    "account": one.account,
+                    "due": one.due,
+                    "rolls_on": one.due < PAYABLE_MIN,
+                    "id": payment_id(payroll.network, month, one.account),
+                }
+                for one in payroll.rows()
+                if one.due and one.account in self._accounts
+            ]
+        await tell("payments on TRON")
+        seen = await closing.received(self._accounts)
+        paid = {one.id: one for one in seen.payments}
+        return {"payouts": [one | _paid(one["due"], paid.get(one["id"])) for one in due], "until": seen.until}
+
+
+def _paid(due: int, found: SeenPayment | None) -> dict[str, Any]:
+    """What came of a payment; nothing where TRON shows none."""
+    if found is None:
+        return {"paid": None, "fee": None, "txid": None, "time": None}
+    return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid, "time": found.at}
+
+
+def _telling(request: Request) -> Tell:
+    async def tell(said: str) -> None:
+        await request.progress({"doing": said})
+
+    return tell
+
+
+def _read(fd: int) -> Payroll:
+    """The payroll in a file; raises Usage."""
+    with os.fdopen(fd, "rb") as file:
+        data = file.read(PAYROLL_BYTES_MAX + 1)
+    try:
+        return read_payroll(data)
+    except MalformedError as error:
+        raise UsageError(f"this is no payroll ({error}): `lucid-node payroll export` writes one") from error
+
+
+def _facts(made: Payroll) -> Mapping[str, Any]:
+    """A payroll without its list; amounts in µUSDT."""
+    close, paid = made.close(), made.entitlements()
+    return {
+        "network": made.network,
+        "month": made.month,
+        "begins": made.begins,
+        "ends": made.ends,
+        "block": made.block,
+        "payload": made.payload,
+        "income": made.income,
+        **close.split._asdict(),
+        "stimulus": made.stimulus,
+        "shared": made.distributable,
+        "vault_after": made.vault,
+        "goal": goal(made.goal),
+        "dust": made.dust,
+        "holders": sum(one.lucid > 0 for one in made.rows()),
+        "paid": len(paid),
+        "due": sum(one.gross for one in paid),
+        "rolled": len(close.books.rolled),
+        "rolled_due": sum(close.books.rolled.values()),
+        "root": made.root,
+        "hash": name_of(made),
+    }

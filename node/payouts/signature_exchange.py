@@ -1,0 +1,208 @@
+"""Batches of payments passed between the nodes of those who sign them, until each has what the others have.
+
+    payout pass, attest, sign ─→ inbox ══ /lucid/payouts/1 ══→ inbox of another signer's node
+      1. who passes it proves his account, 65 B      2. yes, or why not      3. the batch      4. the same with all signatures there
+
+A node is let in whose account is a signer's or the compliance key's, which it proves, or that this node's owner has named
+(`payouts.partners`). Whom it passes a batch on to follows from the registry, where anybody can name any account: those get to see
+what every node can work out anyway.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest, Network, NodeId
+from consensus.records import pack
+from consensus.signing import digest
+from node.control.server import Control, Request
+from node.exits import CommandError
+from node.log import EventLog
+from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
+from node.payouts.batch import BATCH_BYTES_MAX, BatchFile, read_batch
+from node.payouts.batch_api import read_handed
+from node.payouts.inbox import BatchInbox, WaitingBatch
+from node.secp256k1 import SIGNATURE_BYTES, sign_digest, signer_of_digest
+from node.wallet.signers import suited
+
+PROTOCOL: Final = "/lucid/payouts/1"
+NODES_MAX: Final = 16
+"""To which a batch is passed on: the longest registered first."""
+STREAMS_A_PEER: Final = 4
+"""At once; of all that come, one is read at a time."""
+AGAIN_S: Final = 300.0
+"""A node that was away is tried again so often."""
+EXCHANGE_S: Final = 600.0
+REASON_CHARS_MAX: Final = 300
+YES, NO = b"\1", b"\0"
+"""How an answer begins; after a no comes its reason."""
+STRANGER: Final = (
+    "only nodes whose accounts sign payouts pass batches on here, and those that config.toml names: payouts.partners"
+)
+
+
+class BatchPassed(NamedTuple):
+    """What became of a batch at another node."""
+
+    node: NodeId
+    problem: str | None
+    """Why it has not taken it."""
+
+
+class Passing:
+    """One node's part. `registered` tells the accounts of the network's nodes, `may` whose accounts take part."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        keys: Mapping[Address, bytes],
+        network: Network,
+        swarm: Swarm,
+        inbox: BatchInbox,
+        registered: Callable[[], Sequence[tuple[NodeId, Address]]],
+        may: Callable[[], Awaitable[Collection[Address]]],
+        partners: Collection[NodeId],
+        log: EventLog,
+    ) -> None:
+        self._me, self._keys, self._network, self._swarm, self._inbox = me, keys, network, swarm, inbox
+        self._registered, self._may, self._partners, self._log = registered, may, partners, log
+        self._told = dict[tuple[NodeId, str], tuple[Address, ...]]()
+        """By node and the batch's file, whose signatures both have."""
+        self._stirred, self._room = trio.Event(), trio.CapacityLimiter(1)
+        swarm.serve_streams(PROTOCOL, self._come, STREAMS_A_PEER)
+
+    def offer(self, control: Control) -> None:
+        """Add the call to the table."""
+        control.add("pass_batch", self._asked)
+
+    async def _asked(self, request: Request) -> Mapping[str, Any]:
+        """Keep a batch that was handed over, and pass it on to all who sign."""
+        file = await trio.to_thread.run_sync(read_handed, request.take_fd())
+        if request.args.get("wait") is False:
+            return await self.keep(file)
+        kept = await self._inbox.take(file)
+        passed = await self._spread(kept, request)
+        return {"file": str(kept.place), "signers": _signers(kept.file), "nodes": [one._asdict() for one in passed]}
+
+    async def keep(self, file: BatchFile) -> Mapping[str, Any]:
+        """Keep a batch, and have it passed on while nobody waits; raises Refuted, Unavailable."""
+        kept = await self._inbox.take(file)
+        self._stirred.set()
+        return {"file": str(kept.place), "signers": _signers(kept.file)}
+
+    async def run(self) -> None:
+        """Pass on what came, and try again who was away, until cancelled."""
+        while True:
+            self._stirred = trio.Event()
+            batches = await self._inbox.batches()
+            names = {one.place.name for one in batches}
+            self._told = {key: signers for key, signers in self._told.items() if key[1] in names}
+            for one in batches:
+                await self._spread(one)
+            with trio.move_on_after(AGAIN_S):
+                await self._stirred.wait()
+
+    # ------------------------------------------------------------------ to others
+
+    async def _spread(self, kept: WaitingBatch, request: Request | None = None) -> list[BatchPassed]:
+        """Bring every other node that takes part up to date, and tell whoever asked for it how far that is."""
+        may, problems = await self._may(), dict[NodeId, str | None]()
+        over = list[NodeId]()
+        nodes = [*self._partners, *(node for node, account in self._registered() if account in may)]
+
+        async def bring(node: NodeId) -> None:
+            if self._told.get((node, kept.place.name)) != _signers(kept.file):
+                problems[node] = await self._pass(node, kept)
+            over.append(node)
+            if request is not None:
+                await request.progress({"done": len(over), "of": len(problems)})
+
+        async with trio.open_nursery() as nursery:
+            for node in list(dict.fromkeys(one for one in nodes if one != self._me))[:NODES_MAX]:
+                problems[node] = None
+                nursery.start_soon(bring, node)
+        return [BatchPassed(*one) for one in problems.items()]
+
+    async def _pass(self, node: NodeId, kept: WaitingBatch) -> str | None:
+        """Exchange a batch with a node; why that did not work."""
+        with trio.move_on_after(EXCHANGE_S):
+            secret = self._keys[suited(self._keys, await self._may())]
+            try:
+                stream = await self._swarm.open_stream(node, PROTOCOL)
+                try:
+                    await stream.write(sign_digest(secret, _proof(self._network, self._me, node)))
+                    if (said := await _read(stream, 1)) == YES:
+                        await stream.write(pack(kept.file))
+                        await stream.close_writing()
+                        said = await _read(stream, 1)
+                    rest = await _read(stream, BATCH_BYTES_MAX + 1)
+                finally:
+                    with trio.CancelScope(shield=True), trio.move_on_after(1):
+                        await stream.aclose()
+            except (PeerUnreachableError, PeerRejectedError) as error:
+                return f"it cannot be reached now, and is tried again: {error}"
+            if said != YES:
+                words = rest[: 4 * REASON_CHARS_MAX].decode(errors="replace")
+                return "".join(filter(str.isprintable, words))[:REASON_CHARS_MAX] or "it went away"
+            _, problem = await self._taken(node, rest)
+            return problem
+        return "it takes too long, and is tried again"
+
+    # ------------------------------------------------------------------ from others
+
+    async def _come(self, stream: PeerStream) -> None:
+        """One who has a batch for this home."""
+        with suppress(PeerUnreachableError), trio.move_on_after(EXCHANGE_S):
+            if await self._is_let_in(stream.peer, await _read(stream, SIGNATURE_BYTES)):
+                await stream.write(YES)
+                async with self._room:
+                    kept, problem = await self._taken(stream.peer, await _read(stream, BATCH_BYTES_MAX + 1))
+                    if kept is None:
+                        await stream.write(NO + str(problem).encode())
+                    else:
+                        await stream.write(YES + pack(kept.file))
+                        self._told[stream.peer, kept.place.name] = _signers(kept.file)
+            else:
+                await stream.write(NO + STRANGER.encode())
+        await stream.aclose()
+
+    async def _is_let_in(self, peer: NodeId, proof: bytes) -> bool:
+        if peer in self._partners:
+            return True
+        try:
+            return signer_of_digest(_proof(self._network, peer, self._me), proof) in await self._may()
+        except MalformedError:
+            return False
+
+    async def _taken(self, peer: NodeId, data: bytes) -> tuple[WaitingBatch | None, str | None]:
+        """Keep what a node has of a batch; or why not."""
+        try:
+            theirs = await trio.to_thread.run_sync(read_batch, data)
+            kept = await self._inbox.take(theirs)
+        except (MalformedError, CommandError) as error:
+            return None, str(error)
+        self._told[peer, kept.place.name] = _signers(theirs)
+        if kept.is_news:
+            self._log.info("payout.batch", node=peer, month=theirs.batch.month, signatures=len(kept.file.approvals))
+            self._stirred.set()
+        return kept, None
+
+
+def _signers(file: BatchFile) -> tuple[Address, ...]:
+    return tuple(one.signer for one in file.approvals)
+
+
+def _proof(network: Network, passes: NodeId, takes: NodeId) -> Digest:
+    """What an account signs so that its node is let in by another one."""
+    return digest("payout node", network, passes + takes)
+
+
+async def _read(stream: PeerStream, most: int) -> bytes:
+    """So many bytes, or fewer at the end."""
+    data = bytearray()
+    while len(data) < most and (part := await stream.read(min(most - len(data), 1 << 16))):
+        data += part
+    return bytes(data)

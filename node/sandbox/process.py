@@ -1,0 +1,92 @@
+"""A sandbox for tests and demonstrations: a process of its own that ends with us, and can be ended and started anew on its folder."""
+
+import json
+import os
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import trio
+
+from consensus.ids import Digest
+from node.exits import UnavailableError
+from pipeline.child import Child, child
+
+START_S: Final = 60.0
+ANSWER_S: Final = 60.0
+
+
+class RunningSandbox(NamedTuple):
+    """Where a sandbox is met, and what it does on request."""
+
+    url: str
+    """http://127.0.0.1:PORT, for any client of TRON."""
+    faucet: bytes
+    """The private key of the account that has all TRX."""
+    genesis: Digest
+    process: Child
+
+    async def ask(self, path: str, /, **fields: Any) -> Any:
+        """What it answers to a request; raises Unavailable where it says that it makes no sense."""
+        found = await trio.to_thread.run_sync(self._asked, path, fields)
+        if isinstance(found, dict) and "Error" in found:
+            raise UnavailableError(f"the sandbox refuses {path}: {found['Error']}")
+        return found
+
+    def _asked(self, path: str, fields: dict[str, Any]) -> Any:
+        place, body = f"{self.url}/{path}", json.dumps(fields).encode()
+        try:
+            with urllib.request.urlopen(place, body, timeout=ANSWER_S) as answer:  # noqa: S310 - on loopback, and our own
+                return json.loads(answer.read())
+        except urllib.error.HTTPError as error:
+            error.close()
+            raise UnavailableError(f"the sandbox answers {path} with {error.code}") from error
+
+    async def mine(self, blocks: int = 1) -> None:
+        """Make so many blocks now."""
+        await self.ask("sandbox/mine", blocks=blocks)
+
+    async def warp(self, ms: int) -> None:
+        """Have its clock go ahead."""
+        await self.ask("sandbox/warp", ms=ms)
+
+    async def fork(self, blocks: int) -> None:
+        """Take its last blocks back, with their transactions."""
+        await self.ask("sandbox/fork", blocks=blocks)
+
+    async def hold(self, *, on: bool) -> None:
+        """Take transactions, and put none into a block."""
+        await self.ask("sandbox/hold", on=on)
+
+    async def fault(self, path: str = "", **fault: Any) -> None:
+        """Spoil the next answers under a path: the fields of `faults.AnswerFault`."""
+        await self.ask("sandbox/fault", path=path, **fault)
+
+
+@asynccontextmanager
+async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0) -> AsyncIterator[RunningSandbox]:
+    """A sandbox on the blocks of a folder. Without `block_ms` it makes a block for each transaction, and when it is told to.
+
+    Raises Unavailable where it does not begin.
+    """
+    command = [sys.executable, "-P", "-m", "node.sandbox", str(folder), str(port), str(block_ms), str(lag)]
+    async with child(command, stdout=subprocess.PIPE, stderr=2) as process:
+        output, line = process.process.stdout, b""
+        assert output is not None
+        with output:
+            stream = trio.lowlevel.FdStream(os.dup(output.fileno()))
+        async with stream:
+            with trio.move_on_after(START_S):
+                while not line.endswith(b"\n") and (part := await stream.receive_some()):
+                    line += part
+            if not line.endswith(b"\n"):
+                raise UnavailableError("the TRON sandbox has not begun: its own words stand above")
+            told = json.loads(line)
+            yield RunningSandbox(
+                told["url"], bytes.fromhex(told["faucet"]), Digest(bytes.fromhex(told["genesis"])), process
+            )

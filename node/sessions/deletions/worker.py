@@ -1,0 +1,73 @@
+"""The daemon's part in deletions: what was begun is finished, holders are told, other devices' deletions and retention followed."""
+
+from typing import Final
+
+import trio
+
+from consensus.ids import Digest
+from node.log import EventLog
+from node.net.host import Host
+from node.overlay.replicas.custody import WithdrawChunk
+from node.sessions.deletions.deletion import Deletions
+from node.sessions.deletions.queries import LEAVING
+from node.sessions.deletions.retention import Retention
+from node.sessions.replicas.replication import Replication
+from node.store import Delete
+
+LOOK_S: Final = 60.0
+RETENTION_S: Final = 3600.0
+
+
+class Releasing:
+    """For one home, in its daemon."""
+
+    def __init__(
+        self, host: Host, deletions: Deletions, replication: Replication, retention: Retention, log: EventLog
+    ) -> None:
+        self._host, self._deletions, self._replication = host, deletions, replication
+        self._retention, self._log = retention, log
+        self._stirred = trio.Event()
+        self._read = -1
+
+    def stir(self) -> None:
+        """Take note that a session was deleted."""
+        self._stirred.set()
+
+    async def run(self) -> None:
+        """Do it until cancelled; the host runs already."""
+        await self._deletions.finish()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._release)
+            nursery.start_soon(self._keep_retention)
+
+    async def _release(self) -> None:
+        while True:
+            self._stirred = trio.Event()
+            if self._read != (read := self._deletions.annotations.changes):
+                for session in await self._deletions.follow():
+                    self._log.info("session.deleted", session=session, cause="another device")
+                self._read = read
+            await self.release()
+            with trio.move_on_after(LOOK_S):
+                await self._stirred.wait()
+
+    async def release(self) -> int:
+        """Have the holders of what was deleted let go of it; of how many files."""
+        store, count = self._deletions.desk.store, 0
+        async for key, _ in store.scan(LEAVING):
+            file = Digest(bytes(key[0]))  # type: ignore[arg-type]
+            self._replication.forget(file)
+            await self._host.ask(WithdrawChunk(file))
+            await store.commit([Delete(LEAVING, key)])
+            count += 1
+        return count
+
+    async def _keep_retention(self) -> None:
+        while True:
+            deleted, coming = await self._retention.apply()
+            for session in deleted:
+                self._log.info("session.deleted", session=session, cause="retention")
+                self.stir()
+            if coming:
+                self._log.warning("retention.due", sessions=len(coming), mend="`lucid-node hold SESSION` keeps one")
+            await trio.sleep(RETENTION_S)

@@ -1,0 +1,104 @@
+"""Carries the owner's index between this disk and the logs: what was said here into ours, what all logs say of it onto the disk.
+
+    edit ─→ owed ─→ our index log ══ kept by strangers ══ logs of the owner's other devices, and ours of before ─→ take
+
+The log has the newest bodies; older ones are in the device's catalog, to which the log points.
+
+A device needs no introduction: every author's log that we keep is looked through, and what is sealed under a master key of
+the owner is taken. Nobody else can make such a body, and who repeats one says nothing new. Bodies may come twice, in any
+order, and after a crash again. Source: docs/architecture.md.
+"""
+
+from typing import Final
+
+import trio
+
+from consensus.ids import NodeId
+from node.log import EventLog
+from node.net.host import Host
+from node.overlay.feeds.entries import LogName
+from node.overlay.feeds.logs import TABLE as LOGS
+from node.overlay.feeds.logs import Learned
+from node.sessions.index.annotations import Annotations
+from node.sessions.index.catalog_reader import CatalogReader
+from node.sessions.index.index_log import IndexLog, IndexLogWriteError
+from node.store import Store
+
+RETRY_S: Final = 60
+"""After the log has refused a body, or a page of another device could not be fetched."""
+RENEW_S: Final = 3600
+"""How often the log's expiry is checked."""
+BATCH: Final = 4096
+
+
+class Sharing:
+    """The exchange of one node."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        host: Host,
+        store: Store,
+        index: IndexLog,
+        annotations: Annotations,
+        reader: CatalogReader,
+        log: EventLog,
+    ) -> None:
+        self._me, self._store, self._index, self._annotations = me, store, index, annotations
+        self._reader, self._log = reader, log
+        self._devices = set[NodeId]()
+        """Authors whose logs name a master key of the owner. Only their logs are parsed."""
+        self._changed = set[NodeId]()
+        self._learned = trio.Event()
+        host.on_fact(Learned, self._hear)
+
+    def _hear(self, fact: Learned) -> None:
+        if fact.item.log is LogName.INDEX:
+            self._note(NodeId(fact.item.author), fact.item.raw)
+
+    def _note(self, author: NodeId, entry: bytes) -> None:
+        if author != self._me and (author in self._devices or any(key in entry for key in self._annotations.key_ids)):
+            self._devices.add(author)
+            self._changed.add(author)
+            self._learned.set()
+
+    async def run(self) -> None:
+        """Do it until cancelled; the host runs already."""
+        await self._annotations.prepare()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._say)
+            nursery.start_soon(self._listen)
+
+    async def _say(self) -> None:
+        while True:
+            stirred = self._annotations.stirred
+            try:
+                while bodies := await self._annotations.owed(BATCH):
+                    await self._index.append(*bodies)
+                    await self._annotations.paid(*bodies)
+                await self._index.renew()
+            except IndexLogWriteError as refusal:
+                self._log.warning("index.refused", reason=refusal)
+                await trio.sleep(RETRY_S)
+                continue
+            with trio.move_on_after(RENEW_S):
+                await stirred.wait()
+
+    async def _listen(self) -> None:
+        async for key, entry in self._store.scan(LOGS, ("entry", int(LogName.INDEX))):
+            self._note(NodeId(bytes(key[2])), entry)  # type: ignore[arg-type]
+        pause_s = RETRY_S
+        while True:
+            self._learned = trio.Event()
+            authors, self._changed = self._changed, set()
+            incomplete = set[NodeId]()
+            for author in sorted(authors):
+                came, is_complete = await self._reader.read_device(author)
+                if came:
+                    self._log.info("index.heard", device=author, bodies=came)
+                if not is_complete:
+                    incomplete.add(author)
+            self._changed |= incomplete
+            with trio.move_on_after(pause_s if incomplete else float("inf")):
+                await self._learned.wait()
+            pause_s = min(2 * pause_s, RENEW_S) if incomplete else RETRY_S

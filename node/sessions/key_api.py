@@ -1,0 +1,92 @@
+"""The keys over the control socket, for the node's page: exported, tried, and renewed.
+
+The daemon has the keys, and never the passphrase of its vault: who renews them gives it. Passphrases are in no log.
+"""
+
+import os
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import asdict
+from typing import Any, Final
+
+import trio
+
+from consensus.ids import SessionId
+from node.control.server import Control, Request
+from node.exits import UnavailableError, UsageError
+from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.key_export import export, tried
+from node.sessions.missing_keys import ROTATION_REFUSED
+from node.sessions.open_home import OpenHome
+from node.sessions.records import Kept, load_one
+from node.wallet.passphrases import chosen, open_typed, vault_bytes
+from node.wallet.rotation import rotate
+from node.wallet.vault import Secrets
+
+EXPORT_BYTES_MAX: Final = 1 << 17
+ONE: Final = trio.CapacityLimiter(1)
+"""A vault takes 128 MB for a moment."""
+
+
+class Safekeeping:
+    """Answers of a node that has its vault open; `renewed` hears of the keys that it shall go on with."""
+
+    def __init__(self, desk: OpenHome, renewed: Callable[[Secrets], None]) -> None:
+        self._desk, self._renewed = desk, renewed
+
+    def offer(self, control: Control) -> None:
+        """Add the calls to the table."""
+        control.add("export_keys", self._export)
+        control.add("drill_keys", self._drill)
+        control.add("rotate_keys", self._rotate)
+
+    def _lacks_keys(self) -> bool:
+        return bool(self._desk.store.peek_rows(CATALOG, ("unreadable",), None, 1))
+
+    async def _export(self, request: Request) -> Mapping[str, Any]:
+        """The keys, sealed by a passphrase of their own, for who has that of the vault: this socket alone opens none."""
+        phrase = chosen(request.text("passphrase"), request.text("again"))
+        home, secrets = self._desk.home, self._desk.secrets
+
+        def sealed() -> tuple[bytes, str]:
+            open_typed(vault_bytes(home), request.text("vault"))
+            return export(home, secrets, phrase)
+
+        data, lacks = await trio.to_thread.run_sync(sealed, limiter=ONE)
+        return {"export": b64encode(data).decode(), "lacks": lacks}
+
+    async def _drill(self, request: Request) -> Mapping[str, Any]:
+        """Try an export that was handed over as an open file on this home's recordings."""
+        desk, fd = self._desk, request.take_fd()
+        name, phrase, lacks_keys = request.text("name"), request.text("passphrase"), self._lacks_keys()
+        sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
+
+        def kept() -> Iterator[Kept]:
+            for session in sessions:
+                if (one := trio.from_thread.run(load_one, desk.store, session)) is not None:
+                    yield one
+
+        def found() -> dict[str, Any]:
+            with os.fdopen(fd, "rb") as file:
+                data = file.read(EXPORT_BYTES_MAX + 1)
+            if len(data) > EXPORT_BYTES_MAX:
+                raise UsageError(f"an export of keys has {EXPORT_BYTES_MAX} bytes at most")
+            return asdict(
+                tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys)
+            )
+
+        return {"drill": await trio.to_thread.run_sync(found, limiter=ONE)}
+
+    async def _rotate(self, request: Request) -> Mapping[str, Any]:
+        """Add a master key, or with `account` a new account, to the vault that the passphrase opens; the node begins anew with it."""
+        home, of_account = self._desk.home, request.args.get("account") is True
+        if not of_account and self._lacks_keys():
+            raise UnavailableError(ROTATION_REFUSED)
+
+        def renew() -> Secrets:
+            phrase, _ = open_typed(vault_bytes(home), request.text("passphrase"))
+            return rotate(home.vault, phrase, account=of_account)
+
+        made = await trio.to_thread.run_sync(renew, limiter=ONE)
+        self._renewed(made)
+        return {"account": made.address, "generations": len(made.masters)}

@@ -1,0 +1,61 @@
+"""Exports of a home's keys: made, and tried on its recordings. A command does it, or a daemon for its page."""
+
+import time
+from collections.abc import Iterable
+from dataclasses import replace
+
+from consensus.ids import Millis
+from consensus.signing import KeyPair
+from node.config import Home
+from node.exits import CommandError, UnavailableError, reason
+from node.network_spec.membership import network_of
+from node.sessions.key_restore_test import FAULTS_MAX, Drill, drill, keep, voteless
+from node.sessions.missing_keys import KEYS_MISSING
+from node.sessions.records import Kept
+from node.sessions.tiers import chunks_of
+from node.wallet.eras import EraKeyFiles
+from node.wallet.vault import Secrets, close
+from pipeline.proofs.manifest import Chunk
+
+
+def era_keys(home: Home, identity: KeyPair) -> EraKeyFiles:
+    """What a home signs with on its network's chain, drawn now if it is not there yet; raises Unavailable, Usage."""
+    return EraKeyFiles(home.eras, identity, network_of(home))
+
+
+def export(home: Home, secrets: Secrets, phrase: bytes) -> tuple[bytes, str]:
+    """The keys sealed by a passphrase of their own, and what they lack: empty, or a sentence."""
+    try:
+        eras, lacks = era_keys(home, secrets.identity).secrets, ""
+    except CommandError as error:  # the recordings' keys are worth a file all the same
+        eras, lacks = None, f"the export cannot bring back this node's votes on its network's chain: {error}"
+    return close(replace(secrets, eras=eras), phrase), lacks
+
+
+def tried(
+    home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[Kept], *, lacks_keys: bool = False
+) -> Drill:
+    """Try exported keys on the sessions of a home, and keep what came of it for `doctor`; raises Unavailable."""
+    files = chunks_of(home)
+
+    def read(chunk: Chunk) -> bytes | None:
+        try:
+            return files.read(chunk.file)
+        except KeyError:
+            return None
+        except OSError as error:
+            raise UnavailableError(
+                f"{files.path(chunk.file)} cannot be read ({error.strerror}): the disk fails"
+            ) from error
+
+    now = Millis(time.time_ns() // 1_000_000)
+    found = drill(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
+    if home.eras.exists() and not era_keys(home, held.identity).brings_back(exported.eras):
+        found = voteless(found)
+    if lacks_keys:
+        found = replace(found, faults=(KEYS_MISSING, *found.faults)[:FAULTS_MAX])
+    try:
+        keep(home.drill, found)
+    except OSError as error:
+        raise UnavailableError(f"{home.drill} cannot be written: {reason(error)}") from error
+    return found

@@ -1,0 +1,233 @@
+"""What the daemon does for its owner's sessions while they go on.
+
+    a record kept ──→ chunks placed ──→ closed: dossier sealed and placed ──→ pointer into the owner's index
+    a chunk sealed ──→ held, if its session is on legal hold
+    recorder gone, no manifest ──→ closed from its journals, as incomplete
+
+Sessions of earlier runs come here from the review (review.py); lost ones come back by restoration.py. Source: docs/architecture.md.
+"""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any, Final
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis, SessionId
+from consensus.records import pack, unpack
+from node.exits import UnavailableError
+from node.log import EventLog
+from node.net.host import Host
+from node.sessions import summaries
+from node.sessions.deletions.queries import DELETIONS, settled
+from node.sessions.index import metadata_archive as dossier
+from node.sessions.index import metadata_archive_parts
+from node.sessions.index.annotations import Annotations
+from node.sessions.index.editions import edition_row
+from node.sessions.index.index_log import IndexLog
+from node.sessions.index.pointer import write_pointer
+from node.sessions.open_home import OpenHome, close_one, is_recording, take_waiting
+from node.sessions.records import HOLDS, load_one, opened_at
+from node.sessions.replicas.placement import DOSSIERS, Placement, safety
+from node.sessions.replicas.replication import Replication
+from node.sessions.review import SessionReview
+from node.sessions.summaries import Summary, read_row
+from node.store import ABSENT, Key, Put
+from pipeline.proofs.deletion import read_deletion
+
+MOURNING_S: Final = 10
+"""How often recorders that died are looked for."""
+
+
+class Sessions:
+    """The life of all sessions of one home."""
+
+    def __init__(
+        self,
+        desk: OpenHome,
+        host: Host,
+        replication: Replication,
+        review: SessionReview,
+        index: IndexLog,
+        annotations: Annotations,
+        log: EventLog,
+    ) -> None:
+        self.on_sealed: Callable[[SessionId], None] = lambda _session: None
+        """Told of new records, whether a recorder gave them, they had waited, or they close a session whose recorder died."""
+        self._desk, self._host, self._replication, self._review = desk, host, replication, review
+        self._index, self._annotations, self._log = index, annotations, log
+        self._stirred, self._opened = trio.Event(), trio.Event()
+        self._open: dict[SessionId, None] = {}
+        """Those that were not closed when they were looked at last."""
+        self._unclosable = set[SessionId]()
+        """Those that were reported as damaged or impossible to close; they wait for the next start."""
+        self._due: dict[SessionId, None] = {}
+        """Those of which something changed that their dossier may have waited for."""
+        replication.on_placed = self._stir
+        review.on_unfinished = self._resume
+
+    def sealed(self, session: SessionId) -> None:
+        """Take note that a chunk of a session was sealed, or that it was closed."""
+        self._open[session] = None
+        self._replication.sealed(session)
+        self.on_sealed(session)
+        self._stir(session)
+
+    def _stir(self, session: SessionId) -> None:
+        self._due[session] = None
+        self._review.note(session)
+        self._stirred.set()
+
+    def _resume(self, session: SessionId) -> None:
+        """Take up a session of an earlier run that is open or not filed."""
+        if session in self._unclosable:
+            return
+        if self._desk.store.peek("manifests", (session,)) is None and session not in self._open:
+            self._open[session] = None
+            self._opened.set()
+        self._due[session] = None
+        self._stirred.set()
+
+    async def run(self) -> None:
+        """Do it until cancelled; the host runs already."""
+        await self._annotations.hold()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._mourn)
+            nursery.start_soon(self._file_dossiers)
+
+    async def _mourn(self) -> None:
+        while True:
+            self._opened = trio.Event()
+            for session in await take_waiting(self._desk.home, self._desk.store):
+                self.sealed(session)
+            for session in [*self._open]:
+                if await self._desk.store.get("manifests", (session,)) is not None:
+                    del self._open[session]
+                elif not is_recording(self._desk.home.journals(session)):
+                    async with self._telling(session):
+                        await self._close(session)
+            with trio.move_on_after(MOURNING_S):
+                await self._opened.wait()
+
+    @asynccontextmanager
+    async def _telling(self, session: SessionId) -> AsyncIterator[None]:
+        """Damaged records of one session are told, and keep no other from being looked after."""
+        try:
+            yield
+        except MalformedError as problem:
+            self._open.pop(session, None)
+            self._unclosable.add(session)
+            self._log.warning(
+                "session.damaged", session=session, reason=problem, mend="`lucid-node verify SESSION` tells more"
+            )
+
+    async def _close(self, session: SessionId) -> None:
+        kept = await load_one(self._desk.store, session)
+        assert kept is not None
+        try:
+            manifest = await close_one(self._desk, kept, self._host.clock.now)
+        except UnavailableError as problem:
+            self._log.warning("session.unclosed", session=session, reason=problem)
+            del self._open[session]
+            self._unclosable.add(session)
+            return
+        self._log.warning("session.interrupted", session=session, chunks=manifest.chunk_count)
+        self.sealed(session)
+
+    async def _file_dossiers(self) -> None:
+        while True:
+            self._stirred = trio.Event()
+            due, self._due = self._due, {}
+            if any([await self._desk.store.get(HOLDS, (session,)) is not None for session in due]):
+                await self._annotations.hold()  # it may have got more chunks
+            for session in due:
+                async with self._telling(session):
+                    if await self._is_unfiled(session):
+                        await self._file(session)
+            await self._stirred.wait()
+
+    async def _is_unfiled(self, session: SessionId) -> bool:
+        """Whether a session is closed, and not pointed to as it is."""
+        store = self._desk.store
+        return (
+            await store.get("manifests", (session,)) is not None
+            and await store.get(DOSSIERS, (session,)) is None
+            and await store.get(DELETIONS, (session,)) is None
+        )
+
+    async def _file(self, session: SessionId) -> None:
+        """Seal and place a session's dossier once the lots of all its chunks are drawn, and point to it once its own is."""
+        key = opened_at(await self._desk.store.get("sessions", (session,)) or b""), session
+        summary = read_row(key, await self._desk.store.get(summaries.TABLE, key) or b"") or await self._summary(session)
+        if None in map(self._replication.drawn, reversed(summary.files)):
+            return  # they are being placed, or a chunk is not on this disk
+        kept = await load_one(self._desk.store, session)
+        assert kept is not None
+        placements = [self._replication.drawn(chunk.file) for chunk in kept.chunks]
+        whole = tuple([one for one in placements if one is not None])
+        if len(whole) < len(placements):
+            return
+        generation = kept.opening.key_generation
+        secret = self._desk.secrets.session_secret(generation, session)
+        data = await trio.to_thread.run_sync(dossier.seal, kept, whole, session, secret)
+        placed = [await self._place_file(session, generation, part) for part in metadata_archive_parts.split(data)]
+        parts = tuple([one for one in placed if one is not None])
+        if len(parts) < len(placed):
+            return
+        data = metadata_archive_parts.seal_index(parts, session, secret) if parts else data
+        pointer = await self._place_file(session, generation, data)
+        if pointer is None:
+            return
+        await self._annotations.edit(lambda index: index.start(session, kept.opening.started))
+        await self._index.append(write_pointer(pointer, self._desk.secrets))
+        if any(self._replication.drawn(one.chunk) != one for one in (*whole, *parts, pointer)):
+            return  # one was placed anew meanwhile
+        await self._desk.store.commit(
+            [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
+        )
+        self._review.note(session, resume=True)
+        self._log.info("session.filed", session=session, chunks=len(whole))
+
+    async def _place_file(self, session: SessionId, generation: int, data: bytes) -> Placement | None:
+        """Store and place a dossier or a part of one; return its placement once its lot is drawn."""
+        name = dossier.name(data)
+        await trio.to_thread.run_sync(self._desk.chunks.put, name, memoryview(data))
+        await self._desk.store.commit([Put("files", (name,), b""), edition_row(session, name)])
+        if self._replication.placement(name) is None:
+            await self._replication.place(session, generation, name)
+        else:
+            self._replication.resume(session, [name])  # an earlier run may have left its lot undrawn
+        return self._replication.drawn(name)
+
+    async def progress(self, before: SessionId | None = None, most: int | None = None) -> list[dict[str, Any]]:
+        """How safe each session is (node/sessions/replicas/placement.safety), the youngest last; raises KeyError.
+
+        `before` asks for those that began before a session, `most` for so many of the youngest: no others are read.
+        """
+        start, store = None, self._desk.store
+        if before is not None:
+            opening = await store.get("sessions", (before,))
+            if opening is None:
+                raise KeyError(before)
+            start = opened_at(opening), before
+        limit = None if most is None else most + (start is not None)
+        scan = store.scan(summaries.TABLE, start=start, reverse=True, limit=limit)
+        return [await self._progress_of(key, value) async for key, value in scan if key != start][:most][::-1]
+
+    async def _progress_of(self, key: Key, value: bytes) -> dict[str, Any]:
+        session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
+        try:
+            of = read_row(key, value) or await self._summary(session)
+        except MalformedError:  # `verify` tells of damaged records
+            of = Summary(session, Millis(int(key[0])), None, ())
+        filed = await self._desk.store.get(DOSSIERS, (session,))
+        deletion = await self._desk.store.get(DELETIONS, (session,))
+        dossier = None if filed is None else unpack(Placement, filed).chunk
+        row = safety(of, dossier, self._replication.copies, self._desk.chunks.has)
+        return settled(row, None if deletion is None else read_deletion(deletion))
+
+    async def _summary(self, session: SessionId) -> Summary:
+        kept = await load_one(self._desk.store, session)
+        assert kept is not None
+        return kept.summary()

@@ -1,0 +1,76 @@
+"""Calls about labels, notes, holds and deletions: the daemon answers them, or this process where none runs."""
+
+import time
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from consensus.ids import Millis
+from node.config import Home
+from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.exits import UnavailableError
+
+if TYPE_CHECKING:
+    from node.wallet.vault import Secrets
+
+PATIENCE_S: Final = 30
+LOOK_S: Final = 0.2
+
+
+def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:
+    """What the call answers; the vault is opened where no daemon runs. Raises Ended.
+
+    A daemon that starts just now has the store and does not answer yet: it is waited for.
+    """
+    from node.store import StoreBusyError
+
+    home.check()
+    secrets = None
+    until = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return ask(home.path, call, asked)
+        except DaemonStartingError:
+            if time.monotonic() > until:
+                raise
+            time.sleep(LOOK_S)
+            continue
+        except NoDaemonError:
+            secrets = secrets or _unlocked(home, passphrase_file)
+        try:
+            return _answer_here(home, secrets, call, asked)
+        except StoreBusyError as error:
+            if time.monotonic() > until:
+                raise UnavailableError(str(error)) from error
+            time.sleep(LOOK_S)
+
+
+def _unlocked(home: Home, passphrase_file: str | None) -> "Secrets":
+    from node.wallet.passphrases import unlock
+
+    return unlock(home, passphrase_file)
+
+
+def _answer_here(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any]) -> dict[str, Any]:
+    import trio
+
+    from node.sessions.deletions.api import Deleting
+    from node.sessions.deletions.deletion import Deletions
+    from node.sessions.index.annotation_api import Annotating, answered
+    from node.sessions.index.annotations import Annotations
+    from node.sessions.open_home import opened
+    from pipeline.stores import NoSpaceError
+
+    async def say() -> dict[str, Any]:
+        async with opened(home, home.config(), secrets) as desk:
+            annotations = Annotations(desk.store, desk.chunks, secrets)
+            now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
+            calls = {
+                **Annotating(desk.store, annotations, now).calls,
+                **Deleting(Deletions(desk, annotations, now)).calls,
+            }
+            return await answered(calls[call], asked)
+
+    try:
+        return trio.run(say)
+    except NoSpaceError as error:
+        raise UnavailableError(str(error)) from error

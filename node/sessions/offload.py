@@ -1,0 +1,226 @@
+"""The daemon's task that moves the oldest recordings to `store.chunks_to`, and removes deleted ones there.
+
+A round with nothing to do reads a few hundred directory timestamps, however many chunks there are. The search for chunks
+to move resumes where it stopped (HOME/moved/position), and starts over only when older sessions may have local chunks
+again, as after a restore.
+"""
+
+import json
+import time
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, field
+from functools import cached_property, partial
+from typing import Final
+
+import trio
+
+from consensus.ids import Digest
+from node.config import Home
+from node.log import EventLog
+from node.sessions import summaries
+from node.sessions.summaries import read_row
+from node.sessions.tier_marker import TierMarker, TierRegistration
+from node.sessions.tiers import destination_warnings
+from node.store import Key, Store
+from node.store.files import ChunkFiles
+from node.store.tiers import ChunksUnavailableError, RemovalRefusedError, TieredChunks
+from pipeline import durable
+
+LOOK_S: Final = 60.0
+GB: Final = 1_000_000_000
+PAGE_SESSIONS: Final = 256
+"""Sessions that are examined in one thread call. A home with fewer keeps no position."""
+RESCAN_S: Final = 86_400
+"""How often the search starts over while too much is here, and removals that were put off are tried again."""
+RESCAN_BYTES_PER_SESSION: Final = 10_000
+"""It also starts over when what it could not move has grown by this much, which keeps its cost in proportion."""
+
+
+@dataclass
+class _Position:
+    """How far the search has come. Session keys are written as "STARTED:SESSION"."""
+
+    home_id: str = ""
+    started_at: float = 0.0
+    last: str = ""
+    sessions: int = 0
+    open_sessions: list[str] = field(default_factory=list)
+    """Passed while they were still being recorded."""
+    unmovable_bytes: int = -1
+    """The least that was left here at the end of the search, such as dossiers; -1 before its end."""
+
+    def explains(self, here: int) -> bool:
+        """Return whether the bytes left at the end of the search are about what could not be moved before."""
+        return self.unmovable_bytes >= 0 and here <= self.unmovable_bytes + self.sessions * RESCAN_BYTES_PER_SESSION
+
+
+class _Round:
+    """What one round learns about the destination, which is contacted only when there is work for it."""
+
+    def __init__(self, registration: TierRegistration, chunks: TieredChunks) -> None:
+        self._registration, self._chunks = registration, chunks
+        self.moved = 0
+        self.deferred_because = "their notes in the home are damaged, or name other objects"
+
+    @cached_property
+    def marker(self) -> TierMarker:
+        return self._registration.register()
+
+    @cached_property
+    def _copies(self) -> list[TierMarker]:
+        return self._registration.copies(self.marker)
+
+    def move(self, digest: Digest) -> int:
+        name = self._registration.name_for(self.marker, digest)
+        freed = self._chunks.move(digest, name, partial(self._registration.confirm, self.marker))
+        self.moved += bool(freed)
+        return freed
+
+    def remove(self, digest: Digest, name: str) -> bool:
+        if not self._registration.may_remove(self.marker, self._copies, digest, name):
+            if self._copies:
+                self.deferred_because = (
+                    "another copy of this home may need them: if there is none, run `lucid-node store claim-chunks`"
+                )
+            return False
+        try:
+            self._chunks.elsewhere().remove(name)
+        except RemovalRefusedError as error:
+            self.deferred_because = str(error)
+            return False
+        self._registration.confirm(self.marker)  # on an empty mount point every removal succeeds
+        return True
+
+
+class ChunkMoving:
+    """Moves the chunks of the oldest closed sessions elsewhere while the local ones exceed `store.chunks_here_gb`."""
+
+    def __init__(self, home: Home, identity_seed: bytes, store: Store, chunks: ChunkFiles) -> None:
+        assert isinstance(chunks, TieredChunks)
+        self._home, self._store, self._chunks = home, store, chunks
+        self._limit = home.config().store_chunks_here_gb * GB
+        self._registration = TierRegistration(home, identity_seed, chunks)
+        self._round = _Round(self._registration, chunks)
+        self._is_registered = False
+        self._removals_tried_for: object = None
+
+    async def run(self, log: EventLog) -> None:
+        """Run a round every minute until cancelled. A destination that is unavailable is waited for."""
+        trouble, deferred, has_warned = False, 0, False
+        while True:
+            try:
+                if count := await self.once():
+                    log.info("chunks.moved", chunks=count)
+                if count and not has_warned:
+                    has_warned = True
+                    for warning in await trio.to_thread.run_sync(destination_warnings, self._chunks):
+                        log.warning("chunks.destination", reason=warning)
+                trouble = False
+            except (ChunksUnavailableError, OSError) as error:
+                if not trouble:
+                    log.warning("chunks.wait", reason=str(error), next="they stay on this disk until then")
+                trouble = True
+            if (now_deferred := self._chunks.deferred_removals()) > deferred:
+                log.warning("chunks.not_removed", chunks=now_deferred, reason=self._round.deferred_because)
+            deferred = now_deferred
+            await trio.sleep(LOOK_S)
+
+    async def once(self) -> int:
+        """Remove deleted chunks there and move what exceeds the limit; return how many moved. Raises ChunksAway, OSError."""
+        self._round = _Round(self._registration, self._chunks)
+        try:
+            await trio.to_thread.run_sync(self._tidy)
+        except ChunksUnavailableError:
+            await self._move_excess()  # credentials that cannot list or delete must not let the disk fill up
+            raise
+        await self._move_excess()
+        return self._round.moved
+
+    def _tidy(self) -> None:
+        # A copy of a home announces itself even with nothing to move, so that the original keeps the objects they share.
+        if not self._is_registered and any(self._chunks.noted()):
+            _ = self._round.marker
+        self._is_registered = True
+        marker = self._home.tier_marker
+        occasion = time.monotonic() // RESCAN_S, marker.exists() and marker.stat().st_mtime_ns
+        if occasion != self._removals_tried_for:
+            self._removals_tried_for = occasion
+            self._chunks.retry_removals()
+        self._chunks.tidy(self._round.remove)
+
+    async def _move_excess(self) -> None:
+        # Recorders are other processes: what they have put here this one has not counted.
+        here = await trio.to_thread.run_sync(ChunkFiles(self._home.chunks).usage)
+        if here <= self._limit:
+            return
+        position = await trio.to_thread.run_sync(self._load_position)
+        before = asdict(position)
+        try:
+            here = await self._search(position, here)
+            if here > self._limit and before["last"] and not position.explains(here):
+                position = _Position(position.home_id, time.time())
+                here = await self._search(position, here)
+            if here > self._limit and not 0 <= position.unmovable_bytes <= here:
+                position.unmovable_bytes = here
+        finally:
+            if position.sessions >= PAGE_SESSIONS and asdict(position) != before:
+                with trio.CancelScope(shield=True):
+                    saved = json.dumps(asdict(position)).encode()
+                    await trio.to_thread.run_sync(durable.replace, self._home.tier_position, saved)
+
+    async def _search(self, position: _Position, here: int) -> int:
+        """Move chunks, oldest first, until the limit is met or the sessions end; return the bytes left here."""
+        for text in [*position.open_sessions]:
+            value = await self._store.get(summaries.TABLE, _key(text))
+            summary = None if value is None else read_row(_key(text), value)
+            if summary is not None:
+                here = await self._move_files(summary.files, here)
+            if value is None or (summary is not None and here > self._limit):
+                position.open_sessions.remove(text)
+        while here > self._limit:
+            start = _key(position.last) if position.last else None
+            scan = self._store.scan(summaries.TABLE, start=start, limit=PAGE_SESSIONS + 1)
+            if not (rows := [(key, value) async for key, value in scan if key != start]):
+                break
+            for key, files in await trio.to_thread.run_sync(self._local_files, rows):
+                if files is None:
+                    position.open_sessions.append(_text(key))
+                elif files and (here := await self._move_files(files, here)) <= self._limit:
+                    break  # the next search begins with this session, which may have more
+                position.last, position.sessions = _text(key), position.sessions + 1
+        return here
+
+    def _local_files(self, rows: Sequence[tuple[Key, bytes]]) -> list[tuple[Key, list[Digest] | None]]:
+        """Return each session's chunks that are on this disk, or None for a session that is not closed."""
+        read = ((key, read_row(key, value)) for key, value in rows)
+        return [(key, summary and [*filter(self._chunks.is_local, summary.files)]) for key, summary in read]
+
+    async def _move_files(self, files: Sequence[Digest], here: int) -> int:
+        for file in files:
+            if here > self._limit and self._chunks.is_local(file):
+                here -= await trio.to_thread.run_sync(self._round.move, file)
+        return here
+
+    def _load_position(self) -> _Position:
+        """Return the saved position, or the start if it is missing, old, or from another copy of the home."""
+        start = _Position(self._registration.home_id(), time.time())
+        try:
+            saved = _Position(**json.loads(self._home.tier_position.read_bytes()))
+            for text in (saved.last, *saved.open_sessions):
+                _key(text)
+            is_current = saved.home_id == start.home_id and 0 <= start.started_at - saved.started_at < RESCAN_S
+        except (FileNotFoundError, ValueError, TypeError):
+            return start
+        return saved if is_current else start
+
+
+def _key(text: str) -> Key:
+    started, session = text.split(":")
+    return int(started), bytes.fromhex(session)
+
+
+def _text(key: Key) -> str:
+    started, session = key
+    assert isinstance(started, int)
+    assert isinstance(session, bytes)
+    return f"{started}:{session.hex()}"

@@ -1,0 +1,146 @@
+"""Sealed files on this disk that no record names: they are kept, told, and taken in again where that can be done.
+
+    chunk     its session, stream and index stand in the clear; recovery takes it in where the session's records end
+    dossier   has all records of its session, and opens under the secret of that session alone
+
+What neither finds room for stays: whose it is may be known tomorrow, when the store or the network has its records again.
+Room is made by `lucid-node delete`. Source: pipeline/sealing/recovery, node/sessions/index/dossier.
+"""
+
+import mmap
+import os
+from collections.abc import Container, Iterable, Sequence
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError, encode
+from consensus.ids import Digest, SessionId
+from node.exits import UnavailableError
+from node.sessions.deletions.queries import UNKNOWN
+from node.sessions.index import metadata_archive
+from node.sessions.records import Reading
+from node.store import CommitConflictError, Delete, Put, Store
+from node.store.files import ChunkFiles
+from node.wallet.vault import Secrets
+from pipeline.sealing.recovery import Sealed
+from pipeline.sealing.sealed_file import parse
+from pipeline.stream import Stream
+
+TRIED_MAX: Final = 1000
+"""Sessions whose secrets are tried on one dossier, those first whose chunks were written next to it."""
+
+
+class Stray(NamedTuple):
+    """A sealed file without a record; without a session unless it is a chunk."""
+
+    file: Digest
+    size: int
+    written: float
+    session: SessionId | None = None
+    place: tuple[Stream, int] | None = None
+
+
+def strays(files: ChunkFiles, known: Container[bytes]) -> list[Stray]:
+    """The files among the chunks that are not among the known ones. Costs their names, and the header of each stray."""
+    found = [describe(files, digest) for digest in files.digests() if digest not in known]
+    return [one for one in found if one is not None]
+
+
+def describe(files: ChunkFiles, digest: Digest) -> Stray | None:
+    """Read the header of a sealed file; return None if the file is not on this disk."""
+    try:
+        status = os.stat(files.path(digest))
+    except FileNotFoundError:
+        return None
+    nameless = Stray(digest, status.st_size, status.st_mtime)
+    if not status.st_size:
+        return nameless
+    try:
+        with (
+            files.path(digest).open("rb") as file,
+            mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as view,
+            memoryview(view) as sealed,
+        ):
+            header, _ = parse(sealed)
+    except (OSError, MalformedError):
+        return nameless
+    return nameless._replace(session=header.session, place=(header.stream, header.index))
+
+
+def strays_read(files: ChunkFiles, reader: Reading) -> list[Stray]:
+    """The same for whoever only reads the records."""
+    return strays(files, {bytes(key[0]) for key, _ in reader.scan("files")})  # type: ignore[arg-type]
+
+
+async def strays_of(store: Store, files: ChunkFiles) -> list[Stray]:
+    """The same for whoever has the store open."""
+    digests, unknown = files.digests(), list[Digest]()
+    while batch := await trio.to_thread.run_sync(lambda: list(islice(digests, 4096))):
+        unknown += [digest for digest in batch if store.peek("files", (digest,)) is None]
+    found = await trio.to_thread.run_sync(lambda: [describe(files, digest) for digest in unknown])
+    return [one for one in found if one is not None]
+
+
+def sealed_of(session: SessionId, found: Iterable[Stray]) -> Sealed:
+    """A session's chunks among them, as recovery takes them in."""
+    sealed: dict[tuple[Stream, int], list[Digest]] = {}
+    for one in found:
+        if one.session == session and one.place is not None:
+            sealed.setdefault(one.place, []).append(one.file)
+    return sealed
+
+
+async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found: Sequence[Stray]) -> list[SessionId]:
+    """Bring back the records of sessions whose dossiers are among the strays; which sessions these are."""
+    lost: dict[SessionId, float] = {}
+    for one in found:
+        if one.session is not None and await store.get("sessions", (one.session,)) is None:
+            lost[one.session] = max(one.written, lost.get(one.session, 0.0))
+    back = []
+    for one in sorted((one for one in found if one.session is None), key=lambda one: -one.written):
+        near = sorted(lost, key=lambda session, at=one.written: abs(lost[session] - at))[:TRIED_MAX]  # type: ignore[misc]
+        opened = await trio.to_thread.run_sync(_opened, files, one, secrets, near) if near else None
+        if opened is None:
+            continue
+        session, read = opened
+        try:
+            await store.commit([*metadata_archive.rows(read, session), Put("files", (one.file,), b"")])
+        except CommitConflictError:
+            continue  # an older dossier of a session that is back
+        del lost[session]
+        back.append(session)
+    return back
+
+
+def _opened(
+    files: ChunkFiles, one: Stray, secrets: Secrets, sessions: Iterable[SessionId]
+) -> tuple[SessionId, metadata_archive.Dossier] | None:
+    """The dossier in a file and whose it is, if it is one of these sessions'."""
+    if one.size > metadata_archive.BYTES_MAX:
+        return None
+    try:
+        data = files.read(one.file)
+    except (KeyError, OSError):
+        return None
+    for session in sessions:
+        for generation in reversed(range(len(secrets.masters))):
+            try:
+                return session, metadata_archive.unseal(data, session, secrets.session_secret(generation, session))
+            except (MalformedError, UnavailableError):
+                continue
+    return None
+
+
+async def note(store: Store, found: Sequence[Stray]) -> None:
+    """Write down how many there are, for whoever shall tell it without looking."""
+    now = encode([len(found), sum(one.size for one in found)]) if found else None
+    if await store.get(UNKNOWN, ()) != now:
+        await store.commit([Delete(UNKNOWN, ()) if now is None else Put(UNKNOWN, (), now)])
+
+
+def told(found: Sequence[Stray]) -> dict[str, Any]:
+    """What is kept without a record, as --json tells it."""
+    sessions = sorted({one.session.hex() for one in found if one.session is not None})
+    return {"files": len(found), "bytes": sum(one.size for one in found), "sessions": sessions}

@@ -1,0 +1,87 @@
+"""A session recorded into a home, beside whatever else works there: for a command, a page or a desktop's host."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from consensus.ids import SessionId
+from node.config import Home
+from node.exits import CommandError
+from node.network_spec.membership import network_of
+from node.sessions.disk_space import check_room, watch_room
+from node.sessions.open_home import folder_of, recording
+from node.sessions.pause_control import obey
+from node.sessions.recorder import Recorder, Subject, terms
+from node.sessions.spool import is_waiting
+from node.sessions.tiers import chunks_of
+from node.wallet.vault import Secrets
+from pipeline.durable import replace
+from pipeline.proofs.manifest import Manifest, Opening
+from pipeline.proofs.policy import POLICY_FILE, policy_incidents, sign_policy
+from pipeline.sealing.chunk import Bounds
+from pipeline.sealing.participants import forget
+from pipeline.session import Places
+from pipeline.stores import Ledger
+
+Beside = Callable[[Recorder, Opening, Path], Awaitable[None]]
+"""What goes on as long as a session is recorded; it is given the folder of its journals."""
+
+
+async def record(
+    recorder: Recorder,
+    subject: Subject,
+    home: Home,
+    secrets: Secrets,
+    ledger_of: Callable[[SessionId], Ledger],
+    *,
+    bounds: Bounds,
+    begun: Callable[[SessionId], None],
+    beside: Beside,
+    warn: Callable[[str], None],
+) -> Manifest:
+    """Record until the recorder is stopped or there is no more; `lucid-node pause` reaches it meanwhile.
+
+    The ledger is that of the store for whoever has it open, else node/control/ledger. Raises as Recorder.record does, and
+    Unavailable where there is no room.
+    """
+    agreed = terms(secrets, subject, network_of(home), recorder.now(), bounds)
+    chunks = chunks_of(home, quota_bytes=home.config().quota_gb * 1_000_000_000)
+    if little := check_room(chunks, subject.total):
+        warn(little)
+    session = agreed.opening.session
+    folder = folder_of(home, session)
+    places = Places(chunks, ledger_of(session), folder)
+    failures = list[Exception]()
+
+    async def run_beside() -> None:
+        try:
+            await beside(recorder, agreed.opening, folder)
+        except* (OSError, CommandError) as group:  # such as a read from a closed terminal: seal first, then report it
+            failures.append(group)
+            recorder.stop.set()
+
+    with recording(folder):
+        if subject.policy is not None:
+            signed = sign_policy(subject.policy, secrets.identity, agreed.opening.network)
+            replace(folder / POLICY_FILE, signed)
+            recorder.notes += policy_incidents(signed, agreed.opening.started)
+        async with trio.open_nursery() as nursery:
+            if subject.can_pause:
+                nursery.start_soon(obey, recorder, folder)
+            nursery.start_soon(run_beside)
+            nursery.start_soon(watch_room, chunks, warn)
+            manifest = await recorder.record(agreed, places, subject, partial(begun, session))
+            nursery.cancel_scope.cancel()
+        forget(folder)
+    with suppress(OSError):
+        folder.rmdir()
+    if is_waiting(folder):
+        warn(
+            f"this session's records wait in {folder}: it is listed once the node answers, or `lucid-node recover` ran"
+        )
+    if failures:
+        raise failures[0]
+    return manifest

@@ -1,0 +1,143 @@
+"""A recorder's ledger: each record is kept by whoever has the home's store, and is durable when it returns.
+
+    recorder ── Ledger ──→ HomeLedger ─┬═ keep_opening, keep_chunk, keep_head, keep_manifest ══→ Keeping (daemon) ─┬→ keep
+                                       └─ no daemon runs: the store opened for the length of this one commit ──────┘
+
+So recorders and commands work beside each other, and a daemon may start and stop while they do. Whatever is in the way is
+tried again for a moment; then the record waits beside the journals (node/sessions/waiting), and recording goes on. With the next
+record those that wait are offered first, in their order, each until it is taken. What was kept and not confirmed is met again; the
+same bytes at the same place are a success.
+"""
+
+import time
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from consensus.ids import SessionId
+from consensus.records import pack
+from node.config import Home
+from node.control.client import DaemonUnresponsiveError, NoDaemonError, ask
+from node.control.server import Control, Request
+from node.exits import CommandError, UnavailableError, UsageError
+from node.sessions.open_home import folder_of, open_store
+from node.sessions.records import Row
+from node.sessions.spool import PutOff, forget, keep, put_off, waiting
+from node.store import Store, StoreBusyError
+from pipeline.proofs.manifest import Chunk, GapNote, Signed
+from pipeline.stores import NoSpaceError
+
+PATIENCE_S: Final = 10
+HURRIED_S: Final = 1.0
+"""For the daemon to answer while records wait already: the recorder has more to do."""
+RETRY_S: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class HomeLedger:
+    """The Ledger of one session of a home."""
+
+    home: Home
+    session: SessionId
+    _turn: trio.Lock = field(default_factory=trio.Lock)
+    tell: Callable[[str], None] = lambda _sentence: None
+    """Says that the records begin to wait, or wait no more."""
+    _waiting: deque[PutOff] = field(default_factory=deque)
+
+    def __post_init__(self) -> None:
+        self._waiting.extend(waiting(self.home.journals(self.session)))
+
+    async def opened(self, opening: Signed) -> None:
+        """Keep the opening."""
+        await self._keep("keep_opening", pack(opening))
+
+    async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote]) -> None:
+        """Keep a chunk."""
+        await self._keep("keep_chunk", pack(Row(chunk, tuple(gaps))))
+
+    async def headed(self, head: Signed) -> None:
+        """Keep a head."""
+        await self._keep("keep_head", pack(head))
+
+    async def closed(self, manifest: Signed) -> None:
+        """Keep the manifest."""
+        await self._keep("keep_manifest", pack(manifest))
+
+    async def _keep(self, call: str, record: bytes) -> None:
+        one, folder = PutOff(call, record), folder_of(self.home, self.session)
+        async with self._turn:  # LMDB opens a store once in each process
+            have_waited, why = bool(self._waiting), None
+            while self._waiting and why is None:
+                if (why := await self._given(self._waiting[0], hurried=True)) is None:
+                    self._waiting.popleft()
+            if why is None:
+                why = await self._given(one, hurried=have_waited)
+            if why is not None:
+                put_off(folder, one)
+                self._waiting.append(one)
+                if not have_waited:
+                    self.tell(f"recording goes on without the node ({why}); the records wait in {folder}")
+            elif have_waited:
+                forget(folder)
+                self.tell("the node has the records of this session again")
+
+    async def _given(self, one: PutOff, *, hurried: bool) -> str | None:
+        """Give a record to whoever has the store; why nobody takes it. Raises OSError for one that is refused."""
+        until = time.monotonic() + (0 if hurried else PATIENCE_S)
+        while True:
+            try:
+                await self._kept(one, HURRIED_S if hurried else None)
+            except (StoreBusyError, UnavailableError, TimeoutError) as error:
+                if isinstance(error, DaemonUnresponsiveError) or time.monotonic() >= until:
+                    return str(error)
+                await trio.sleep(RETRY_S)
+            except CommandError as error:
+                raise OSError(f"a record of this session is refused: {error}") from error
+            else:
+                return None
+
+    async def _kept(self, one: PutOff, patience_s: float | None) -> None:
+        args = {"session": self.session.hex(), "record": one.record.hex()}
+        try:
+            await trio.to_thread.run_sync(_asked, self.home.path, one.call, args, patience_s)
+        except NoDaemonError:
+            async with open_store(self.home) as store:
+                await keep(store, self.session, *one)
+
+
+def _asked(home: Path, call: str, args: Mapping[str, Any], patience_s: float | None) -> None:
+    ask(home, call, args, patience_s=patience_s)
+
+
+class Keeping:
+    """The daemon's side: `kept` is called after each record that is new."""
+
+    def __init__(self, store: Store, kept: Callable[[SessionId], None]) -> None:
+        self._store, self._kept = store, kept
+
+    def offer(self, control: Control) -> None:
+        """Add the calls to the table."""
+        for call in ("keep_opening", "keep_chunk", "keep_head", "keep_manifest"):
+            control.add(call, partial(self._keep, call), early=True)
+
+    async def _keep(self, call: str, request: Request) -> Mapping[str, Any]:
+        session, record = _record(request)
+        try:
+            is_new = await keep(self._store, session, call, record)
+        except (NoSpaceError, OSError) as error:
+            raise UnavailableError(str(error)) from error
+        if is_new:
+            self._kept(session)
+        return {"kept": "now" if is_new else "before"}
+
+
+def _record(request: Request) -> tuple[SessionId, bytes]:
+    try:
+        return SessionId(bytes.fromhex(request.text("session"))), bytes.fromhex(request.text("record"))
+    except ValueError:
+        raise UsageError("session and record are hex digits") from None

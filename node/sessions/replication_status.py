@@ -1,0 +1,127 @@
+"""How far each session is replicated, stored with the totals, so that `status` does not read every session.
+
+table      key                            value
+standing   "session", started, session    Standing
+standing   "owed", started, session       empty: it is under-replicated
+standing   "stale", started, session      empty: it was deleted since its row was written
+standing   "totals"                       the sum of all Standings
+
+The daemon maintains them (review.py). They are derived: a session without a row is simply read.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from consensus.encoding import encode
+from consensus.ids import Digest, Millis, SessionId
+from consensus.records import unpack
+from consensus.replicas.placement import REPLICAS
+from node.overlay.replicas.custody import TABLE as CUSTODIES
+from node.overlay.replicas.custody import live_holders
+from node.overlay.replicas.custody_index import read_fields
+from node.sessions import summaries
+from node.sessions.deletions.queries import DELETIONS
+from node.sessions.records import Reading, load, newest
+from node.sessions.replicas.placement import DOSSIERS, Placement
+from node.sessions.summaries import Summary, read_row
+from node.store import Delete, Key, Put
+
+STANDING: Final = "standing"
+TOTALS: Final[Key] = ("totals",)
+RECENT: Final = 32
+"""The newest sessions, among which a recorder may have continued one since the daemon stopped."""
+
+
+class Standing(NamedTuple):
+    """The counts of one session, or their sum."""
+
+    sessions: int = 0
+    sessions_replicated: int = 0
+    chunks_owed: int = 0
+    replicas_owed: int = 0
+    unsettled: int = 0
+    """Sessions with work that a restart must take up: they are open, not placed, or not filed."""
+
+    def replacing(self, old: "Standing", new: "Standing") -> "Standing":
+        """Return the sum after one session's counts have changed."""
+        return Standing(*(total - before + after for total, before, after in zip(self, old, new, strict=True)))
+
+    def to_json(self, owed_since: int) -> dict[str, int]:
+        """Return the fields of `status`."""
+        counts = {name: count for name, count in self._asdict().items() if name != "unsettled"}
+        return {**counts, "owed_since": owed_since}
+
+
+def read_standing(row: bytes | None) -> Standing:
+    """Parse a row; zeros if it is missing or damaged."""
+    numbers = [field for field in read_fields(row) if isinstance(field, int)]
+    return Standing(*numbers) if len(numbers) == len(Standing._fields) else Standing()
+
+
+def standing_of(summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int]) -> Standing:
+    """Count a session that is not deleted, as `placement.safety` does."""
+    held = [min(REPLICAS, copies(file)) for file in summary.files]
+    short = len(held) - held.count(REPLICAS)
+    is_replicated = summary.complete is not None and not short and dossier is not None and copies(dossier) >= REPLICAS
+    return Standing(1, int(is_replicated), short, len(held) * REPLICAS - sum(held))
+
+
+def standing_rows(started: Millis, session: SessionId, standing: Standing) -> list[Put | Delete]:
+    """Return the changes that store the counts of a session; zeros remove it."""
+    owed, counts = ("owed", started, session), ("session", started, session)
+    return [
+        Put(STANDING, counts, encode(standing)) if standing.sessions else Delete(STANDING, counts),
+        Put(STANDING, owed, b"") if standing.replicas_owed else Delete(STANDING, owed),
+        Delete(STANDING, ("stale", started, session)),
+    ]
+
+
+def stale_row(started: Millis, session: SessionId) -> Put:
+    """Return the row that has a session counted again."""
+    return Put(STANDING, ("stale", started, session), b"")
+
+
+def read_totals(reader: Reading) -> dict[str, int]:
+    """Return the totals without a daemon: the stored ones, corrected for what was recorded or deleted since."""
+    totals = read_standing(reader.get(STANDING, TOTALS))
+    has_custodies = any(True for _ in reader.scan(CUSTODIES, ("at",), limit=1))
+    owed_since = list[int]()
+
+    def copies(chunk: Digest) -> int:
+        row = reader.get(CUSTODIES, ("at", chunk)) if has_custodies else None
+        return 0 if row is None else live_holders(row)
+
+    recounted = set[SessionId]()
+    for summary in _changed(reader, totals.sessions):
+        filed = reader.get(DOSSIERS, (summary.session,)) if has_custodies else None
+        new = Standing(sessions=1)
+        if reader.get(DELETIONS, (summary.session,)) is None:
+            new = standing_of(summary, None if filed is None else unpack(Placement, filed).chunk, copies)
+        old = reader.get(STANDING, ("session", summary.started, summary.session)) if totals.sessions else None
+        totals = totals.replacing(read_standing(old), new)
+        recounted.add(summary.session)
+        owed_since += [summary.started] if new.replicas_owed else []
+    stored = (int(key[1]) for key, _ in reader.scan(STANDING, ("owed",)) if key[2] not in recounted)
+    return totals.to_json(min([*owed_since, *islice(stored, 1)], default=0))
+
+
+def _changed(reader: Reading, counted: int) -> Iterator[Summary]:
+    """Iterate over the sessions whose rows are missing or out of date."""
+    if not counted:
+        yield from newest(reader)
+        return
+    keys = {key[1:]: None for key, _ in reader.scan(STANDING, ("stale",))}
+    uncounted = reader.count(summaries.TABLE) - counted
+    for at, (key, _) in enumerate(reader.scan(summaries.TABLE, reverse=True)):
+        row = reader.get(STANDING, ("session", *key))
+        if row is None or read_standing(row).unsettled:
+            keys[key] = None
+        uncounted -= row is None
+        if uncounted <= 0 and at >= RECENT:
+            break
+    for key in keys:
+        if (summary := read_row(key, reader.get(summaries.TABLE, key) or b"")) is not None:
+            yield summary
+        elif (kept := load(reader, SessionId(bytes(key[1])))) is not None:  # type: ignore[arg-type]
+            yield kept.summary()

@@ -1,0 +1,116 @@
+"""The call `restore`: restores records and chunks from the network, reports progress, and says what is still missing."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import asdict
+from typing import Any, Final
+
+import trio
+
+from consensus.ids import SessionId
+from node.control.server import Control, Request
+from node.exits import UnavailableError, UsageError
+from node.net.presence import Presence
+from node.sessions.id_prefix import begun_by, is_beginning
+from node.sessions.index.annotations import Annotations
+from node.sessions.index.index_log import IndexLog
+from node.sessions.restoration import Restoration, RestoreProgress
+from node.store import Store
+from pipeline.session import cause
+from pipeline.stores import NoSpaceError
+
+PROGRESS_S: Final = 0.5
+MEETING_S: Final = 90.0
+"""How long a node that has just started may take to compare its logs with peers: a dial over Tor, and an exchange."""
+
+
+class RestoreApi:
+    """Answers `restore` for one daemon."""
+
+    def __init__(
+        self, store: Store, restoration: Restoration, index: IndexLog, annotations: Annotations, presence: Presence
+    ) -> None:
+        self._store, self._restoration, self._index = store, restoration, index
+        self._annotations, self._presence = annotations, presence
+
+    def register(self, control: Control) -> None:
+        """Add the call to the table."""
+        control.add("restore", self._restore)
+
+    async def _restore(self, request: Request) -> Mapping[str, Any]:
+        """Restore the records of all sessions; with `all` their chunks too; or the chunks of one `session`."""
+        progress = RestoreProgress()
+        work: Callable[[Request, RestoreProgress], Awaitable[Mapping[str, Any]]]
+        work = self._everything if request.args.get("session") is None else self._one
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._report, request, progress)
+                result = await work(request, progress)
+                nursery.cancel_scope.cancel()
+        except* (NoSpaceError, OSError, UnavailableError, UsageError) as group:
+            failure = cause(group)
+        else:
+            return {**asdict(progress), **result}
+        raise failure if isinstance(failure, (UnavailableError, UsageError)) else UnavailableError(str(failure))
+
+    async def _report(self, request: Request, progress: RestoreProgress) -> None:
+        while True:
+            await trio.sleep(PROGRESS_S)
+            await request.progress({**asdict(progress), "missing": self._restoration.unrestored})
+
+    async def _records(self, progress: RestoreProgress) -> None:
+        restoration = self._restoration
+        with trio.move_on_after(MEETING_S):
+            while not self._index.ready:  # noqa: ASYNC110 - it depends on what many exchanges bring
+                await trio.sleep(PROGRESS_S)
+        await restoration.records(progress)
+        if restoration.unrestored or restoration.reader.wanted_pages():
+            await restoration.records(progress, resurvey=True)
+
+    async def _everything(self, request: Request, progress: RestoreProgress) -> Mapping[str, Any]:
+        restoration = self._restoration
+        await self._records(progress)
+        if request.args.get("all"):
+            await restoration.all_chunks(progress)
+        pages, unreadable = len(restoration.reader.wanted_pages()), restoration.reader.unreadable()
+        lost = restoration.reader.lost_pages(restoration.survey.has_listed_recently)
+        is_index_whole = not (restoration.unrestored or pages > lost or unreadable)
+        current, outdated = self._presence.holder_versions()
+        known, is_connected = self._store.count("sessions"), self._index.ready
+        return {
+            "missing": restoration.unrestored,
+            "known": known,
+            "pages_missing": pages,
+            "pages_lost": lost,
+            "unreadable": unreadable,
+            "unindexed_chunks": await restoration.unindexed() if is_index_whole else 0,
+            "connected": is_connected,
+            "holders": len(current) + len(outdated),
+            "holders_unreached": len(restoration.survey.pending()),
+            "holders_outdated": len(outdated),
+        }
+
+    async def _one(self, request: Request, progress: RestoreProgress) -> Mapping[str, Any]:
+        digits = request.text("session")
+        if not is_beginning(digits):
+            raise UsageError(f"{digits} is not the beginning of a session id: `lucid-node sessions` lists them")
+        found = await self._annotations.matching(digits)
+        if not found or not all(map(self._is_here, found)):
+            await self._records(progress)
+            found = await self._annotations.matching(digits)
+        absent = f"neither this home nor its owner's index has a session that begins with {digits}"
+        session = begun_by(digits, found, absent)
+        if self._is_here(session):
+            await self._restoration.chunks(session, progress, read_moved=bool(request.args.get("verify")))
+        elif (entry := await self._annotations.entry(session)) is not None and entry.deletion is not None:
+            progress.deleted += 1
+        else:
+            raise UnavailableError(
+                f"the records of session {session.hex()[:12]} could not be fetched: its holders are offline, "
+                "another of your devices recorded it, or it had not been replicated when the disk was lost"
+            )
+        if progress.incomplete:
+            raise UnavailableError(progress.reason)
+        return {"session": session.hex(), "missing": self._restoration.unrestored}
+
+    def _is_here(self, session: SessionId) -> bool:
+        return self._store.peek("sessions", (session,)) is not None

@@ -1,0 +1,91 @@
+"""What a guest needs in order to enter: a valid invitation, and a signature under the notice of the recording."""
+
+import json
+import secrets
+from dataclasses import dataclass
+from typing import Any, Final
+
+import trio
+
+from consensus.ids import Millis, NodeId
+from consensus.signing import verify
+from node.sharing.guests import GuestRefusedError
+from node.sharing.protocol import DeskMessage, DeskMessages, Said
+from pipeline.proofs.manifest import Opening, consent
+
+SECRET_BYTES: Final = 16
+
+
+@dataclass(slots=True)
+class _Entry:
+    watches: bool
+    expires: Millis
+    node: NodeId | None = None
+    """The first node that used the invitation; no other may."""
+
+
+class Invitations:
+    """The invitations to one session."""
+
+    def __init__(self) -> None:
+        self._entries = dict[bytes, _Entry]()
+
+    def add(self, expires: Millis, *, watches: bool) -> bytes:
+        """Create an invitation and return its secret."""
+        secret = secrets.token_bytes(SECRET_BYTES)
+        self._entries[secret] = _Entry(watches, expires)
+        return secret
+
+    def reserve(self, secret: bytes, node: NodeId) -> None:
+        """Bind an unused invitation to a node, so that `revoke` withdraws it."""
+        self._entries[secret].node = node
+
+    def redeem(self, secret: bytes, node: NodeId, now: Millis, objection: str) -> bool:
+        """Bind an invitation to a node, and return whether it is for an observer. Raises NotLetIn.
+
+        `objection` is what the policy has against this node. Only the holder of a valid secret learns it.
+        """
+        entry = self._entries.get(secret)
+        if entry is None or entry.node not in {None, node}:
+            raise GuestRefusedError(
+                "this invitation was used already, or is not for this desktop: ask its owner for another one"
+            )
+        if objection:
+            raise GuestRefusedError(objection)
+        if entry.node is None and now > entry.expires:
+            raise GuestRefusedError("this invitation has expired: ask the desktop's owner for another one")
+        entry.node = node
+        return entry.watches
+
+    def unused(self, now: Millis) -> list[dict[str, Any]]:
+        """Describe the invitations that can still be redeemed."""
+        entries = [one for one in self._entries.values() if one.node is None and one.expires > now]
+        return [{"watches": one.watches, "expires": one.expires} for one in entries]
+
+    def is_guest(self, node: NodeId) -> bool:
+        """Return whether a node has redeemed an invitation to work here, whether or not it is connected now."""
+        return any(entry.node == node and not entry.watches for entry in self._entries.values())
+
+    def revoke(self, node: NodeId) -> None:
+        """Withdraw the invitations of a node."""
+        self._entries = {secret: entry for secret, entry in self._entries.items() if entry.node != node}
+
+    def clear(self) -> None:
+        """Withdraw all invitations."""
+        self._entries.clear()
+
+
+async def ask_consent(node: NodeId, stream: trio.abc.Stream, said: DeskMessages, of: Opening, policy: bytes) -> bytes:
+    """Send the notice with the signed policy, and return the guest's signature under it. Raises NotLetIn, Nonsense."""
+    facts = {
+        "session": of.session.hex(),
+        "network": of.network.hex(),
+        "policy": of.policy.hex(),
+        "started": of.started,
+        "signed": policy.hex(),
+    }
+    await stream.send_all(DeskMessage(Said.TERMS, json.dumps(facts).encode()).pack())
+    signature = await said.expect(Said.CONSENT)
+    if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
+        raise GuestRefusedError("your node has not signed the notice of the recording, which every guest must")
+    return signature

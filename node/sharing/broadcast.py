@@ -1,0 +1,79 @@
+"""Distributes the recorded frames to everyone who watches, and adapts the capture to their connections."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
+
+import trio
+
+from consensus.ids import Millis, NodeId
+from node.sharing.guests import Guest
+from pipeline.stream import Fragment
+from pipeline.video.boxes import parts_of
+
+FPS_MIN: Final = 2
+
+
+class Pacing(Protocol):
+    """What a shared desktop asks of the capture."""
+
+    def keyframe(self) -> None:
+        """Make the next frame a keyframe, and take it at once."""
+
+    def pace(self, fps: int) -> None:
+        """Take at most so many frames a second."""
+
+
+class Broadcast:
+    """`guests` is the desktop's own list, which changes as they come and go."""
+
+    def __init__(self, guests: list[Guest], pacing: Pacing, fps: int) -> None:
+        self._guests, self._pacing, self._fps_max, self._fps = guests, pacing, fps, fps
+        self._owners = list[Guest]()
+        """The owner's own viewers, which are not announced and sign nothing."""
+        self._epoch, self._number, self._slowed_at = b"", 0, 0.0
+
+    def join(self, guest: Guest) -> None:
+        """Start the picture for a new guest."""
+        guest.expect(self._epoch)
+        self._pacing.keyframe()
+
+    def show(self, fragment: Fragment) -> bool:
+        """Offer a recorded frame to everyone; return whether it starts an epoch."""
+        epoch, frame, is_key = parts_of(fragment.data)
+        self._epoch, self._number = epoch or self._epoch, self._number + 1
+        for guest in (*self._guests, *self._owners):
+            if epoch:
+                guest.new_epoch()
+            guest.offer(self._epoch, self._number, frame, is_key=is_key)
+        return bool(epoch)
+
+    async def look_on(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
+        """Send the picture to the owner until cancelled; `send` takes as long as the connection does."""
+
+        async def send_and_acknowledge(data: bytes) -> None:
+            await send(data)
+            viewer.shown(self._number)
+
+        viewer = Guest(owner, now, send_and_acknowledge, watches=True)
+        self._owners.append(viewer)
+        try:
+            await viewer.serve()
+        finally:
+            self._owners.remove(viewer)
+
+    def adapt(self) -> None:
+        """Record only as many frames as the working guests can follow. Call it a few times a second."""
+        wanted, now = min(self._fps + 1, self._fps_max), trio.current_time()
+        if slow := [guest.lag_ms / 1000 for guest in self._guests if guest.slows]:
+            wanted = self._fps
+            if now - self._slowed_at > max(slow):  # the last reduction shows no sooner
+                wanted, self._slowed_at = max(FPS_MIN, self._fps * 3 // 4), now
+        if wanted != self._fps:
+            self._fps = wanted
+            self._pacing.pace(wanted)
+        self.ask_for_keyframe([*self._guests, *self._owners])
+
+    def ask_for_keyframe(self, guests: Sequence[Guest]) -> None:
+        """Ask the encoder for a keyframe if one of these guests is ready for it."""
+        if any(guest.wants_keyframe() for guest in guests):
+            self._pacing.keyframe()

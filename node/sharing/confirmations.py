@@ -1,0 +1,74 @@
+"""The second step of a grant that was typed or clicked, which a guest with the keyboard or the mouse could have done.
+
+    grant ──→ guests' input is dropped ──→ input in transit drains ──→ the question appears ──→ answer, or timeout
+
+The question's code is drawn after guests have lost control, so it cannot have been typed ahead.
+"""
+
+import secrets
+from collections.abc import Callable
+from typing import Final, Generic, NamedTuple, TypeVar
+
+import trio
+
+from node.sharing.desktop import SharedDesktop
+
+T = TypeVar("T")
+DRAIN_S: Final = 0.3
+"""Time for keys and clicks that were already played to reach their program."""
+ANSWER_S: Final = 60.0
+CODE_DIGITS: Final = 4
+
+
+class Confirmation(NamedTuple):
+    """An open question."""
+
+    number: int
+    text: str
+    code: str
+
+
+class Confirmations(Generic[T]):
+    """At most one open question per desktop, about an order of type T."""
+
+    def __init__(self, desk: SharedDesktop) -> None:
+        self._desk, self._lock = desk, trio.Lock()
+        self.pending: Confirmation | None = None
+        self._order: T | None = None
+        self._count = self._unconfirmed = 0
+        self._deadline = 0.0
+
+    async def open(self, order: T, text: str) -> Confirmation:
+        """Suspend guests' input and ask. An earlier question counts as declined."""
+        async with self._lock:
+            self.pending = None
+            self._desk.suspend(is_confirming=True)
+            with trio.CancelScope(shield=True):  # input must not stay suspended without a question that times out
+                await self._desk.release()
+                await trio.sleep(DRAIN_S)
+            # Each failure adds a digit, so all guesses together succeed about once in 9,000 sessions.
+            digits = CODE_DIGITS + min(self._unconfirmed, 2 * CODE_DIGITS)
+            self._count, self._unconfirmed = self._count + 1, self._unconfirmed + 1
+            self.pending = Confirmation(self._count, text, f"{secrets.randbelow(10**digits):0{digits}}")
+            self._order, self._deadline = order, trio.current_time() + ANSWER_S
+            self._desk.suspend(is_confirming=True)
+            return self.pending
+
+    def answer(self, code: str) -> T | None:
+        """Close the open question; return its order if the code is right."""
+        pending, self.pending = self.pending, None
+        if pending is None:
+            return None
+        self._desk.suspend(is_confirming=False)
+        if code != pending.code:
+            return None
+        self._unconfirmed = 0
+        return self._order
+
+    async def expire(self, say: Callable[[str], None]) -> None:
+        """Decline questions that nobody answers, until cancelled."""
+        while True:
+            await trio.sleep(1)
+            if self.pending is not None and trio.current_time() >= self._deadline:
+                self.answer("")
+                say(f"No answer within {ANSWER_S:.0f} seconds, so nothing was granted.")

@@ -1,0 +1,486 @@
+"""A desktop while it is recorded, and everybody who sees it.
+
+    recorder ── each frame, as it is sealed ──→ SharedDesktop ──→ guest: what he lacks, while his line bears it
+             ←── pace, keyframes ──                 ←── what he did ──→ Hands, as far as the owner allows it now
+
+A guest sees the very bytes of the recording. Before the first of them its node signs a notice of the recording, which goes into
+the manifest. A slow connection lowers the recorded frame rate; an observer's does not, and skips to the next keyframe instead.
+Guests' input is played only while a picture is being recorded (grants.py).
+"""
+
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+
+import trio
+
+from consensus.ids import Millis, NodeId
+from node.net.nursery import bare_nursery
+from node.sharing.admission import SECRET_BYTES, Invitations, ask_consent
+from node.sharing.broadcast import Broadcast, Pacing
+from node.sharing.file_transfer import Line
+from node.sharing.grants import CONTROL, Grants
+from node.sharing.guests import Guest, GuestRefusedError, display_name
+from node.sharing.permissions import COPY, PASTE, RIGHTS, SOUND
+from node.sharing.policy import FREE, fits, fronts, unwelcome
+from node.sharing.protocol import BY_RDP, GUEST_BYTES_MAX, GUESTS_MAX, BadMessageError, DeskMessage, DeskMessages, Said
+from node.sharing.view_receipts import checked_receipt
+from node.sharing.x11_clipboard import TEXT_BYTES_MAX, Clipboard
+from node.sharing.x11_input import Hands
+from pipeline.proofs.manifest import Opening, Participant, Role
+from pipeline.proofs.policy import Policy, policy_digest
+from pipeline.sources.monitors import Monitor
+from pipeline.stream import Fragment
+
+T = TypeVar("T")
+
+PARTICIPANTS_MAX: Final = 64
+"""Of a manifest."""
+HELLO_S: Final = 60.0
+READ_S: Final = 600.0
+"""So long may a guest read what he agrees to."""
+LAST_WORD_S: Final = 2.0
+"""So long may a guest who has to leave take to sign for what he saw."""
+PACE_S: Final = 0.25
+LINE_S: Final = 5.0
+"""How often each is told how slow his line is."""
+GAP_PATIENCE_S: Final = 3.0
+"""Input waits so long for the picture to return, so that a hiccup of the capture loses no key."""
+
+
+class SharedDesktop:
+    """Who may come, who is here, and what they may do: nothing, until the owner allows it."""
+
+    def __init__(
+        self,
+        opening: Opening,
+        pacing: Pacing,
+        hands: Hands,
+        clipboard: Clipboard,
+        fps: int,
+        now: Callable[[], Millis],
+        told: Callable[..., None],
+        participants: list[Participant],
+        policy: Policy = FREE,
+        signed: bytes = b"",
+        breach: Callable[[str], None] = lambda _what: None,
+    ) -> None:
+        """`told` hears what happens: a word for the audit trail, and its fields. Who comes is added to `participants`.
+
+        `signed` is the policy as guests get it. `breach` ends the session for what it forbids and happens all the same.
+        """
+        self.opening, self.participants, self.policy = opening, participants, policy
+        self.grants, self.guests = Grants(policy, told), list[Guest]()
+        self.allowed = self.grants.allowed
+        self._signed, self._breach = signed, breach
+        self._came, self._front = dict[NodeId, Millis](), ""
+        self._broadcast, self._hands, self._clipboard = Broadcast(self.guests, pacing, fps), hands, clipboard
+        self._now, self._told = now, told
+        self.invitations = Invitations()
+        self._gap_patience = 0.0
+        self._received = dict[NodeId, dict[str, int]]()
+        """Each node's last connection that delivered input, and how many messages: its viewer sends the rest again."""
+        self._monitors: list[Monitor] | None = None
+        """None when they may be others than before."""
+        self.changed = trio.Event()
+        """Set, and replaced, when guests, rights or requests change."""
+        self.streams = dict[Said, Callable[[NodeId, Line, DeskMessage], Awaitable[None]]]()
+        """What a guest may begin a stream with, beside the one for the picture."""
+        self._one_at_a_time = trio.CapacityLimiter(1)
+        self.by_rdp: Callable[..., Guest] | None = None
+        """Makes one of who comes with an RDP client; raises NotLetIn."""
+        self.used_up: Callable[[str], None] = lambda _right: None
+        """Called when a right that was allowed once has ended."""
+        self.refused_guest: Callable[[], None] = lambda: None
+        """Hears of each who was not let in."""
+        self.keep_participants: Callable[[Sequence[Participant]], None] | None = None
+        """Writes down who took part, before he sees anything; blocks, raises OSError."""
+
+    # ------------------------------------------------------------------ what the owner says
+
+    def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
+        """A secret for the first who comes with it, and until when he may."""
+        expires = Millis(self._now() + lasts_ms)
+        return self.invitations.add(expires, watches=watches), expires
+
+    def allow(self, right: str, *, yes: bool = True, once: bool = False) -> None:
+        """Allow something, also for one time alone, or no longer: it holds from this moment. Raises Forbidden."""
+        if self.grants.change(self.policy, right, yes=yes, once=once):
+            self._tell_all()
+
+    def suspend(self, *, is_confirming: bool) -> None:
+        """Drop guests' input while the owner answers a question, or stop doing so."""
+        self.grants.is_confirming = is_confirming
+        self._tell_all()
+
+    def recording(self, *, is_paused: bool, missing: str) -> None:
+        """Follow the recorder: guests work only on a desktop that is being recorded."""
+        if (is_paused, missing) != (self.grants.is_paused, self.grants.missing):
+            if is_paused or self.grants.is_paused:  # what was typed during a pause is never played
+                self._gap_patience = trio.current_time()
+            elif not self.grants.missing:
+                self._gap_patience = trio.current_time() + GAP_PATIENCE_S
+            self.grants.is_paused, self.grants.missing = is_paused, missing
+            self._tell_all()
+
+    def facts(self) -> dict[str, Any]:
+        """How it stands now, for its owner."""
+        now, guests = self._now(), sorted(self.guests, key=lambda one: one.since)
+        return {
+            "guests": [one.facts() for one in guests],
+            "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
+            "allowed": [right for right in RIGHTS if right in self.allowed],
+            "once": [right for right in RIGHTS if right in self.grants.once],
+            "possible": list(self.policy.rights),
+            "invitations": self.invitations.unused(now),
+            "missing": self.grants.missing,
+            "paused": self.grants.is_paused,
+        }
+
+    def is_guest(self, node: NodeId) -> bool:
+        """Whether somebody has come to work here, and is welcome still, even if his line is broken now."""
+        return self.invitations.is_guest(node)
+
+    def refusal(self, node: NodeId, right: str) -> str:
+        """Why somebody may not do something now; empty while he may."""
+        if not self.is_guest(node):
+            return "only a guest who works at this desktop may do that, and as long as he is welcome"
+        if right not in self.allowed:
+            return f"the owner of the desktop does not allow it ({right})"
+        return "" if self.grants.may(right) else self.grants.suspension
+
+    async def refused(self, node: NodeId, right: str) -> str:
+        """Wait until he may no longer, and say why."""
+        while not (why := self.refusal(node, right)):
+            await self.changed.wait()
+        return why
+
+    def used(self, right: str) -> None:
+        """A guest did something: what was allowed for one time is over."""
+        if right in self.grants.once:
+            self.allow(right, yes=False)
+            self.used_up(right)
+
+    def notice(self, trail: bytes) -> None:
+        """Hear what the audit trail tells: an application that comes to the front may end the session."""
+        for self._front in fronts(trail):
+            self._judge_front()
+
+    def _judge_front(self) -> None:
+        if self.guests and self.policy.ends and self._front and not fits(self._front, self.policy.applications):
+            self._breach(f"{self._front} came to the front, which the session's policy does not allow")
+
+    async def keep_time(self) -> None:
+        """Send guests away when they may be here no longer, until cancelled."""
+        while True:
+            await trio.sleep(1)
+            for guest in tuple(self.guests):
+                if why := self._unwelcome(guest.node):
+                    await self._send_away([guest], why)
+
+    def _unwelcome(self, node: NodeId) -> str:
+        now = self._now()
+        return unwelcome(self.policy, node, self._came.get(node, now), now)
+
+    async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
+        """Tell everybody that the session is over; nobody does anything here from this moment on."""
+        self.invitations.clear()
+        await self._send_away(self.guests, why)
+
+    async def end(self, node: NodeId) -> None:
+        """Have a guest leave, and not come back: he does nothing here from this moment on."""
+        self.invitations.revoke(node)
+        his = [one for one in self.guests if one.node == node]
+        await self._send_away(his, "the owner of the desktop has ended your visit")
+
+    async def _send_away(self, guests: Sequence[Guest], why: str) -> None:
+        for guest in tuple(guests):
+            guest.say(Said.NO, why)
+            self._leave(guest)
+        self._tell_all()  # whose line is broken may have files under way
+        await self.release()
+
+    # ------------------------------------------------------------------ the picture
+
+    def show(self, fragment: Fragment) -> None:
+        """A frame that is being recorded."""
+        if self._broadcast.show(fragment):
+            self._monitors = None
+
+    async def look_on(self, send: Callable[[bytes], Awaitable[None]]) -> None:
+        """Show the desktop to its owner, who is elsewhere, until cancelled; `send` takes as long as his line does."""
+        await self._broadcast.look_on(self.opening.identity, self._now(), send)
+
+    def sound(self, fragment: Fragment) -> None:
+        """A piece of sound that is being recorded."""
+        if self.grants.may(SOUND):
+            for guest in self.guests:
+                guest.hear(fragment.data)
+
+    async def share_clipboard(self, keep: Callable[[bytes], None]) -> None:
+        """Have guests get what is copied here, while they may, until cancelled; `keep` holds a picture that they can fetch."""
+
+        def copied(text: str) -> None:
+            if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
+                self._told("copy", characters=len(text))
+                for guest in here:
+                    guest.say(Said.COPIED, text)
+                self.used(COPY)
+
+        def tell(picture: dict[str, int]) -> None:
+            for guest in self.guests if self.grants.may(COPY) else ():
+                if not guest.watches:
+                    guest.say(Said.PICTURE, picture)
+
+        def pictured(picture: bytes) -> None:
+            keep(picture)
+            tell({"size": len(picture)})
+
+        may_leave = partial(self.grants.may, COPY)
+        await self._clipboard.watch(may_leave, copied, pictured, lambda most: tell({"most": most}), self._tell_all)
+
+    async def steer(self) -> None:
+        """Follow the guests' connections and keep them informed, until cancelled."""
+        told, input_state = trio.current_time(), self._input_state()
+        silent, suspension = set[Guest](), ""
+        while True:
+            await trio.sleep(PACE_S)
+            before, silent = silent, {guest for guest in self.guests if guest.is_silent and not guest.watches}
+            was_suspended, suspension = suspension, self.grants.suspension
+            if silent - before or (suspension and not was_suspended):  # the release of a button would not arrive
+                await self.release()
+            if self._monitors is None:
+                self._monitors = await self._by_hand(self._hands.monitors)
+                for guest in self.guests:
+                    self._tell_monitors(guest)
+            if trio.current_time() - told >= LINE_S or self._input_state() != input_state:
+                told, input_state = trio.current_time(), self._input_state()
+                self._tell_all()
+            self._broadcast.adapt()
+
+    def _input_state(self) -> dict[str, Any]:
+        """Return what a guest who types or points needs to know about the desktop."""
+        hands = self._hands
+        return {
+            "copies": self._clipboard.copies,
+            "owner_active": hands.owner_is_active,
+            "lost_keys": hands.lost_keys._asdict(),
+        }
+
+    # ------------------------------------------------------------------ guests
+
+    async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
+        """One who comes, from the first word to the last; his node is proven."""
+        async with stream:
+            said = DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
+            with suppress(
+                BadMessageError, ValueError, trio.BrokenResourceError
+            ):  # he went away, or spoke another language
+                try:
+                    with trio.fail_after(HELLO_S):
+                        first = await said.next()
+                    if (serve := self.streams.get(first.kind)) is not None and self.is_guest(node):
+                        await serve(node, Line(stream, said), first)
+                        return
+                    if first.kind is not Said.HELLO:
+                        raise BadMessageError("hello was to come")
+                    with trio.fail_after(READ_S if self._signed else HELLO_S):
+                        guest = await self._enter(node, stream, said, first.content)
+                except (GuestRefusedError, trio.TooSlowError) as error:
+                    self.refused_guest()
+                    why = str(error) or "the desktop has waited too long for your answer: connect again"
+                    await stream.send_all(DeskMessage(Said.NO, json.dumps(why).encode()).pack())
+                    return
+                if guest is not None:
+                    await self._host(guest, said)
+
+    async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest | None:
+        """Admit a guest; return None for an RDP client that has to try again after a pause. Raises NotLetIn."""
+        secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
+        watches = self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        guest = self._made(hello)(node, self._now(), stream.send_all, watches=watches)
+        if self.grants.is_paused and not guest.gets_frames:
+            await stream.send_all(DeskMessage(Said.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack())
+            return None
+        role = Role.OBSERVER if watches else Role.CLIENT
+        if all((one.role, one.key) != (role, node) for one in self.participants):
+            if len(self.participants) >= PARTICIPANTS_MAX:
+                raise GuestRefusedError(
+                    "as many have come as a recording can have: ask the desktop's owner for another session"
+                )
+            signature = await self._consent(node, stream, said)
+            self._check_entry(secret, node)  # only a guest who gets in is named in the manifest
+            self.participants.append(Participant(role, node, signature))
+            try:
+                if self.keep_participants:
+                    await trio.to_thread.run_sync(self.keep_participants, tuple(self.participants))
+            except OSError as error:
+                raise GuestRefusedError(f"the owner's disk takes nothing more ({error.strerror}): tell him") from error
+        self._check_entry(secret, node)
+        for former in [one for one in self.guests if one.node == node]:
+            former.say(
+                Said.NO, "you came to this desktop again, from elsewhere"
+            )  # or his line broke, and he never hears it
+            self._leave(former)
+        of = self.opening
+        received = self._received.get(node, {"since": 0, "count": 0})
+        guest.say(
+            Said.WELCOME,
+            {"watches": guest.watches, "network": of.network.hex(), "began": of.started, "received": received},
+        )
+        self._came.setdefault(node, guest.since)
+        self.guests.append(guest)
+        self._judge_front()
+        self._told("guest", node=node.hex(), watches=guest.watches)
+        self._tell_all()
+        self._tell_monitors(guest)
+        self._broadcast.join(guest)
+        return guest
+
+    def _check_entry(self, secret: bytes, node: NodeId) -> None:
+        """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
+        self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        if sum(one.node != node for one in self.guests) >= GUESTS_MAX:
+            raise GuestRefusedError(f"{GUESTS_MAX} are here, which is the most: try again later")
+
+    def _made(self, hello: bytes) -> Callable[..., Guest]:
+        if len(hello) == SECRET_BYTES:
+            return Guest
+        if self.by_rdp is None:
+            raise GuestRefusedError("this desktop is shown to browsers alone: type the same without --rdp")
+        return self.by_rdp
+
+    async def _consent(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages) -> bytes:
+        """His node's signature that it knows of the recording."""
+        of = self.opening
+        if of.policy != (policy_digest(self.policy, of.network) if self._signed else bytes(32)):
+            self._breach("the policy at work is not the one that the session was opened under")
+            raise GuestRefusedError("this desktop's policy is not the one that it was opened under: the session ends")
+        return await ask_consent(node, stream, said, of, self._signed)
+
+    async def _host(self, guest: Guest, said: DeskMessages) -> None:
+        try:
+            async with bare_nursery() as nursery:
+
+                async def serve() -> None:
+                    await guest.serve()
+                    nursery.cancel_scope.deadline = trio.current_time() + LAST_WORD_S
+
+                nursery.start_soon(serve)
+                async for message in said:
+                    await self.hear(guest, message)
+                nursery.cancel_scope.cancel()
+        finally:
+            if guest in self.guests:
+                self._leave(guest)
+                with trio.CancelScope(shield=True):
+                    await self.release()
+
+    def _leave(self, guest: Guest) -> None:
+        self.guests.remove(guest)
+        self.grants.asked = {one: at for one, at in self.grants.asked.items() if one[0] != guest.node}
+        self._told("left", node=guest.node.hex())
+        for right in () if self.guests else tuple(self.grants.once):
+            self.used(right)
+        self._tell_all()
+
+    async def hear(self, guest: Guest, message: DeskMessage) -> None:
+        """Do what a guest says, as far as its rights go."""
+        if message.kind in {Said.INPUT, Said.PASTE} and self.grants.missing:
+            with trio.move_on_at(self._gap_patience):
+                while self.grants.missing:
+                    await self.changed.wait()
+        if message.kind in {Said.INPUT, Said.PASTE} and guest in self.guests:
+            guest.inputs += 1
+            self._received[guest.node] = {"since": guest.since, "count": guest.inputs}
+        match message.kind:
+            case Said.RDP if guest in self.guests:
+                await guest.by_rdp(message.content)
+            case Said.SHOWN:
+                guest.shown(int.from_bytes(message.content, "big"))
+                self._broadcast.ask_for_keyframe([guest])
+            case Said.HELLO if (name := display_name(message.content.decode(errors="replace"))) != guest.name:
+                self._note(guest, "name", name=name)
+                guest.name = name
+                self._tell_all()
+            case Said.INPUT if not guest.watches and guest in self.guests:
+                done = json.loads(message.content)
+                if isinstance(done, list):
+                    await self._play(guest, done)
+                    if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
+                        await self._clipboard.wait_until_pasted()
+            case Said.PASTE if PASTE not in self.allowed:
+                self._ask(guest, PASTE)
+            case Said.PASTE if self.grants.may(PASTE) and not guest.watches and guest in self.guests:
+                text = message.content.decode()
+                if len(message.content) <= TEXT_BYTES_MAX:
+                    self._note(guest, "paste", characters=len(text))
+                    await self._clipboard.put(text)
+                    self.used(PASTE)
+            case Said.RECEIPT:
+                self._keep_receipt(guest, json.loads(message.content))
+            case Said.ASK:
+                self._ask(guest, message.content.decode())
+            case _:
+                pass
+
+    async def _play(self, guest: Guest, done: list[Any]) -> None:
+        if self.grants.missing:
+            done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # which wakes a blanked screen
+        await self._by_hand(
+            partial(self._hands.play, done, lambda right: self.grants.may_play(right) and guest in self.guests)
+        )
+
+    def _keep_receipt(self, guest: Guest, said: Any) -> None:
+        if (fields := checked_receipt(guest.node, self.opening, said)) is not None:
+            guest.signed += fields["frames"]
+            self._note(guest, "seen", **fields)
+
+    def _ask(self, guest: Guest, right: str) -> None:
+        if right in self.policy.rights and right not in self.allowed and not guest.watches and guest in self.guests:
+            self._note(guest, "ask", right=right)
+            self.grants.asked.setdefault((guest.node, right), self._now())
+            self._tell_all()
+
+    def _note(self, guest: Guest, kind: str, **fields: object) -> None:
+        """Have the trail say what a guest did; one who fills it is sent away."""
+        if not guest.may_be_noted():
+            raise BadMessageError("more than a person does")
+        self._told(kind, node=guest.node.hex(), **fields)
+
+    async def release(self) -> None:
+        """Let go of what a guest holds, who may do so no longer."""
+        await self._by_hand(self._hands.release)
+
+    async def _by_hand(self, act: Callable[[], T]) -> T:
+        return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
+
+    def _tell_all(self) -> None:
+        self.changed.set()
+        self.changed = trio.Event()
+        for guest in self.guests:
+            facts = self._rights_of(guest)
+            self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
+            guest.say(Said.RIGHTS, facts)
+            if self.grants.is_paused and not guest.gets_frames:  # xrdp would go on showing the desktop
+                guest.hang_up()
+
+    def _rights_of(self, guest: Guest) -> dict[str, Any]:
+        grants = self.grants
+        return {
+            "allowed": [] if guest.watches else grants.usable(),
+            "possible": self.policy.rights,
+            "asked": [right for node, right in grants.asked if node == guest.node],
+            "guests": len(self.guests),
+            "since": guest.since,
+            "ms": guest.lag_ms,
+            "missing": grants.suspension if grants.is_paused else grants.missing,
+            **({"suspended": grants.suspension, "paused": grants.is_paused} if grants.suspension else {}),
+            **({} if guest.watches or CONTROL.isdisjoint(grants.allowed) else self._input_state()),
+        }
+
+    def _tell_monitors(self, guest: Guest) -> None:
+        if self._monitors is not None:
+            guest.say(Said.MONITORS, [one._asdict() for one in self._monitors])

@@ -1,0 +1,74 @@
+"""What the owner has allowed guests to do, what they have asked for, and what suspends those rights."""
+
+from collections.abc import Callable
+from typing import Final
+
+from consensus.ids import Millis, NodeId
+from node.sharing.permissions import KEYBOARD, MOUSE, PASTE, RIGHTS
+from node.sharing.policy import PolicyViolationError
+from pipeline.proofs.policy import Policy
+
+CONTROL: Final = frozenset({KEYBOARD, MOUSE})
+"""The rights with which a guest can operate the owner's terminal and buttons."""
+INPUT: Final = CONTROL | {PASTE}
+PAUSED: Final = "the owner has paused the recording"
+CONFIRMING: Final = "the owner is answering a question"
+
+
+class Grants:
+    """The rights of all guests of one session. `note` writes a line of the audit trail."""
+
+    def __init__(self, policy: Policy, note: Callable[..., None]) -> None:
+        self.allowed, self.once = set(policy.begin), set[str]()
+        self.asked = dict[tuple[NodeId, str], Millis]()
+        """Open requests, and when each was made."""
+        self.is_paused = self.is_confirming = False
+        self.missing = ""
+        """Why no picture is being recorded; empty while one is."""
+        self.had_control = False
+        """Whether a guest has had the keyboard or the mouse in this session."""
+        self._note = note
+
+    @property
+    def suspension(self) -> str:
+        """Why guests' input is dropped at the moment; empty if it is not."""
+        if self.is_paused:
+            return PAUSED
+        if self.missing:
+            return f"there is no picture: {self.missing}"
+        return CONFIRMING if self.is_confirming else ""
+
+    def may(self, right: str) -> bool:
+        """Return whether a right can be used at this moment."""
+        return right in self.allowed and not self.is_paused and not (right in INPUT and self.suspension)
+
+    def may_play(self, right: str) -> bool:
+        """Return whether to go on with input that was accepted; the thread that plays it asks before each event."""
+        return right in self.allowed and not self.is_paused and not self.is_confirming
+
+    def usable(self) -> list[str]:
+        """Return the rights that can be used at this moment."""
+        return sorted(filter(self.may, RIGHTS))
+
+    def change(self, policy: Policy, right: str, *, yes: bool, once: bool) -> bool:
+        """Allow or deny a right, which answers the requests for it; return whether anything changed. Raises Forbidden."""
+        if yes and right not in policy.rights:
+            raise PolicyViolationError(f"the policy that this session was opened under never allows {right}")
+        before = right in self.allowed, right in self.once
+        (self.once.add if yes and once else self.once.discard)(right)
+        (self.allowed.add if yes else self.allowed.discard)(right)
+        requests = [request for request in self.asked if request[1] == right]
+        for request in requests:
+            del self.asked[request]
+        if before == (yes, right in self.once) and not requests:
+            return False
+        self._note("allow" if yes else "deny", right=right, **{"once": True} if yes and once else {})
+        return True
+
+    def labels(self) -> tuple[str, ...]:
+        """Name the allowed rights for the owner, marking those that are allowed once."""
+        return tuple(f"{right} (once)" if right in self.once else right for right in sorted(self.allowed))
+
+    def in_words(self) -> str:
+        """List the allowed rights in a sentence."""
+        return ", ".join(self.labels()) or "nothing"

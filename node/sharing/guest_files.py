@@ -1,0 +1,207 @@
+"""The guest's files: between his browser, which speaks HTTP with this machine, and the desktop's owner.
+
+    browser ── PUT, GET files/… ──→ GuestFiles ── a stream for each file ──→ desktop
+
+Neither side holds more than what is under way. A line that breaks is made anew here: the browser notices nothing.
+"""
+
+import json
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Final, TypeVar
+from urllib.parse import parse_qsl, quote, unquote
+
+import trio
+from blake3 import blake3
+
+from node.exits import CommandError, UnavailableError
+from node.net.http import HttpConnection, HttpRequest, NoHttp
+from node.sharing.file_transfer import ConnectionLostError, FileRefusedError, Line, give, take
+from node.sharing.filenames import clean
+from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, DeskMessages, Said
+
+FILES: Final = "files/"
+STATE: Final = b"b"
+"""Begins what the page is told of a file: {id, at}, at last {id, name}, or {id, error}."""
+AT_ONCE: Final = 2
+PATIENCE_S: Final = 240.0
+"""So long after its last piece a file is given up."""
+AGAIN_S: Final = 1.0
+REPORT_S: Final = 0.25
+CANCELLED: Final = "cancelled by the guest"
+
+
+_Result = TypeVar("_Result")
+
+
+class _Body:
+    """What a browser sends, kept until it has arrived: a line that breaks needs a part of it again."""
+
+    def __init__(self, connection: HttpConnection) -> None:
+        self._connection = connection
+        self._kept = deque[tuple[int, bytes]]()
+        self._end, self._digest = 0, blake3()
+        self.has_ended = False
+        self.at, self.moved = 0, trio.current_time()
+
+    async def read(self, at: int) -> bytes:
+        """Raises FileRefused where the guest cancels it."""
+        if at < self.at:
+            raise FileRefusedError("the line was broken for too long: send it again")
+        for start, piece in self._kept:
+            if start <= at < start + len(piece):
+                return piece[at - start :]
+        if not self.has_ended:
+            try:
+                piece = await self._connection.part()
+            except (NoHttp, trio.BrokenResourceError):
+                raise FileRefusedError(CANCELLED) from None
+            self.has_ended = not piece
+            if piece:
+                self._kept.append((self._end, piece))
+                self._digest.update(piece)
+                self._end += len(piece)
+            return piece
+        return b""
+
+    def taken(self, end: int) -> None:
+        self.at, self.moved = end, trio.current_time()
+        while self._kept and self._kept[0][0] + len(self._kept[0][1]) <= end:
+            self._kept.popleft()
+
+    def digest(self) -> str:
+        return self._digest.hexdigest()
+
+
+class _Page:
+    """A file on its way into the browser, which gets the last piece once all of it is known to be right."""
+
+    def __init__(self, connection: HttpConnection, name: str) -> None:
+        self._connection, self._name, self._last, self._digest = connection, name, b"", blake3()
+        self.version = ""
+        self.at, self.moved = 0, trio.current_time()
+
+    async def begin(self, size: int, version: str) -> None:
+        """Once, however many lines it takes."""
+        if not self.version:
+            self.version = version
+            headers = [
+                (b"content-type", b"application/octet-stream"),
+                (b"content-length", b"%d" % size),
+                (b"content-disposition", f"attachment; filename*=UTF-8''{quote(clean(self._name), safe='')}".encode()),
+                (b"x-content-type-options", b"nosniff"),
+                (b"cache-control", b"no-store"),
+            ]
+            await self._connection.begin(200, headers)
+
+    async def put(self, piece: bytes) -> None:
+        """Raises FileRefused where the guest cancels it."""
+        await self._pass_on(piece)
+        self._digest.update(piece)
+        self.at, self.moved = self.at + len(piece), trio.current_time()
+
+    async def end(self) -> bool:
+        """The last piece; whether another request may follow."""
+        await self._pass_on(b"")
+        return await self._connection.end()
+
+    async def _pass_on(self, piece: bytes) -> None:
+        last, self._last = self._last, piece
+        try:
+            await self._connection.send(last)
+        except trio.BrokenResourceError:
+            raise FileRefusedError(CANCELLED) from None
+
+    def digest(self) -> str:
+        """BLAKE3 of what has come, as hex."""
+        return self._digest.hexdigest()
+
+
+class GuestFiles:
+    """What the page asks of files."""
+
+    def __init__(
+        self,
+        way: Callable[[], AbstractAsyncContextManager[trio.SocketStream]],
+        tell: Callable[[bytes, dict[str, Any]], Awaitable[None]],
+    ) -> None:
+        """`way` is a new stream to the desktop; `tell` has the page know how far a file is."""
+        self._way, self._tell = way, tell
+        self._room = trio.CapacityLimiter(AT_ONCE)
+
+    async def serve(self, connection: HttpConnection, asked: HttpRequest, name: str) -> bool:
+        """One request; whether another may follow."""
+        path, _, query = name.partition("?")
+        ident, _, rest = path.partition("/")
+        more = {key: json.loads(value) for key, value in parse_qsl(query)}
+        async with self._room:
+            if asked.method == b"PUT" and rest:
+                size = int(dict(asked.headers).get(b"content-length", b"0"))
+                return await self._send(connection, more | {"id": ident, "name": unquote(rest), "size": size})
+            while await connection.part():
+                pass
+            if asked.method == b"GET" and not rest:
+                return await self._fetch(connection, unquote(ident), more)
+        return await connection.answer(404, b"there is no such page\n")
+
+    async def _send(self, connection: HttpConnection, offer: dict[str, Any]) -> bool:
+        body = _Body(connection)
+
+        async def attempt(line: Line) -> dict[str, Any]:
+            await line.tell(Said.OFFER, offer)
+            return await give(line, body, (await line.hear(Said.GO, at=int))["at"])
+
+        async def report() -> None:
+            while True:
+                await self._tell(STATE, {"id": offer["id"], "at": body.at})
+                await trio.sleep(REPORT_S)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report)
+            try:
+                became = {"id": offer["id"], "name": (await self._persist(attempt, lambda: body.moved)).get("name")}
+            except FileRefusedError as error:
+                became = {"id": offer["id"], "error": str(error)}
+            nursery.cancel_scope.cancel()
+        await self._tell(STATE, became)
+        # A browser that got no answer would send it all again.
+        more = () if body.has_ended else ((b"connection", b"close"),)
+        return await connection.answer(409 if "error" in became else 200, json.dumps(became).encode(), more)
+
+    async def _fetch(self, connection: HttpConnection, name: str, more: dict[str, Any]) -> bool:
+        page = _Page(connection, name)
+
+        async def attempt(line: Line) -> None:
+            await line.tell(Said.FETCH, more | {"name": name, "at": page.at, "version": page.version})
+            given = await line.hear(Said.GO, size=int, version=str)
+            await page.begin(given["size"], given["version"])
+            digest = await take(line, page.put, page.at)
+            if digest != page.digest():
+                raise FileRefusedError("it arrived damaged: fetch it again")
+            await line.tell(Said.WHOLE, {"digest": digest})
+
+        try:
+            await self._persist(attempt, lambda: page.moved)
+            return await page.end()
+        except FileRefusedError as error:
+            await self._tell(STATE, {"id": name, "error": str(error)})
+            return not page.version and await connection.answer(409, f"{error}\n".encode())
+
+    async def _persist(self, attempt: Callable[[Line], Awaitable[_Result]], moved: Callable[[], float]) -> _Result:
+        """Try it over as many lines as it takes; raises FileRefused."""
+        while True:
+            try:
+                async with self._way() as stream:
+                    line = Line(stream, DeskMessages(stream.receive_some, GUEST_BYTES_MAX))
+                    try:
+                        return await attempt(line)
+                    except FileRefusedError as error:
+                        await line.refuse(str(error))
+                        raise
+            except (ConnectionLostError, UnavailableError) as error:
+                if trio.current_time() - moved() > PATIENCE_S:
+                    raise FileRefusedError(f"the line is broken: {error}") from error
+            except (CommandError, BadMessageError) as error:
+                raise FileRefusedError(str(error)) from error
+            await trio.sleep(AGAIN_S)

@@ -1,0 +1,158 @@
+"""One connected guest: the messages that wait for its connection, and how well that connection keeps up."""
+
+import json
+import unicodedata
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final
+
+import trio
+
+from consensus.errors import LucidError
+from consensus.ids import Millis, NodeId
+from node.sharing.pacing import FramePacer
+from node.sharing.protocol import DeskMessage, Said
+
+NOTES_BURST, NOTES_A_SECOND = 30, 2
+"""How much the trail notes of one guest: more than a person does, and no disk full."""
+GONE_S: Final = 5.0
+"""Who confirms nothing for so long slows nobody."""
+SOUNDS_MAX: Final = 5
+"""Pieces of sound that wait for a guest; the oldest go first."""
+OBSERVER_KEYFRAME_S: Final = 10.0
+"""The least time between the keyframes that an observer causes; they cost every other guest bandwidth."""
+NAME_CHARACTERS_MAX: Final = 40
+
+
+class GuestRefusedError(LucidError):
+    """Somebody may not come in; the sentence is told to him."""
+
+
+def display_name(text: str) -> str:
+    """Reduce a name that a guest has chosen to one short line that cannot pose as the text around it."""
+    kept = [letter for letter in " ".join(text.split()) if letter.isprintable() and letter not in '"“”']
+    return unicodedata.normalize("NFC", "".join(kept))[:NAME_CHARACTERS_MAX].strip()
+
+
+class Guest:
+    """One who is here."""
+
+    def __init__(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> None:
+        self.node, self.since, self.watches = node, since, watches
+        self._send = send
+        self.name = ""
+        """The display name, which nothing verifies."""
+        self._said, self._sounds = deque[DeskMessage](), deque[bytes](maxlen=SOUNDS_MAX)
+        self._pacer, self._next_keyframe, self._is_ending = FramePacer(), 0.0, False
+        self._heard = trio.current_time()
+        self._more = trio.Event()
+        self._notes, self._noted = float(NOTES_BURST), self._heard
+        self.gets_frames = True
+        """Whether the guest is sent the recorded frames; an RDP client's picture comes from another encoder."""
+        self.inputs = 0
+        """The input messages that this connection has delivered."""
+        self.signed = 0
+        """Frames that he signed for, since he came."""
+
+    def may_be_noted(self) -> bool:
+        """Whether the trail takes another line about him."""
+        now = trio.current_time()
+        self._notes = min(NOTES_BURST, self._notes + NOTES_A_SECOND * (now - self._noted)) - 1
+        self._noted = now
+        return self._notes >= 0
+
+    @property
+    def lag_ms(self) -> int:
+        """From the owner's screen to the guest's and back, at best; 0 before it is known."""
+        return self._pacer.round_trip_ms
+
+    @property
+    def title(self) -> str:
+        """How messages refer to the guest."""
+        return f"{self.node.hex()[:12]} “{self.name}” (unverified)" if self.name else self.node.hex()[:12]
+
+    @property
+    def line(self) -> str:
+        """How he is there, in a few words."""
+        return f"{self.lag_ms} ms  signed for {self.signed} frames"
+
+    def facts(self) -> dict[str, Any]:
+        """Describe the guest for the owner's web UI and API."""
+        connection = {"ms": self.lag_ms, "signed": self.signed}
+        return {"node": self.node, "name": self.name, "since": self.since, "watches": self.watches, **connection}
+
+    def say(self, kind: Said, facts: Any) -> None:
+        """Tell him something, before all frames that wait."""
+        self._said.append(DeskMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
+        self._more.set()
+
+    def expect(self, epoch: bytes) -> None:
+        """Send the current epoch ahead of the first frame, so that the viewer knows that it lacks the picture."""
+        if epoch and self.gets_frames:
+            self._said.append(DeskMessage(Said.EPOCH, epoch))
+
+    def hang_up(self) -> None:
+        """End the connection after the queued messages, without ending the visit."""
+        self._is_ending = True
+        self._more.set()
+
+    def new_epoch(self) -> None:
+        """Note that the encoder has restarted."""
+        self._pacer.new_epoch()
+
+    def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
+        """Queue a recorded frame."""
+        self._pacer.offer(trio.current_time(), epoch, number, frame, is_key=is_key)
+        self._more.set()
+
+    def wants_keyframe(self) -> bool:
+        """Return whether to ask the encoder for a keyframe now."""
+        now = trio.current_time()
+        if not self.gets_frames or now < self._next_keyframe or not self._pacer.wants_keyframe(now):
+            return False
+        if self.watches and self.lag_ms:
+            self._next_keyframe = now + OBSERVER_KEYFRAME_S
+        return True
+
+    def hear(self, sound: bytes) -> None:
+        """A new piece of sound."""
+        self._sounds.append(sound)
+        self._more.set()
+
+    def shown(self, number: int) -> None:
+        """Note that the viewer has acknowledged a frame."""
+        self._heard = trio.current_time()
+        self._pacer.acknowledge(self._heard, number)
+        self._more.set()
+
+    @property
+    def slows(self) -> bool:
+        """Whether the desktop is recorded with fewer frames for his sake."""
+        return not self.watches and self._pacer.is_behind(trio.current_time()) and not self.is_silent
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether his line stands still."""
+        return trio.current_time() - self._heard >= GONE_S
+
+    async def by_rdp(self, data: bytes) -> None:
+        """A piece of what his RDP client says, if he has one."""
+
+    async def serve(self) -> None:
+        """Send what there is, until he is told that he has to leave."""
+        ended = False
+        while not ended:
+            self._more, out, ended = trio.Event(), bytearray(), self._is_ending
+            while self._said:
+                message = self._said.popleft()
+                ended |= message.kind is Said.NO
+                out += message.pack()
+            while self._sounds:
+                out += DeskMessage(Said.SOUND, self._sounds.popleft()).pack()
+            if (frame := self._pacer.take(trio.current_time())) is not None:
+                out += DeskMessage(Said.EPOCH, frame.epoch).pack() if frame.epoch else b""
+                out += DeskMessage(Said.FRAME, frame.number.to_bytes(4, "big") + frame.data).pack()
+            if out:
+                await self._send(bytes(out))
+            elif not ended:
+                await self._more.wait()

@@ -1,0 +1,188 @@
+"""What an owner tells the desktop that he shares: what he types beside it and what his node's page sends do the same, here.
+
+terminal ── `typed` ────────────────────────────────┐
+page ─→ daemon ─→ journals/SESSION/owner ── `sent` ─┴─→ `obey` ─→ desktop, door; what was done is told at the terminal
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from node.exits import CheckFailedError, UsageError
+from node.sessions.recorder import Recorder
+from node.sharing.confirmations import Confirmations
+from node.sharing.desktop import SharedDesktop
+from node.sharing.guests import Guest
+from node.sharing.permissions import DOWNLOAD, KEYBOARD, MOUSE, RIGHTS, SOUND, UPLOAD
+from node.sharing.policy import PolicyViolationError, in_words
+from node.sharing.protocol import Said
+from node.sharing.reconnect import Door
+from node.sharing.reconnect_grants import DAYS, DAYS_MAX
+from node.sharing.shared_folder import SharedFiles
+from pipeline.proofs.manifest import Role
+from pipeline.stream import Stream
+
+ONCE: Final = "once"
+WORDS: Final = ("allow", "deny", "invite", "end", "again", "stop", "confirm", "cancel")
+GRANTS: Final = ("allow", "invite", "again")
+_LISTS: Final = {"rights": RIGHTS, "do": WORDS}
+
+
+class DeskOrder(NamedTuple):
+    """One of them: a word, and what goes with it."""
+
+    do: str
+    rights: tuple[str, ...] = ()
+    """None: keyboard and mouse to allow, all to deny."""
+    once: bool = False
+    watch: bool = False
+    """Invite somebody who only looks."""
+    node: str = ""
+    """Of a guest who is here, or the beginning of its id."""
+    days: int = DAYS
+    interactive: bool = False
+    """It was typed or clicked where a guest could have done so; a grant then needs a confirmation."""
+    code: str = ""
+    """Of the question that `confirm` answers."""
+
+
+def typed(line: str) -> DeskOrder | None:
+    """What the words of a line mean; None where they mean nothing."""
+    match line.lower().split():
+        case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHTS, ONCE}:
+            return DeskOrder(do, tuple(one for one in named if one != ONCE), once=ONCE in named)
+        case ["invite", *how] if how in ([], ["watch"]):
+            return DeskOrder("invite", watch=bool(how))
+        case ["end", node]:
+            return DeskOrder("end", node=node)
+        case ["again", node, *days] if not days or (len(days) == 1 and days[0].isdecimal()):
+            return DeskOrder("again", node=node, days=int(days[0]) if days else DAYS)
+        case _:
+            return None
+
+
+def sent(args: Mapping[str, Any]) -> DeskOrder:
+    """The order in the arguments of a call; raises Usage."""
+    usual = DeskOrder("")._asdict() | {"rights": []}
+    found = usual | {name: value for name, value in args.items() if name in usual}
+    for name, value in found.items():
+        if type(value) is not type(usual[name]):
+            raise UsageError(f"the argument {name} is {type(usual[name]).__name__}, and not {type(value).__name__}")
+    for name, named in (("do", [found["do"]]), ("rights", found["rights"])):
+        if wrong := [one for one in named if one not in _LISTS[name]]:
+            raise UsageError(f"{name} knows no {str(wrong[0])[:40]!r}: there are {', '.join(_LISTS[name])}")
+    return DeskOrder(**found | {"rights": tuple(found["rights"])})
+
+
+class DeskOrders:
+    """Carries them out at one desktop."""
+
+    def __init__(
+        self,
+        desk: SharedDesktop,
+        door: Door,
+        files: SharedFiles,
+        recorder: Recorder,
+        invite: Callable[[Role], str],
+        say: Callable[[str], None],
+    ) -> None:
+        """`invite` makes an invitation and shows it at the terminal, as `say` does with a sentence."""
+        self.desk, self._door, self._files, self._recorder = desk, door, files, recorder
+        self._invite, self._say = invite, say
+        self.confirmations = Confirmations[DeskOrder](desk)
+
+    async def obey(self, order: DeskOrder) -> dict[str, Any]:
+        """Carry out an order; return an invitation or a confirmation if it leads to one. Raises Refuted, Usage."""
+        if order.interactive and order.do in GRANTS:
+            question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
+            return {"confirmation": {"text": question.text, "code": question.code}}
+        match order.do:
+            case "confirm":
+                if (confirmed := self.confirmations.answer(order.code)) is None:
+                    raise CheckFailedError(
+                        "the code was wrong or the question has expired, so nothing was granted: ask again"
+                    )
+                return await self.obey(confirmed)
+            case "cancel":
+                self.confirmations.answer("")
+                self._say(f"Nothing was granted. {self.rights_sentence()}")
+            case "allow" | "deny":
+                await self._permit(order)
+            case "invite":
+                return {"invitation": self._invite(Role.OBSERVER if order.watch else Role.CLIENT)}
+            case "end":
+                await self.desk.end(self._here(order.node).node)
+            case "again":
+                guest = self._returning(order)
+                self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
+                guest.say(Said.AGAIN, {"days": order.days})
+            case _:
+                self._recorder.stop.set()
+        return {}
+
+    def _question(self, order: DeskOrder) -> str:
+        """Put a grant into words. Raises Refuted, Usage for one that could not be carried out."""
+        if order.do == "invite":
+            seen = " Everyone who is connected can read and use it if it appears on the shared screen."
+            return f"Create an invitation for {'an observer' if order.watch else 'a guest'}?{seen * bool(self.desk.guests)}"
+        if order.do == "again":
+            return f"Let {self._returning(order).title} join later sessions for {order.days} days?"
+        rights = order.rights or (KEYBOARD, MOUSE)
+        possible = [right for right in rights if right in self.desk.policy.rights]
+        if not possible:
+            raise CheckFailedError(f"the policy that this session was opened under never allows {' or '.join(rights)}")
+        return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
+
+    def _returning(self, order: DeskOrder) -> Guest:
+        if not 0 < order.days <= DAYS_MAX:
+            raise UsageError(f"a guest may come again for 1 to {DAYS_MAX} days")
+        return self._here(order.node)
+
+    def rights_sentence(self) -> str:
+        """Say what guests are allowed, and whether that is suspended."""
+        grants = self.desk.grants
+        suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
+        return f"Guests may use: {grants.in_words()}.{suspended}"
+
+    async def _permit(self, order: DeskOrder) -> None:
+        is_allowed, refusal = order.do == "allow", ""
+        for right in order.rights or ((KEYBOARD, MOUSE) if is_allowed else RIGHTS):
+            try:
+                self.desk.allow(right, yes=is_allowed, once=order.once)
+            except PolicyViolationError as error:
+                refusal = str(error)
+        if not is_allowed:
+            self.confirmations.answer("")
+        await self.desk.release()
+        self._say(self.rights_sentence())
+        self.tell_more()
+        if refusal:
+            raise CheckFailedError(refusal)
+
+    def _here(self, node: str) -> Guest:
+        found = [one for one in self.desk.guests if node and one.node.hex().startswith(node.lower())]
+        if len(found) == 1:
+            return found[0]
+        raise UsageError(
+            f"the ids of {len(found)} guests begin with {node}: type more of it"
+            if found
+            else f"nobody is here whose id begins with {node[:64] or 'nothing'}: perhaps he has just gone"
+        )
+
+    def tell_more(self) -> None:
+        """What the owner has to know about what he allowed."""
+        if SOUND in self.desk.allowed and Stream.SOUND not in self.desk.opening.streams:
+            self._say("But no sound is recorded: end this session, and type `lucid-node share --sound`.")
+        if self.desk.allowed & {UPLOAD, DOWNLOAD}:
+            self._say(f"Files between you and them lie in {self._files.ready()}")
+
+    def facts(self) -> dict[str, Any]:
+        """How the desktop stands, as the daemon's call `desks` tells it."""
+        of = self.desk.opening
+        return {
+            "session": of.session,
+            "since": of.started,
+            **self.desk.facts(),
+            "sound": Stream.SOUND in of.streams,
+            "files": str(self._files.folder),
+            "policy": [*in_words(self.desk.policy)] if any(of.policy) else [],
+        }

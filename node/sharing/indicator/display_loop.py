@@ -1,0 +1,113 @@
+"""Runs the indicator and the hotkey in a thread, so that a stalled X server cannot stall the session."""
+
+import select
+import socket
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from typing import Any, Final, NamedTuple
+
+from Xlib import error
+
+from node.sharing.indicator.canvas import CannotDrawError
+from node.sharing.indicator.hotkey import Hotkey
+from node.sharing.indicator.panel import Action
+from node.sharing.indicator.view import DesktopView, Question
+from node.sharing.indicator.window import IndicatorWindow
+from pipeline.sources.display import NoDisplayError, open_display
+
+CHECK_S: Final = 0.25
+"""How often a visible indicator is checked. It also keeps a contest with another topmost window from using the CPU."""
+RETRY_S: Final = 2.0
+
+
+class DisplayCallbacks(NamedTuple):
+    """What the loop calls, in its own thread."""
+
+    view: Callable[[], DesktopView]
+    on_action: Callable[[Action, Question | None], None]
+    on_ready: Callable[[str], None]
+    """Gets the hotkey's name after each attempt to connect."""
+    warn: Callable[[str], None]
+
+
+class DisplayLoop:
+    """The thread's work. A byte on `wakeups` announces a new view, and closing the other end stops the loop."""
+
+    def __init__(self, display: str, wakeups: socket.socket, callbacks: DisplayCallbacks) -> None:
+        self._display, self._wakeups, self._callbacks = display, wakeups, callbacks
+        self._is_at_top = True
+        self._is_outdated = self._is_stopped = False
+
+    def run(self) -> None:
+        """Serve the display until stopped, and reconnect when the connection is killed."""
+        with self._wakeups:
+            if ":" not in self._display:
+                self._warn_of_no_indicator(
+                    f"{self._display!r} is no X display: enable Xwayland and share with --display set to its DISPLAY"
+                )
+                self._callbacks.on_ready("")
+                return
+            while not self._is_stopped:
+                try:
+                    self._serve(open_display(self._display))
+                except NoDisplayError as problem:
+                    self._warn_of_no_indicator(problem)
+                    self._callbacks.on_ready("")
+                    self._wait([], RETRY_S)
+                except (error.ConnectionClosedError, error.XError, OSError):
+                    self._callbacks.on_ready("")
+                    self._wait([], CHECK_S)
+
+    def _serve(self, connection: Any) -> None:
+        with ExitStack() as stack:
+            stack.callback(_disconnect, connection)
+            hotkey, window = Hotkey(connection), None
+            if hotkey.problem:
+                self._callbacks.warn(
+                    f"There is no hotkey to revoke all rights, because {hotkey.problem}: "
+                    "use the indicator's “Revoke rights” button, or type `deny`"
+                )
+            try:
+                window = stack.enter_context(closing(IndicatorWindow(connection, self._on_click)))
+            except CannotDrawError as problem:
+                self._warn_of_no_indicator(problem)
+            self._callbacks.on_ready(hotkey.name)
+            check_at = 0.0
+            while not self._is_stopped:
+                view = self._callbacks.view()
+                if window and (self._is_outdated or time.monotonic() >= check_at):
+                    self._is_outdated = False
+                    window.update(view, is_at_top=self._is_at_top)
+                    check_at = time.monotonic() + CHECK_S
+                connection.flush()
+                while connection.pending_events():
+                    event = connection.next_event()
+                    if hotkey.is_pressed(event):
+                        self._callbacks.on_action("revoke", None)
+                    elif window:
+                        window.handle(event)
+                is_visible = window and (view.guests or view.question)
+                self._wait([connection], max(0, check_at - time.monotonic()) if is_visible else None)
+
+    def _wait(self, connections: list[Any], seconds: float | None) -> None:
+        poll = select.poll()
+        for source in (self._wakeups, *connections):
+            poll.register(source, select.POLLIN)
+        if self._wakeups.fileno() in dict(poll.poll(None if seconds is None else seconds * 1000)):
+            self._is_outdated = True
+            self._is_stopped = not self._wakeups.recv(4096)
+
+    def _on_click(self, action: Action, question: Question | None) -> None:
+        if action == "move":
+            self._is_at_top = not self._is_at_top
+        else:
+            self._callbacks.on_action(action, question)
+
+    def _warn_of_no_indicator(self, problem: Exception | str) -> None:
+        self._callbacks.warn(f"Your desktop cannot show who is connected, because {problem}")
+
+
+def _disconnect(connection: Any) -> None:
+    with suppress(error.ConnectionClosedError, OSError):
+        connection.close()

@@ -1,0 +1,115 @@
+"""Connects the indicator, the notifications and the hotkey to a session that runs in trio."""
+
+import math
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from node.sharing.indicator.display_loop import DisplayCallbacks, DisplayLoop
+from node.sharing.indicator.notification import notify
+from node.sharing.indicator.panel import Action
+from node.sharing.indicator.view import Decision, DesktopView, Question
+
+START_S: Final = 10.0
+STOP_S: Final = 2.0
+"""How long starting and stopping wait for an X server that does not respond."""
+
+
+class OwnerDesktop:
+    """The owner's view of a session on an X display, which may be Xwayland's. Callbacks run in the trio thread."""
+
+    def __init__(
+        self,
+        display: str,
+        on_stop: Callable[[], None],
+        on_revoke: Callable[[], None],
+        on_answer: Callable[[int, Decision], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        self._display = display
+        self._on_stop, self._on_revoke, self._on_answer, self._warn = on_stop, on_revoke, on_answer, warn
+        self._view = DesktopView((), None, "")
+        self._question_changed = trio.Event()
+        self._waker: socket.socket | None = None
+        self._ready = trio.Event()
+        self._warnings = set[str]()
+        self.hotkey = ""
+        """The key combination that revokes all rights, or empty if there is none. Valid once `run` has started."""
+
+    def show(self, view: DesktopView) -> None:
+        """Set what is shown. This never blocks, and may be called before `run`."""
+        previous, self._view = self._view, view
+        if view.question != previous.question:
+            self._question_changed.set()
+        if view != previous and self._waker is not None:
+            with suppress(OSError):  # earlier wake-ups are still unread
+                self._waker.send(b"\0")
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Keep the desktop up to date until cancelled. A missing desktop feature causes one warning."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._run_display)
+            nursery.start_soon(self._run_notifications)
+            with trio.move_on_after(START_S):
+                await self._ready.wait()
+            if not self._ready.is_set():
+                self._warn_once(f"The display {self._display} does not respond; the indicator appears when it does")
+            task_status.started()
+
+    async def _run_display(self) -> None:
+        send, receive = trio.open_memory_channel[Callable[[], None]](math.inf)
+        token, finished = trio.lowlevel.current_trio_token(), trio.Event()
+
+        def in_trio(function: Callable[..., None], *arguments: object) -> None:
+            with suppress(trio.RunFinishedError):
+                token.run_sync_soon(send.send_nowait, partial(function, *arguments))
+
+        def on_exit(result: Callable[[], None]) -> None:
+            in_trio(result)  # raises what the thread raised
+            with suppress(trio.RunFinishedError):
+                token.run_sync_soon(finished.set)
+
+        self._waker, wakeups = socket.socketpair()
+        self._waker.setblocking(False)
+        handlers = (partial(in_trio, handler) for handler in (self._on_action, self._on_ready, self._warn_once))
+        loop = DisplayLoop(self._display, wakeups, DisplayCallbacks(lambda: self._view, *handlers))
+        trio.lowlevel.start_thread_soon(loop.run, lambda outcome: on_exit(outcome.unwrap), name="indicator")
+        try:
+            async for call in receive:
+                call()
+        finally:
+            self._waker.close()
+            self._waker = None
+            with trio.move_on_after(STOP_S, shield=True):
+                await finished.wait()
+
+    async def _run_notifications(self) -> None:
+        while True:
+            self._question_changed = trio.Event()
+            async with trio.open_nursery() as nursery:
+                if (question := self._view.question) is not None:
+                    nursery.start_soon(notify, question, partial(self._on_action, question=question))
+                await self._question_changed.wait()
+                nursery.cancel_scope.cancel()
+
+    def _on_action(self, action: Action, question: Question | None) -> None:
+        if action == "stop":
+            self._on_stop()
+        elif action == "revoke":
+            self._on_revoke()
+        elif action != "move" and question is not None and question == self._view.question:
+            self._on_answer(question.key, action)
+
+    def _on_ready(self, hotkey: str) -> None:
+        self.hotkey = hotkey
+        self._ready.set()
+
+    def _warn_once(self, message: str) -> None:
+        kind = message.partition(", because")[0]  # the cause may vary between attempts
+        if kind not in self._warnings:
+            self._warnings.add(kind)
+            self._warn(message)

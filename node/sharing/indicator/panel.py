@@ -1,0 +1,127 @@
+"""Lays the indicator out: a header with the buttons, a row for each guest, and the open question."""
+
+from typing import Final, Literal, NamedTuple
+
+from node.sharing.indicator.canvas import Box, Canvas, Label, Shape
+from node.sharing.indicator.view import Decision, DesktopView, GuestView, Question, plain_text
+
+Action = Literal["stop", "revoke", "move"] | Decision
+
+WIDTH, ROW, BUTTON, GAP, FONT = 420, 18, 22, 4, 12
+"""In pixels at 96 dpi."""
+QUESTION_LINES_MAX: Final = 6
+BACKGROUND, BORDER, TEXT, MUTED = 0x202124, 0xF29900, 0xFFFFFF, 0xBDC1C6
+RED, GREEN, GREY, DISABLED = 0xC5221F, 0x188038, 0x4A4D52, 0x303134
+
+
+class PanelPlace(NamedTuple):
+    """Where the indicator is: its monitor, the monitor's scale factor, and the edge."""
+
+    monitor: Box
+    scale: float
+    is_at_top: bool
+
+
+class PanelLayout(NamedTuple):
+    """A finished layout. `box` is in screen coordinates; shapes and buttons are relative to it."""
+
+    box: Box
+    shapes: tuple[Shape, ...]
+    buttons: dict[Action, Box]
+
+
+def lay_out(canvas: Canvas, view: DesktopView, placement: PanelPlace, *, is_armed: bool) -> PanelLayout:
+    """Lay a view out. The header is at the screen edge, so that Stop stays in place when the rest changes."""
+    monitor = placement.monitor
+    builder = _PanelBuilder(canvas, placement)
+    if placement.is_at_top:
+        builder.add_header(view.note)
+        builder.add_guests(view.guests)
+    if view.question is not None:
+        builder.add_question(view.question, is_armed=is_armed)
+    if not placement.is_at_top:
+        builder.add_guests(view.guests)
+        builder.add_header(view.note)
+    width, height = builder.width, builder.y
+    frame = Shape(Box(0, 0, width, height), BORDER), Shape(Box(1, 1, width - 2, height - 2), BACKGROUND)
+    top = monitor.y if placement.is_at_top else monitor.y + monitor.height - height
+    box = Box(monitor.x + (monitor.width - width) // 2, top, width, height)
+    return PanelLayout(box, (*frame, *builder.shapes), builder.buttons)
+
+
+class _PanelBuilder:
+    """Adds rows from the top down."""
+
+    def __init__(self, canvas: Canvas, placement: PanelPlace) -> None:
+        self._canvas, self._placement = canvas, placement
+        width, self._row, self._button, self._gap, self._font = (
+            round(length * placement.scale) for length in (WIDTH, ROW, BUTTON, GAP, FONT)
+        )
+        self.width = min(width, placement.monitor.width)
+        self._left, self._right = 2 * self._gap, self.width - 2 * self._gap
+        self.y = self._gap
+        self.shapes = list[Shape]()
+        self.buttons = dict[Action, Box]()
+
+    def add_header(self, note: str) -> None:
+        left = self._add_button("move", "↓" if self._placement.is_at_top else "↑", GREY, self._right)
+        left = self._add_button("stop", "Stop", RED, left)
+        left = self._add_button("revoke", "Revoke rights", GREY, left)
+        title = Label(f"Screen shared: {plain_text(note)}" if note else "Screen shared", self._font, is_bold=True)
+        self.shapes.append(Shape(Box(self._left, self.y, left - self._left, self._button), BORDER, title))
+        self.y += self._button + self._gap
+
+    def add_guests(self, guests: tuple[GuestView, ...]) -> None:
+        """Name as many guests as fit on half of the monitor, those with the most rights first."""
+        end = self.y + self._placement.monitor.height // 2
+        for index, guest in enumerate(sorted(guests, key=lambda guest: -len(guest.rights))):
+            if index and self.y + 2 * self._row > end:
+                self._add_paragraph(Label(f"and {len(guests) - index} more: type “who” to list them", self._font))
+                break
+            self._add_guest(guest)
+        self.y += self._gap
+
+    def add_question(self, question: Question, *, is_armed: bool) -> None:
+        self._add_paragraph(Label(plain_text(question.text), self._font, is_bold=True, lines=QUESTION_LINES_MAX))
+        self.y += self._gap
+        left = self._right
+        for decision in reversed(question.decisions):
+            colour = GREY if decision == "deny" else GREEN if is_armed else DISABLED
+            left = self._add_button(decision, decision.capitalize(), colour, left)
+        self.y += self._button + self._gap
+
+    def _add_guest(self, guest: GuestView) -> None:
+        """Draw the name as a label of its own, so that it can neither reorder nor displace the facts after it."""
+        name = plain_text(guest.name)
+        facts = Label(f"(unverified name) {guest.node}" if name else f"Guest {guest.node}", self._font)
+        left = self._left
+        if name:
+            space = self._right - left - self._canvas.measure(facts, self.width)[0] - self._gap
+            left = self._add_word(Label(name, self._font, is_bold=True), TEXT, left, space)
+        left = self._add_word(facts, MUTED, left, self._right - left) + self._gap
+        rights = Label(", ".join(guest.rights) or ("view only" if guest.watches else "no rights"), self._font, lines=2)
+        if self._canvas.measure(rights, self.width)[0] <= self._right - left:
+            self._add_word(rights, TEXT, left, self._right - left)
+            self.y += self._row
+        else:
+            self.y += self._row
+            self._add_paragraph(rights)
+
+    def _add_word(self, label: Label, colour: int, left: int, space: int) -> int:
+        """Add a label to the current row, and return where the next one starts."""
+        self.shapes.append(Shape(Box(left, self.y, max(space, 0), self._row), colour, label))
+        return left + min(space, self._canvas.measure(label, space)[0]) + self._gap
+
+    def _add_paragraph(self, label: Label) -> None:
+        width = self._right - self._left
+        height = max(self._row, self._canvas.measure(label, width)[1])
+        self.shapes.append(Shape(Box(self._left, self.y, width, height), TEXT, label))
+        self.y += height
+
+    def _add_button(self, action: Action, text: str, colour: int, right: int) -> int:
+        """Add a button that ends at `right`, and return where the one to its left ends."""
+        label, padding = Label(text, self._font), 2 * self._gap
+        width = self._canvas.measure(label, self.width)[0] + 2 * padding
+        box = self.buttons[action] = Box(right - width, self.y, width, self._button)
+        self.shapes += Shape(box, colour), Shape(box._replace(x=box.x + padding), TEXT, label)
+        return box.x - self._gap

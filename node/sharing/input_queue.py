@@ -1,0 +1,265 @@
+"""Deliver a guest's input in order, and only while it is allowed.
+
+Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a busy program has not read the
+spare keys that it was sent. A thread then delivers them, so that the caller is not held up.
+"""
+
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from Xlib import error
+
+from node.sharing import keysyms
+from node.sharing.permissions import KEYBOARD, MOUSE
+from pipeline.sources.display import NoDisplayError
+
+STEPS_MAX: Final = 20
+"""Of the wheel, at once."""
+BUTTONS_MAX: Final = 9
+WAITING_MAX: Final = 300_000
+"""Events in the queue; more than the longest message has."""
+BUSY_MAX_S: Final = 60.0
+"""How long keys wait for a program that reads none."""
+RETRY_S: Final = 0.02
+LOOKAHEAD: Final = 500
+"""The number of coming keys that a change of the keymap provides for."""
+
+OWNER_MOVED_ON: Final = "the owner switched to another window while they were waiting"
+NOT_RESPONDING: Final = "the program is not responding, or the owner's keyboard layout has no spare key for them"
+TOO_MANY: Final = "too many were already waiting"
+NOT_ALLOWED: Final = "keyboard access was interrupted while they were waiting"
+
+
+class LostKeys(NamedTuple):
+    """The keys that were accepted but could not be typed."""
+
+    total: int = 0
+    """Since the session started."""
+    reason: str = ""
+    """Of the most recent loss."""
+
+
+class _Event(NamedTuple):
+    kind: str
+    values: tuple[Any, ...]
+    allowed: Callable[[str], bool]
+
+    @property
+    def right(self) -> str:
+        return KEYBOARD if self.kind == "k" else MOUSE
+
+
+class InputQueue(ABC):
+    """The part of input injection that does not depend on the window system. Its methods may be called from any thread."""
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._waiting = deque[_Event]()
+        self._worker: threading.Thread | None = None
+        self._pressed = set[int]()
+        self._busy_since: float | None = None
+        self._aimed_at: int | None = None
+        """The window that had the focus when keys began to wait for the owner."""
+        self.lost_keys = LostKeys()
+
+    @property
+    def owner_is_active(self) -> bool:
+        """Whether the owner is using the desktop's own mouse or keyboard. Does not block."""
+        return False
+
+    @property
+    def keys_are_waiting(self) -> bool:
+        """Whether input is being held back for the owner or for a busy program. Does not block."""
+        return self._worker is not None
+
+    def play(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
+        """Deliver what a guest did, and ignore what is malformed.
+
+        [m, x, y] the mouse position     [b, number, is down, modifiers]     [w, steps, steps] the wheel; down and right are positive
+        [t, text] characters     [k, key, modifiers] one stroke of a shortcut, or of a key that types no character
+
+        `allowed` is called immediately before each event is delivered, which may be after this method has returned.
+        """
+        with self._lock:
+            if not self._is_visible():
+                return
+            for event in (_Event(kind, values, allowed) for kind, values in _parse(done)):
+                if self._worker and not allowed(event.right):  # it must not be delivered if the right comes later
+                    continue
+                if event.kind == "m" and self._waiting and self._waiting[-1].kind == "m":
+                    self._waiting.pop()
+                if event.right == MOUSE and self.owner_is_active:
+                    self._release_buttons()  # the guest's drag must not continue under the owner's hand
+                elif len(self._waiting) < WAITING_MAX:
+                    self._waiting.append(event)
+                else:
+                    self._lose([event], TOO_MANY)
+                if event.right == MOUSE and not self._worker:  # every point of a drawn line counts
+                    self._deliver()
+            if not self._worker:
+                self._deliver()
+            self._sync()
+
+    def release(self) -> None:
+        """Release the buttons that are down, and drop the mouse input that waits."""
+        with self._lock:
+            self._waiting = deque(event for event in self._waiting if event.right == KEYBOARD)
+            self._release_buttons()
+            self._sync()
+
+    def discard(self) -> None:
+        """Drop all input that waits."""
+        with self._lock:
+            self._lose_all(NOT_ALLOWED)
+
+    def _deliver(self) -> None:
+        """Deliver events until one has to wait."""
+        while self._waiting:
+            event = self._waiting[0]
+            if not event.allowed(event.right):
+                self._lose([event] if self._worker else [], NOT_ALLOWED)
+            elif event.right == MOUSE:
+                self._move(event)
+            elif self.owner_is_active:
+                self._aimed_at = self._focus() if self._aimed_at is None else self._aimed_at
+                self._busy_since = None
+                return self._defer()
+            elif self._aimed_at is not None:
+                if self._aimed_at != self._focus():
+                    self._lose_all(OWNER_MOVED_ON)
+                self._aimed_at = None
+                continue
+            elif not self._stroke(*event.values):
+                if not self._make_room(event):
+                    return self._defer()
+                continue  # changing the keymap takes a while, so the right is checked again
+            self._waiting.popleft()
+            self._busy_since = None
+        self._busy_since = self._aimed_at = None
+        return None
+
+    def _defer(self) -> None:
+        if self._worker is None:
+            self._worker = threading.Thread(target=self._retry, name="guest input", daemon=True)
+            self._worker.start()
+
+    def _retry(self) -> None:
+        while True:
+            time.sleep(RETRY_S)
+            with self._lock:
+                try:
+                    if self._waiting:
+                        self._deliver()
+                        self._sync()
+                except (
+                    error.ConnectionClosedError,
+                    OSError,
+                    NoDisplayError,
+                ):  # the next call of `play` raises it again
+                    self._waiting.clear()
+                if not self._waiting:
+                    self._worker = self._busy_since = self._aimed_at = None
+                    return
+
+    def _make_room(self, event: _Event) -> bool:
+        """Put a keysym on a spare key, or give up on it; return False if it has to wait."""
+        self._busy_since = self._busy_since or time.monotonic()
+        waited = time.monotonic() - self._busy_since
+        keysym, modifiers = event.values
+        coming = (later.values[0] for later in islice(self._waiting, 1, LOOKAHEAD) if later.kind == "k")
+        if waited > BUSY_MAX_S:
+            self._lose_all(NOT_RESPONDING)
+            self._give_up()
+            return True
+        return self._borrow(keysym, modifiers, coming)
+
+    def _move(self, event: _Event) -> None:
+        if self.owner_is_active:
+            self._release_buttons()
+        elif event.kind == "m":
+            self._point(*event.values)
+        elif event.kind == "w":
+            self._roll(*event.values)
+        else:
+            number, down, modifiers = event.values
+            self._click(number, modifiers, down=down)
+
+    def _release_buttons(self) -> None:
+        for number in tuple(self._pressed):
+            self._click(number, "", down=False)
+
+    def _click(self, number: int, modifiers: str, *, down: bool) -> None:
+        if down or number in self._pressed:
+            self._button(number, modifiers, down=down)
+            (self._pressed.add if down else self._pressed.discard)(number)
+
+    def _lose(self, events: Iterable[_Event], reason: str) -> None:
+        if count := sum(event.right == KEYBOARD for event in events):
+            self.lost_keys = LostKeys(self.lost_keys.total + count, reason)
+
+    def _lose_all(self, reason: str) -> None:
+        self._lose(self._waiting, reason)
+        self._waiting.clear()
+        self._release_buttons()
+
+    @abstractmethod
+    def _is_visible(self) -> bool:
+        """Return whether the monitor that the guest sees is connected."""
+
+    @abstractmethod
+    def _stroke(self, keysym: int, modifiers: str) -> bool:
+        """Press and release a key, or return False if the keymap has none for the keysym."""
+
+    @abstractmethod
+    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+        """Put a keysym, and as many coming ones as fit, on spare keys. Return False if none is available yet."""
+
+    @abstractmethod
+    def _give_up(self) -> None:
+        """Stop waiting for busy programs that no longer have the focus."""
+
+    @abstractmethod
+    def _focus(self) -> int:
+        """Return a number that identifies the window that receives keys."""
+
+    @abstractmethod
+    def _point(self, x: int, y: int) -> None:
+        """Move the pointer within what the guest sees."""
+
+    @abstractmethod
+    def _roll(self, down: int, right: int) -> None:
+        """Turn the wheel."""
+
+    @abstractmethod
+    def _button(self, number: int, modifiers: str, *, down: bool) -> None:
+        """Press or release a button. Buttons 4 to 7 are steps of the wheel."""
+
+    @abstractmethod
+    def _sync(self) -> None:
+        """Wait until the window system has received everything."""
+
+
+def _parse(done: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
+    """Yield single events; text becomes strokes."""
+    for action in done:
+        match action:
+            case ["m", int(x), int(y)]:
+                yield "m", (x, y)
+            case ["b", int(number), bool(down), str(modifiers)] if 1 <= number <= BUTTONS_MAX:
+                yield "b", (number, down, modifiers)
+            case ["w", int(down), int(right)]:
+                yield "w", tuple(max(-STEPS_MAX, min(steps, STEPS_MAX)) for steps in (down, right))
+            case ["t", str(text)]:
+                typed = map(keysyms.of_character, text.replace("\r\n", "\n"))
+                yield from (("k", (keysym, "")) for keysym in typed if keysym)
+            case ["k", str(name), str(modifiers)]:
+                known = "".join(letter for letter in "casm" if letter in modifiers)
+                if keysym := keysyms.of_key(name, known):
+                    yield "k", (keysym, known)
+            case _:
+                pass

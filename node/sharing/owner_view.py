@@ -1,0 +1,84 @@
+"""Shows a session on the owner's desktop, and carries out what the owner clicks there."""
+
+from collections.abc import Callable
+from functools import partial
+from math import inf
+
+import trio
+
+from node.exits import CommandError
+from node.sharing.grants import CONTROL
+from node.sharing.host_commands import DeskOrder, DeskOrders
+from node.sharing.indicator import Decision, DesktopView, GuestView, OwnerDesktop, Question
+
+
+class OwnerView:
+    """The indicator, the notifications and the hotkey of one session."""
+
+    def __init__(
+        self, orders: DeskOrders, display: str, say: Callable[[str], None], warn: Callable[[str], None]
+    ) -> None:
+        self._orders, self._desk, self._say = orders, orders.desk, say
+        self._send, self._clicked = trio.open_memory_channel[DeskOrder](inf)
+        self._chosen, self._chosen_at = "", 0
+        """The requested right that a confirmation is about, and that confirmation's number."""
+        stop, revoke = (partial(self._send.send_nowait, DeskOrder(word)) for word in ("stop", "deny"))
+        self._desktop = OwnerDesktop(display, stop, revoke, self._answer, warn)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Follow the session until cancelled."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._desktop.run)
+            if self._desktop.hotkey:
+                self._say(f"{self._desktop.hotkey} revokes all rights at once.")
+            nursery.start_soon(self._obey)
+            task_status.started()
+            while True:
+                self._desktop.show(self.view())
+                await self._desk.changed.wait()
+
+    def view(self) -> DesktopView:
+        """Describe the session as it is now."""
+        grants = self._desk.grants
+        rights = grants.labels()
+        guests = tuple(
+            GuestView(one.name, one.node.hex()[:12], () if one.watches else rights, one.watches)
+            for one in self._desk.guests
+        )
+        note = (
+            "paused" if grants.is_paused else "no picture" if grants.missing else "input blocked" * grants.is_confirming
+        )
+        return DesktopView(guests, self._question()[0], note)
+
+    def _question(self) -> tuple[Question | None, str]:
+        """Return the open confirmation, or else the oldest request and the right that it is for."""
+        if (pending := self._orders.confirmations.pending) is not None:
+            return Question(pending.number, f"Confirm: {pending.text}", offers_once=False), ""
+        grants = self._desk.grants
+        if grants.is_confirming or not grants.asked:
+            return None, ""
+        (node, right), at = next(iter(grants.asked.items()))
+        guest = next(one for one in self._desk.guests if one.node == node)
+        return Question(-at, f"{guest.title} asks for: {right}. Allow it?", offers_once=True), right
+
+    def _answer(self, key: int, decision: Decision) -> None:
+        (question, right), pending = self._question(), self._orders.confirmations.pending
+        if question is None or question.key != key:
+            return
+        if pending is not None:
+            refusal = DeskOrder("deny", (self._chosen,)) if self._chosen_at == pending.number else DeskOrder("cancel")
+            order = refusal if decision == "deny" else DeskOrder("confirm", code=pending.code)
+        elif decision == "deny":
+            order = DeskOrder("deny", (right,))
+        else:
+            could_be_a_guest = not CONTROL.isdisjoint(self._desk.allowed)
+            order = DeskOrder("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
+        self._send.send_nowait(order)
+
+    async def _obey(self) -> None:
+        async for order in self._clicked:
+            try:
+                if "confirmation" in await self._orders.obey(order) and self._orders.confirmations.pending:
+                    self._chosen, self._chosen_at = order.rights[0], self._orders.confirmations.pending.number
+            except CommandError as error:
+                self._say(f"No: {error}.")

@@ -1,0 +1,126 @@
+"""What a signed policy means at a desktop, and in words: for its owner, his guests and auditors."""
+
+import json
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from consensus.errors import LucidError
+from consensus.ids import Millis, NodeId
+from node.console import clock, size
+from node.sharing.permissions import RIGHTS
+from pipeline.proofs.policy import Hours, Policy
+
+DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
+EVERY_DAY: Final = 0b1111111
+_MISLEADING: Final = re.compile("[\u201c-\u201f\u202a-\u202e\u2066-\u2069]")
+"""Characters that look like the end of a quotation, or reorder the text around them."""
+
+FREE: Final = Policy(RIGHTS, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
+"""Nothing is forbidden, and nothing is allowed until the owner says so: what holds without a policy."""
+
+
+class PolicyViolationError(LucidError):
+    """The session's policy excludes it; the sentence is told to the owner."""
+
+
+def fits(name: str, patterns: tuple[str, ...]) -> bool:
+    """Whether a name is one of these, whatever its letters' case; * and ? stand for others."""
+    return any(fnmatchcase(name.casefold(), pattern.casefold()) for pattern in patterns)
+
+
+def refused_file(policy: Policy, name: str, length: int) -> str:
+    """Why a file may not pass; empty where it may."""
+    bare = name.replace("\\", "/").rpartition("/")[2].strip(" .")  # Windows takes "a.exe. " for "a.exe"
+    if fits(bare, policy.no_files) or (policy.files and not fits(bare, policy.files)):
+        return f"the policy of this desktop lets no file called {bare} pass"
+    if policy.file_bytes and length > policy.file_bytes:
+        return f"{bare} has {size(length)}, and the policy of this desktop lets files of {size(policy.file_bytes)} pass"
+    return ""
+
+
+def is_open(policy: Policy, now: Millis) -> bool:
+    """Whether guests may be here at this moment."""
+    at = datetime.fromtimestamp(now / 1000, ZoneInfo(policy.clock) if policy.clock != "UTC" else UTC)
+    minute, today = 60 * at.hour + at.minute, at.weekday()
+    return not policy.hours or any(_is_within(one, today, minute) for one in policy.hours)
+
+
+def unwelcome(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
+    """Why a guest, who came first at that moment, may not be here now; empty where he may."""
+    if policy.guests and node not in policy.guests:
+        return f"the policy of this desktop names who may come, and your node {node.hex()} is not among them"
+    if not is_open(policy, now):
+        return f"guests may be at this desktop {'; '.join(map(hours_text, policy.hours))} ({policy.clock})"
+    if policy.visit_s and now - came >= 1000 * policy.visit_s:
+        return f"a visit to this desktop ends after {clock(policy.visit_s)}"
+    return ""
+
+
+def fronts(trail: bytes) -> Iterator[str]:
+    """The classes of the windows that came to the front, by lines of the audit trail."""
+    for told in map(json.loads, trail.splitlines()):
+        if told["k"] == "focus" and told["class"]:
+            yield told["class"]
+
+
+def _is_within(hours: Hours, today: int, minute: int) -> bool:
+    begins, began = hours.days >> today & 1, hours.days >> (today - 1) % 7 & 1
+    if hours.first < hours.end:
+        return bool(begins) and hours.first <= minute < hours.end
+    return bool(begins and minute >= hours.first) or bool(began and minute < hours.end)
+
+
+def in_words(policy: Policy) -> Iterator[str]:
+    """What it allows and what not, a sentence each, and each in one line whatever names its owner chose."""
+    return (" ".join(sentence.split()) for sentence in _sentences(policy))
+
+
+def _sentences(policy: Policy) -> Iterator[str]:
+    never = [right for right in RIGHTS if right not in policy.rights]
+    yield f"Guests can be allowed: {', '.join(policy.rights) or 'nothing, they only look'}."
+    if never:
+        yield f"They never get: {', '.join(never)}."
+    yield f"From the start they have: {', '.join(policy.begin) or 'nothing'}."
+    if policy.files or policy.no_files or policy.file_bytes:
+        rules = [f"only {_listed(policy.files)}"] * bool(policy.files)
+        rules += [f"never {_listed(policy.no_files)}"] * bool(policy.no_files)
+        rules += [f"{size(policy.file_bytes)} at the most"] * bool(policy.file_bytes)
+        yield f"Files that pass: {'; '.join(rules)}."
+    if policy.guests:
+        yield f"Only these nodes may come: {', '.join(one.hex() for one in policy.guests)}."
+    if policy.hours:
+        yield f"Guests may be here {'; '.join(map(hours_text, policy.hours))} ({policy.clock})."
+    if policy.visit_s:
+        yield f"A visit ends after {clock(policy.visit_s)}."
+    if policy.covered:
+        yield f"Windows that nobody sees, but as stripes: {_listed(policy.covered)}."
+    if policy.applications:
+        others = "; the session ends when another one comes to the front" if policy.ends else ""
+        yield f"Only these applications are seen: {_listed(policy.applications)}{others}."
+    if policy.zones:
+        zones = "; ".join([f"{one.width}×{one.height} from {one.x}, {one.y}" for one in policy.zones])
+        yield f"Parts of the screen that nobody sees: {zones}."
+
+
+def quoted(pattern: str) -> str:
+    """Quote a pattern so that nothing in it can be mistaken for the boundary between two entries."""
+    return _MISLEADING.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(pattern, ensure_ascii=False))
+
+
+def _listed(patterns: tuple[str, ...]) -> str:
+    return ", ".join(map(quoted, patterns))
+
+
+def hours_text(hours: Hours) -> str:
+    """Format one entry of the visiting hours, always with its days."""
+    days = [day for bit, day in enumerate(DAYS) if hours.days >> bit & 1]
+    overnight = " the next day" if 0 < hours.end <= hours.first else ""
+    return f"{'every day' if len(days) == 7 else ' '.join(days)} {_minute(hours.first)}–{_minute(hours.end)}{overnight}"
+
+
+def _minute(minute: int) -> str:
+    return f"{minute // 60:02}:{minute % 60:02}"

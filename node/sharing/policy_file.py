@@ -1,0 +1,247 @@
+"""Read a policy file: sections and settings, with every mistake and warning named by its line."""
+
+import re
+from argparse import ArgumentTypeError
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from consensus.ids import NodeId
+from consensus.records import pack
+from node.console import clock, size
+from node.exits import UsageError
+from node.input_files import contents
+from node.sharing.permissions import RIGHTS
+from node.sharing.policy import FREE, hours_text, quoted
+from node.sharing.policy_hours import read_hours
+from node.sharing.policy_lists import PolicyValueError, Warn, class_patterns, entries, file_patterns, window_patterns
+from node.value_parsers import SCREEN_MAX, decoded, duration, key, line, settings
+from node.value_parsers import size as bytes_of
+from pipeline.proofs.policy import BYTES_MAX, ENTRIES_MAX, Hours, Policy, Zone
+
+TEXT_BYTES_MAX: Final = 1 << 17
+_ZONE: Final = re.compile(r"(\d{1,5})\s*[x×*]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})(?:\s+|$)")
+_OPEN_WHEN_EMPTY: Final = {
+    # In the signed record an empty list means "no restriction", the opposite of how it reads.
+    "files": 'remove the line to let all files pass, or write deny = "*" to let none pass',
+    "hours": "remove the line to admit guests at all times, or name the hours",
+    "guests": "remove the line to admit anyone you invite, or name the nodes",
+    "applications": "remove the line to show all applications, or name those to show",
+}
+
+
+def _ignore(_warning: str) -> None:
+    """Drop a warning."""
+
+
+def read_policy(name: str, warn: Warn = _ignore) -> Policy:
+    """Read a policy file and pass each doubtful entry to `warn`; raise Usage with every mistake and its line."""
+    return policy_in(contents(name, TEXT_BYTES_MAX, "policy"), name, warn)
+
+
+def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
+    """Do the same for the bytes of a file."""
+    try:
+        text = decoded(data)
+        table = settings(text)
+    except (ValueError, ArgumentTypeError) as error:
+        raise UsageError(f"{name}: {error}") from error
+    found, wrong = dict[str, Any](), list[str]()
+    for heading, of in table.items():
+        section = _plain(heading)
+        if section not in _SECTIONS or not isinstance(of, dict):
+            where, _ = _line(text, heading)
+            wrong.append(f"{where}{heading} is no section; there are {', '.join(f'[{one}]' for one in _SECTIONS)}")
+            continue
+        for word, value in of.items():
+            where, row = _line(text, word, heading)
+            setting = _SECTIONS[section].get(_plain(word))
+            if setting is None:
+                wrong.append(f"{where}{word} is no setting of [{section}], which has {', '.join(_SECTIONS[section])}")
+            elif setting[0] in found:
+                wrong.append(f"{where}{word} is set twice: leave one of the two")
+            else:
+                warnings = list[str]()
+                try:
+                    found[setting[0]] = _checked(setting[0], value, setting[1](_unwrapped(value, row), warnings.append))
+                except (ArgumentTypeError, PolicyValueError) as error:
+                    wrong.append(f"{where}{word}: {error}")
+                if setting[0] in {"covered", "no_files"} and re.match(r"[^\"'“„”#]*#\S", row):
+                    warnings.append("everything after # is a comment: put the value in quotes if # is part of a name")
+                for warning in warnings:
+                    warn(f"{where}{word}: {warning}")
+    if wrong := wrong or [*_contradictions(found, text)]:
+        raise UsageError(f"{name}: " + "; ".join(wrong))
+    if "clock" in found and "hours" not in found:
+        warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may come at all times")
+    policy = replace(FREE, **found)
+    if len(pack(policy)) > BYTES_MAX:
+        raise UsageError(f"{name}: it says more than a session can hold: shorten its lists")
+    return policy
+
+
+def parsed_entries(policy: Policy) -> dict[str, list[str]]:
+    """Return the entries of each setting that has any, by `section.setting`."""
+    found = {
+        "rights.may": [*policy.rights],
+        "rights.begin": [*policy.begin],
+        "files.allow": [*policy.files],
+        "files.deny": [*policy.no_files],
+        "files.largest": [size(policy.file_bytes)] if policy.file_bytes else [],
+        "visits.guests": [node.hex() for node in policy.guests],
+        "visits.hours": [hours_text(hours) for hours in policy.hours],
+        "visits.clock": [policy.clock] if policy.hours else [],
+        "visits.longest": [clock(policy.visit_s)] if policy.visit_s else [],
+        "screen.cover": [*policy.covered],
+        "screen.zones": [f"{zone.width}x{zone.height}+{zone.x}+{zone.y}" for zone in policy.zones],
+        "screen.applications": [*policy.applications],
+        "screen.others": ["end" if policy.ends else "cover"] if policy.applications else [],
+    }
+    return {setting: values for setting, values in found.items() if values}
+
+
+def _contradictions(found: Mapping[str, Any], text: str) -> Iterator[str]:
+    rights = found.get("rights", FREE.rights)
+    if beyond := [right for right in found.get("begin", ()) if right not in rights]:
+        yield f"{_line(text, 'begin', 'rights')[0]}begin: {', '.join(beyond)} is not among the rights that `may` names"
+    if "ends" in found and "applications" not in found:
+        where, _ = _line(text, "others", "screen")
+        yield f"{where}others: without `applications` there are no others: name the applications to show"
+
+
+def _unwrapped(value: object, row: str) -> object:
+    """Remove the brackets of a list in a file that is not TOML, where every value is a text."""
+    is_list = isinstance(value, str) and re.match(r"[^=:]*[=:]\s*\[", row)
+    return str(value)[1:].removesuffix("]") if is_list else value
+
+
+def _checked(field: str, written: object, value: object) -> object:
+    if isinstance(value, tuple) and len(value) > ENTRIES_MAX:
+        raise PolicyValueError(f"it has {len(value)} entries, and the limit is {ENTRIES_MAX}: use several policies")
+    is_documented = field == "guests" and written == ""
+    if value == () and field in _OPEN_WHEN_EMPTY and not is_documented:
+        raise PolicyValueError(f"an empty list could mean all or none: {_OPEN_WHEN_EMPTY[field]}")
+    return value
+
+
+def _plain(word: str) -> str:
+    return line(word).lower().replace("-", "_").replace(" ", "_")
+
+
+def _line(text: str, word: str, heading: str = "") -> tuple[str, str]:
+    """Find a name below a heading; return a prefix for messages, and the line."""
+    inside = not heading
+    for number, row in enumerate(text.splitlines(), 1):
+        section = re.match(r"\s*\[\s*(.+?)\s*\]", row)
+        inside = inside if section is None or not heading else _plain(section[1]) == _plain(heading)
+        if inside and re.match(rf"[^\w#;]*{re.escape(word)}\b", line(row), 0 if heading else re.IGNORECASE):
+            return f"line {number}: ", row
+    return "", ""
+
+
+# ------------------------------------------------------------------ values
+
+
+def _one(value: object) -> str:
+    if isinstance(value, dict | list | bool):
+        raise PolicyValueError("write one text")
+    return line(str(value))
+
+
+def _rights(value: object, _warn: Warn) -> tuple[str, ...]:
+    named = [word for entry in entries(value) for word in re.split(r"\s*[+&|]\s*|\s+", entry.lower()) if word != "and"]
+    if named in (["none"], ["nothing"]):
+        return ()
+    if named == ["all"]:
+        return RIGHTS
+    if wrong := [word for word in named if word not in RIGHTS]:
+        raise PolicyValueError(f"{', '.join(wrong)} is no right; there are {', '.join(RIGHTS)}")
+    return tuple(right for right in RIGHTS if right in named)
+
+
+def _largest(value: object, warn: Warn) -> int:
+    text = _one(value)
+    if len(text) > 30 or not 0 < (count := bytes_of(text)) < 1 << 63:
+        raise PolicyValueError(
+            f'{quoted(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to let no file pass'
+        )
+    if text.isdecimal() and count < 1000:
+        warn(f"{text} has no unit and means {count} bytes: did you mean {text} MB?")
+    return count
+
+
+def _guests(value: object, _warn: Warn) -> tuple[NodeId, ...]:
+    ids = [part for entry in entries(value) for part in re.split(r"(?<=[0-9a-fA-F]{64})\s+", entry)]
+    return tuple(sorted({NodeId(bytes.fromhex(key(part))) for part in ids}))
+
+
+def _hours(value: object, warn: Warn) -> tuple[Hours, ...]:
+    found = read_hours(value)
+    for hours in found:
+        if 0 < hours.end < hours.first < 17 * 60:
+            warn(f"{hours_text(hours)} lasts through the night: for an afternoon, write the end as 17:00 or 5pm")
+    return found
+
+
+def _longest(value: object, warn: Warn) -> int:
+    text = _one(value)
+    if not (seconds := round(duration(text))):
+        raise PolicyValueError(f"{quoted(text)} is less than a second: write a longer time, such as 30 min")
+    if re.fullmatch(r"\d+:\d+", text) or (re.fullmatch(r"[\d.]+", text) and seconds <= 120):
+        warn(f"{text} has no unit and means {seconds} seconds: write it as 90 min or 2h")
+    return seconds
+
+
+def _clock(value: object, warn: Warn) -> str:
+    name = _one(value)
+    if re.fullmatch(r"Etc/GMT[+-][1-9]\d?", name):
+        warn(f"{name} has the opposite sign of the usual UTC offset: name a city, such as Europe/Berlin")
+    with suppress(KeyError, ValueError, OSError):  # it is no name, or none that this machine knows
+        return "UTC" if name.upper() == "UTC" else ZoneInfo(name).key
+    raise PolicyValueError(f"{value!r} is no time zone that this machine knows: write it as Europe/Berlin, or UTC")
+
+
+def _zones(value: object, warn: Warn) -> tuple[Zone, ...]:
+    found = set[tuple[int, int, int, int]]()
+    for entry in entries(value):
+        zones = [tuple(map(int, numbers)) for numbers in _ZONE.findall(entry.lower())]
+        if _ZONE.sub("", entry.lower()) or not all(width * height for width, height, _, _ in zones):
+            raise PolicyValueError(f"{entry!r} is no part of a screen: write WIDTHxHEIGHT+X+Y, as 300x40+0+0")
+        if any(max(x, y) >= SCREEN_MAX for _, _, x, y in zones):
+            warn(f"{quoted(entry)} starts outside most screens, where it covers nothing: check X and Y")
+        found |= {(x, y, width, height) for width, height, x, y in zones}
+    return tuple(Zone(*numbers) for numbers in sorted(found))
+
+
+def _others(value: object, _warn: Warn) -> bool:
+    word = _one(value).lower()
+    if word not in {"cover", "end"}:
+        raise PolicyValueError(
+            f"{value!r} is neither cover nor end: other applications are covered, or end the session"
+        )
+    return word == "end"
+
+
+_SECTIONS: Final[Mapping[str, Mapping[str, tuple[str, Callable[[object, Warn], Any]]]]] = {
+    # By section, each setting's name in Policy, and what reads it.
+    "rights": {"may": ("rights", _rights), "begin": ("begin", _rights)},
+    "files": {
+        "allow": ("files", file_patterns),
+        "deny": ("no_files", file_patterns),
+        "largest": ("file_bytes", _largest),
+    },
+    "visits": {
+        "guests": ("guests", _guests),
+        "hours": ("hours", _hours),
+        "clock": ("clock", _clock),
+        "longest": ("visit_s", _longest),
+    },
+    "screen": {
+        "cover": ("covered", window_patterns),
+        "zones": ("zones", _zones),
+        "applications": ("applications", class_patterns),
+        "others": ("ends", _others),
+    },
+}

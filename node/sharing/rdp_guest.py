@@ -1,0 +1,114 @@
+"""The guest's side for a stock RDP client: a port on this machine's own 127.0.0.1, which leads to xrdp at the desktop.
+
+    xfreerdp, Remmina ── 127.0.0.1:PORT ──→ RdpVisit ── `B` messages, as a page's ──→ the daemon ══→ the desktop
+
+Other users of this machine can reach the port, too. The kernel tells whose a connection is, and only ours are carried.
+"""
+
+import os
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from node.exits import CheckFailedError, CommandError
+from node.sharing.protocol import BY_RDP, READ_BYTES, BadMessageError, Said
+from node.sharing.viewer import DECLINED, NOTICE, Page, Visit
+
+SOCKETS: Final = Path("/proc/net/tcp")
+PATIENCE_S: Final = 8.0
+"""So long is a new connection held while there is no way: clients wait a little longer for the first answer."""
+RETRY_S: Final = 0.5
+PAUSED_RETRY_S: Final = 2.0
+
+
+class RdpVisit(Visit):
+    """One guest at one desktop, with a client of his own choice."""
+
+    way = BY_RDP
+    _is_paused = False
+    _state = ""
+
+    def announce(self) -> None:
+        """Say how to get there."""
+        place = f"127.0.0.1:{self._port}"
+        self._told(f"The desktop is at {place} for RDP clients of this machine, under any name and password:", place)
+        freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # as its releases 2 and 3 call it
+        self._told(f"  {freerdp} /v:{place} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
+        self._told(f"  remmina -c rdp://guest:guest@{place}")
+        self._told(NOTICE)
+
+    def _rights(self, facts: dict[str, Any]) -> None:
+        """Report each change at the terminal, since an RDP client cannot show it."""
+        self._is_paused = bool(facts.get("paused"))
+        state = f"You may use: {', '.join(facts['allowed']) or 'nothing'}."
+        if self._is_paused:
+            state = (
+                "The owner has paused the recording, so your client is disconnected. It can reconnect once they resume."
+            )
+        elif "suspended" in facts:
+            state = f"Your input is blocked: {facts['suspended']}."
+        if state != self._state:
+            self._told(state)
+        self._state = state
+
+    async def consent(self, _words: Sequence[str], _page: Page) -> None:
+        """Ask at the terminal, since a client shows no page."""
+        self._told("Type yes if you agree.")
+        answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
+        if answer.strip().lower() != "yes":
+            raise CheckFailedError(DECLINED)
+        self.agreed.set()
+
+    async def _serve(self, stream: trio.SocketStream) -> None:
+        ends = stream.socket.getpeername(), stream.socket.getsockname()
+        if owner_of(*ends, SOCKETS.read_text()) not in {0, os.getuid()}:
+            return
+        client, sentence, until = _Client(stream), "", trio.current_time() + PATIENCE_S
+        while not client.is_in.is_set() and trio.current_time() < until:
+            try:
+                await self._take_over(client)
+            except CheckFailedError as error:
+                await self._leave(str(error), client)
+                return
+            except (CommandError, BadMessageError, OSError) as error:
+                if sentence != (sentence := str(error)):
+                    self._told(f"There is no way to the desktop now: {error}. Your client tries again.")
+                await trio.sleep(RETRY_S)
+            else:
+                if not self._is_paused:
+                    return
+                await trio.sleep(PAUSED_RETRY_S)
+
+
+class _Client:
+    """An RDP client, which takes part as a page does."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self._stream, self.is_in = stream, trio.Event()
+
+    async def get_message(self) -> bytes:
+        """What it says, as soon as the desktop has let it in."""
+        await self.is_in.wait()
+        if data := await self._stream.receive_some(READ_BYTES):
+            return bytes((Said.RDP,)) + data
+        raise trio.BrokenResourceError("the client has hung up")
+
+    async def send_message(self, message: bytes) -> None:
+        """What it understands of what the desktop says."""
+        if message[0] == Said.WELCOME:
+            self.is_in.set()
+        elif message[0] == Said.RDP:
+            await self._stream.send_all(message[1:])
+
+
+def owner_of(there: tuple[str, int], here: tuple[str, int], sockets: str) -> int | None:
+    """The user whose socket is at the other end of a connection within this machine, by the kernel's table."""
+    wanted = [f"{int.from_bytes(trio.socket.inet_aton(host), 'little'):08X}:{port:04X}" for host, port in (there, here)]
+    for row in sockets.splitlines():
+        if (fields := row.split())[1:3] == wanted:
+            return int(fields[7])
+    return None

@@ -1,0 +1,306 @@
+"""Guests who come with a stock RDP client to a fresh desktop: xrdp, beside the recorder.
+
+    client ══ `B` messages ══→ RdpGuest ── socket ──→ xrdp ── libxup ──→ Xorg with xorgxrdp ←── recorded as any display
+
+xrdp encodes the picture once more, so such a guest signs for no frames. He types on devices of his own, which move and press
+nothing while they belong to no keyboard and no pointer of the display. There is one pair of them, so one such guest at a time.
+His clipboard ends on a display where nothing else is, the lock; from there text goes on as far as the owner allows it now.
+Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XIChangeHierarchy.
+"""
+
+import os
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+from Xlib.protocol import rq
+
+from consensus.ids import Millis, NodeId
+from node.exits import UnavailableError
+from node.net.nursery import bare_nursery
+from node.sharing.guests import Guest, GuestRefusedError
+from node.sharing.permissions import KEYBOARD, MOUSE, PASTE
+from node.sharing.protocol import READ_BYTES, DeskMessage, Said
+from node.sharing.virtual_desktop import FORBIDDEN
+from node.sharing.x11_clipboard import Clipboard
+from node.sharing.xkb import Xkb
+from pipeline.child import child
+from pipeline.sources.desktop import virtual_display, x_server
+from pipeline.sources.display import open_display
+
+XORG, XRDP = "/usr/lib/xorg/Xorg", "/usr/sbin/xrdp"
+LAYOUTS: Final = "/etc/xrdp/xrdp_keyboard.ini"
+PLACES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap", "/usr/bin/openssl")
+PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
+START_S: Final = 15.0
+DEVICES: Final = {KEYBOARD: ("xrdpKeyboard", 3), MOUSE: ("xrdpMouse", 2)}
+"""By right: the device of a guest, and the number of what it belongs to on every X server."""
+ATTACH, DETACH = 3, 4
+CONFIG: Final = """[Globals]
+ini_version=1
+fork=true
+port=unix://.{place}/door
+security_layer=tls
+certificate={place}/certificate
+key_file={place}/key
+ssl_protocols=TLSv1.2, TLSv1.3
+autorun=Lucid
+allow_channels=true
+bitmap_cache=true
+bitmap_compression=true
+bulk_compression=true
+max_bpp=32
+new_cursors=true
+use_fastpath=both
+hidelogwindow=true
+ls_title=Lucid
+
+[Logging]
+LogFile={place}/log
+LogLevel=INFO
+EnableSyslog=false
+
+[Channels]
+rdpdr=false
+rdpsnd=false
+drdynvc=false
+cliprdr=true
+rail=false
+xrdpvr=false
+
+[Lucid]
+name=Lucid
+lib=libxup.so
+ip=127.0.0.1
+port={place}/xrdp_display_{number}
+chansrvport=/run/xrdp/sockdir/xrdp_chansrv_socket_{lock}
+"""
+CHANNELS: Final = """[Globals]
+ListenAddress=127.0.0.1
+
+[Security]
+RestrictOutboundClipboard=none
+RestrictInboundClipboard=none
+
+[Chansrv]
+EnableFuseMount=false
+"""
+"""Of xrdp-chansrv, which takes another address for a wish to be reached by the whole network."""
+
+
+class _MoveDevice(rq.Request):  # type: ignore[misc]
+    """XIChangeHierarchy with one change."""
+
+    _request = rq.Struct(
+        rq.Card8("opcode"),
+        rq.Opcode(43),
+        rq.RequestLength(),
+        rq.Card8("changes"),
+        rq.Pad(3),
+        rq.Card16("change"),
+        rq.Card16("words"),
+        rq.Card16("device"),
+        rq.Card16("master"),
+    )
+
+
+class RdpServer:
+    """xrdp on a display of its own."""
+
+    def __init__(self, display: str, lock: str, place: Path) -> None:
+        """Raises NoDisplay."""
+        self.display, self.door, self.clipboard = display, place / "door", Clipboard(lock)
+        self.hear: Callable[[Guest, DeskMessage], Awaitable[None]]
+        """Has the desk do what a guest's message says, as far as he may."""
+        self.taken, self._guest = trio.Lock(), NodeId(b"")
+        """By the one who is here."""
+        self._connection = open_display(display)
+        self._connection.xinput_query_version()
+        self._numbers = {one.name: one.deviceid for one in self._connection.xinput_query_device(0).devices}
+        self._moves = dict[str, bool]()
+        """What the devices do, by right."""
+        self._xkb = Xkb(self._connection)
+        self._mover = ThreadPoolExecutor(1, "RDP devices")
+        """Keeps the moves in order, and an X server that does not answer from blocking the session."""
+        for right in DEVICES:
+            self._moves[right] = False
+            self._move(right, attach=False)
+
+    def allow(self, rights: Collection[str]) -> None:
+        """What the guest's devices do from now on; what is pressed on one that is taken away comes up."""
+        for right in DEVICES:
+            if (is_allowed := right in rights) is not self._moves.get(
+                right
+            ):  # moving it again would release what is held
+                self._moves[right] = is_allowed
+                self._mover.submit(self._move, right, attach=is_allowed)
+
+    def close(self) -> None:
+        """Disconnect from the displays."""
+        self.clipboard.close()
+        self._mover.submit(self._connection.close)
+        self._mover.shutdown(wait=False)
+
+    def _move(self, right: str, *, attach: bool) -> None:
+        name, master = DEVICES[right]
+        if attach and right == KEYBOARD:
+            # The detached keyboard has followed the guest's Caps Lock and Num Lock. Attaching gives it the display's.
+            self._xkb.lock(self._xkb.state(self._numbers[name]))
+        _MoveDevice(
+            display=self._connection.display,
+            opcode=self._connection.display.get_extension_major("XInputExtension"),
+            changes=1,
+            change=ATTACH if attach else DETACH,
+            words=2,
+            device=self._numbers[name],
+            master=master if attach else 0,
+        )
+        self._connection.flush()
+
+    def admit(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> Guest:
+        """One who comes with an RDP client. Raises NotLetIn."""
+        if watches:
+            raise GuestRefusedError("who only looks comes by browser: type the same without --rdp")
+        if self.taken.locked() and self._guest != node:
+            raise GuestRefusedError(
+                "somebody else is here by RDP, and there is room for one: type the same without --rdp"
+            )
+        self._guest = node
+        return RdpGuest(self, node, since, send)
+
+
+class RdpGuest(Guest):
+    """One whose client speaks to xrdp; from the desk he gets words alone."""
+
+    def __init__(self, server: RdpServer, node: NodeId, since: Millis, send: Callable[[bytes], Any]) -> None:
+        alone = trio.Lock()
+
+        async def one_at_a_time(data: bytes) -> None:
+            async with alone:
+                await send(data)
+
+        super().__init__(node, since, one_at_a_time, watches=False)
+        self.gets_frames = False
+        self._server, self._rights = server, list[str]()
+        self._copied, self._to_copy = trio.open_memory_channel[str](1)
+        self._begun = trio.Event()
+        """Set while he has the display's devices."""
+        self._xrdp: trio.SocketStream
+
+    @property
+    def line(self) -> str:
+        """How he is there, in a few words."""
+        return "by RDP, which is not signed for"
+
+    def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
+        """Nothing: xrdp shows him the desktop."""
+
+    def hear(self, sound: bytes) -> None:
+        """Nothing: his client knows no sound of ours."""
+
+    def say(self, kind: Said, facts: Any) -> None:
+        """Tell him something; what he may do holds from this moment."""
+        if kind is Said.COPIED:
+            with suppress(trio.WouldBlock):
+                self._copied.send_nowait(facts)
+            return
+        if kind in {Said.RIGHTS, Said.NO}:
+            self._rights = facts["allowed"] if kind is Said.RIGHTS else []
+            if self._begun.is_set():
+                self._server.allow(self._rights)
+        super().say(kind, facts)
+
+    async def by_rdp(self, data: bytes) -> None:
+        """What his client says."""
+        await self._begun.wait()
+        await self._xrdp.send_all(data)
+
+    async def serve(self) -> None:
+        """Carry what xrdp says, until he is told that he has to leave."""
+        async with self._server.taken, await trio.open_unix_socket(str(self._server.door)) as self._xrdp:
+            self._begun.set()
+            self._server.allow(self._rights)
+            try:
+                async with bare_nursery() as nursery:
+                    nursery.start_soon(self._pass_on)
+                    nursery.start_soon(self._take_copies)
+                    nursery.start_soon(
+                        self._server.clipboard.watch, lambda: PASTE in self._rights, partial(self._paste, nursery)
+                    )
+                    await super().serve()
+                    nursery.cancel_scope.cancel()
+            finally:
+                self._begun = trio.Event()
+                self._server.allow(())
+                with trio.CancelScope(shield=True):
+                    await self._server.clipboard.put("")  # who comes next finds nothing of his
+
+    async def _take_copies(self) -> None:
+        async for text in self._to_copy:
+            await self._server.clipboard.put(text)
+
+    def _paste(self, nursery: trio.Nursery, text: str) -> None:
+        nursery.start_soon(self._server.hear, self, DeskMessage(Said.PASTE, text.encode()))
+
+    async def _pass_on(self) -> None:
+        while data := await self._xrdp.receive_some(READ_BYTES):
+            await self._send(DeskMessage(Said.RDP, bytes(data)).pack())
+        raise trio.BrokenResourceError("xrdp has ended the connection")
+
+
+@asynccontextmanager
+async def rdp_server() -> AsyncIterator[RdpServer]:
+    """An empty display that stock clients can see, gone with the context. Raises Unavailable, NoDisplay."""
+    if missing := [name for name in PLACES if not os.path.exists(name)]:
+        raise UnavailableError(
+            f"{missing[0]} is missing: apt-get install {PACKAGES}, then systemctl disable --now xrdp xrdp-sesman, "
+            "since Debian starts a server for the whole network with them"
+        )
+    with tempfile.TemporaryDirectory(prefix="lucid-rdp-") as name:
+        place = Path(name)
+        # fmt: off
+        certify = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
+                   "-subj", "/CN=Lucid", "-days", "365", "-keyout", f"{place}/key", "-out", f"{place}/certificate"]
+        # fmt: on
+        xorg = [XORG, "-config", "xrdp/xorg.conf", "-logfile", f"{place}/xorg"]
+        async with (
+            child(certify) as certifying,
+            x_server(xorg, PACKAGES, f"XRDP_SOCKET_PATH={place}") as display,
+            virtual_display(64, 64) as lock,
+        ):
+            await certifying.wait()
+            (place / "config").write_text(CONFIG.format(place=place, number=display[1:], lock=lock[1:]))
+            (place / "channels").write_text(CHANNELS)
+            (place / "layouts").write_text(_layouts())
+            server = await trio.to_thread.run_sync(RdpServer, display, lock, place)
+            # fmt: off
+            wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc", "--tmpfs", "/run",
+                    "--dir", "/run/xrdp/sockdir", "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini",
+                    "--ro-bind", f"{place}/layouts", LAYOUTS, "--"]
+            # fmt: on
+            begin = f"DISPLAY={lock} HOME={place} {XRDP}-chansrv & exec {XRDP} -n -c {place}/config"
+            async with child([*wall, "sh", "-c", begin]):
+                with trio.move_on_after(START_S):
+                    while not server.door.exists():  # noqa: ASYNC110 - xrdp tells nobody that it listens
+                        await trio.sleep(0.05)
+                if not server.door.exists():
+                    raise UnavailableError(f"xrdp did not start: {_last_words(place / 'log')}")
+                yield server
+                server.close()
+
+
+def _layouts() -> str:
+    """Return xrdp's table of layouts with a Latin one behind the Russian: programs need it to recognise Ctrl+C."""
+    return Path(LAYOUTS).read_text(errors="replace").replace("=ru\n", "=ru,us\n")
+
+
+def _last_words(log: Path) -> str:
+    """Why there is no xrdp."""
+    if not log.exists():
+        return FORBIDDEN
+    return log.read_text(errors="replace").strip().rpartition("\n")[2]

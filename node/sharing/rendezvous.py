@@ -1,0 +1,63 @@
+"""Where a shared session is met: who has its id and its host's finds it in the DHT after the host has moved.
+
+share ── `meet`, every 15 s ──→ the host's daemon ── signed, for an hour ──→ DHT ──→ the guest's, whose dial failed
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from consensus.ids import Millis, Network, NodeId, SessionId
+from consensus.signing import KeyPair
+from node.control.server import Control, Request
+from node.exits import UsageError
+from node.net.addresses import ADDRESSES_MAX, AddressBook
+from node.net.host import Host
+from node.overlay.kademlia import rendezvous
+from node.overlay.kademlia.queries import ValuePut
+
+SESSIONS_MAX: Final = 256
+
+
+class Rendezvous:
+    """Both sides of it in one node."""
+
+    def __init__(self, host: Host, keys: KeyPair, network: Network, book: AddressBook) -> None:
+        self._host, self._keys, self._network, self._book = host, keys, network, book
+        self._told = dict[SessionId, tuple[Sequence[bytes], Millis]]()
+        self._sought = dict[SessionId, Millis]()
+
+    def offer(self, control: Control) -> None:
+        """Add the call of `share` to a control."""
+        control.add("meet", self.meet)
+
+    async def meet(self, request: Request) -> Mapping[str, Any]:
+        """Say where a session is met, unless that was said and holds; answers how many nodes keep it now."""
+        try:
+            session = SessionId(bytes.fromhex(request.text("session")))
+        except ValueError as error:
+            raise UsageError("session has 64 hex digits") from error
+        now, addresses = self._host.clock.now(), tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
+        if not rendezvous.is_due(self._told.get(session), addresses, now):
+            return {"kept": None}
+        done = await self._host.ask(rendezvous.told(self._keys, self._network, session, addresses, now))
+        if kept := done.stored if isinstance(done, ValuePut) else 0:
+            _remember(self._told, session, (addresses, now))
+        return {"kept": kept}
+
+    async def find(self, host: NodeId, session: SessionId) -> bool:
+        """Look up where a session is met; whether that is a place of which the address book did not know."""
+        now = self._host.clock.now()
+        if now - self._sought.get(session, -rendezvous.SOUGHT_MS) < rendezvous.SOUGHT_MS:
+            return False
+        _remember(self._sought, session, now)
+        addresses = rendezvous.found(await self._host.ask(rendezvous.sought(host, session)))
+        is_new = not set(addresses) <= set(self._book.locate(host))
+        self._book.heard(host, addresses)
+        return is_new
+
+
+def _remember(where: dict[SessionId, Any], session: SessionId, what: object) -> None:
+    where.pop(session, None)
+    where[session] = what
+    if len(where) > SESSIONS_MAX:
+        del where[next(iter(where))]

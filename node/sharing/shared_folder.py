@@ -1,0 +1,450 @@
+"""Files between a desktop and its guests: one folder of the owner's, into which theirs come, and from which they fetch.
+
+    guest ── his file ──→ written without a name ──→ whole: in the folder, under a name that was free
+          ←── what the owner put there ──
+
+A guest names a file, never a place: what he sends gets a clean name, and what he fetches has to be in the folder's own list. The
+trail has each file that crossed, and each that did not.
+"""
+
+import errno
+import os
+import stat
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from io import BytesIO
+from pathlib import Path
+from typing import BinaryIO, Final, NamedTuple
+
+import trio
+from blake3 import blake3
+
+from consensus.ids import NodeId
+from node.exits import reason
+from node.net.nursery import bare_nursery
+from node.sharing.file_transfer import LAST_WORD_S, ConnectionLostError, FileRefusedError, Line, facts, give, take
+from node.sharing.filenames import clean, free_names
+from node.sharing.guests import Guest
+from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
+from node.sharing.protocol import PIECE_BYTES, BadMessageError, DeskMessage, Said
+from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
+from pipeline import durable
+from pipeline.stores import free_bytes
+
+PNG: Final = b"\x89PNG\r\n\x1a\n"
+FILE_BYTES_MAX: Final = 64 * 10**9
+LEFT_FREE: Final = 10**9
+"""That no guest's file takes: the recording needs room, too."""
+SYNC_BYTES: Final = 32 << 20
+"""So often a file that comes is brought to the disk, so that its end does not take minutes."""
+BLOCK_BYTES: Final = 1 << 20
+"""That are read from the disk at once."""
+LISTED_MAX: Final = 1_000
+"""Files in the list that guests get, which is sent again whenever it changes."""
+LOOK_S: Final = 1.0
+KEPT_S: Final = 300.0
+"""So long a part of a file waits for the line to come back."""
+AT_ONCE: Final = 2
+PAUSE_S: Final = 0.2
+"""Between two files of a guest: more than a person sends, and no trail full of them."""
+
+
+class KeptFile(NamedTuple):
+    """A file that a guest may fetch."""
+
+    name: str
+    size: int
+
+
+def announced(listing: list[KeptFile]) -> list[dict[str, object]]:
+    """Build the list for guests; where it is cut, `more` in its last entry counts the files that are left out."""
+    entries: list[dict[str, object]] = [one._asdict() for one in listing[:LISTED_MAX]]
+    if len(listing) > LISTED_MAX:
+        entries[-1]["more"] = len(listing) - LISTED_MAX
+    return entries
+
+
+class Permission(NamedTuple):
+    """What the desk says of a right that a guest needs."""
+
+    refusal: Callable[[NodeId, str], str]
+    """Why he may not; empty while he may."""
+    refused: Callable[[NodeId, str], Awaitable[str]]
+    """Waits until he may no longer, and says why."""
+    file: Callable[[str, int], str] = lambda _name, _size: ""
+    """Why a file of this name and size may not cross; empty where it may."""
+
+
+class _Part:
+    """A file that comes: without a name until it is whole. All of it blocks."""
+
+    def __init__(self, folder: Path, name: str, size: int) -> None:
+        """Raises OSError."""
+        self.size, self.at, self._digest, self._synced = size, 0, blake3(), 0
+        names = (folder / one for one in free_names(name))
+        self.place = next(place for place in names if not os.path.lexists(place))
+
+        def instead() -> Path:
+            self.place = next(names)
+            return self.place
+
+        self._stack = ExitStack()
+        mode = 0o644  # nothing that somebody sends can be started
+        self._file: BinaryIO = self._stack.enter_context(durable.new(self.place, mode, size, instead))
+
+    def write(self, piece: bytes) -> None:
+        """Raises OSError, Nonsense."""
+        self.at += len(piece)
+        if self.at > self.size:
+            raise BadMessageError("more comes than was said")
+        self._file.write(piece)
+        self._digest.update(piece)
+        if self.at - self._synced >= SYNC_BYTES:
+            self._synced = self.at
+            self._file.flush()
+            os.fdatasync(self._file.fileno())
+
+    def digest(self) -> str:
+        """BLAKE3 of what has come."""
+        return self._digest.hexdigest()
+
+    def finish(self) -> str:
+        """Give it its name, and say which it got; raises OSError."""
+        self._stack.close()
+        return self.place.name
+
+    def forget(self) -> None:
+        """Leave nothing of it."""
+        gone = FileRefusedError("given up")
+        self._stack.__exit__(FileRefusedError, gone, None)
+
+
+class _Picture(_Part):
+    """A picture for the clipboard: it comes into memory, and no file is made of it."""
+
+    def __init__(self, size: int) -> None:
+        """Raises FileRefused."""
+        if not 0 <= size <= PICTURE_BYTES_MAX:
+            raise FileRefusedError(
+                f"the clipboard takes pictures of up to {PICTURE_BYTES_MAX >> 20} MiB: send it as a file"
+            )
+        self.size, self.at, self._digest, self._synced = size, 0, blake3(), 0
+        self._file = self.content = BytesIO()
+
+    def finish(self) -> str:
+        """Raises FileRefused for what is none."""
+        if not self.content.getvalue().startswith(PNG):
+            raise FileRefusedError("the clipboard takes pictures as PNG alone")
+        return PICTURE
+
+    def forget(self) -> None:
+        """Leave nothing of it."""
+        self.content.close()
+
+
+class _Kept:
+    """A file of the folder, as it is given."""
+
+    def __init__(self, file: BinaryIO, size: int) -> None:
+        self._file, self._size, self._digest, self._hashed = file, size, blake3(), 0
+        self._block, self.passed = b"", 0
+        """What was read last."""
+
+    async def read(self, at: int) -> bytes:
+        """Raises FileRefused where the file got shorter."""
+        if at >= self._hashed or not self._block:
+            self._block = await trio.to_thread.run_sync(self._read, at)
+        place = at - self._hashed + len(self._block)
+        return self._block[place : place + PIECE_BYTES]
+
+    def _read(self, at: int) -> bytes:
+        while self._hashed < at:  # a line broke, and a part of it has passed already
+            self._piece(min(SYNC_BYTES, at - self._hashed))
+        return self._piece(min(BLOCK_BYTES, self._size - at)) if at < self._size else b""
+
+    def _piece(self, count: int) -> bytes:
+        piece = os.pread(self._file.fileno(), count, self._hashed)
+        if not piece:
+            raise FileRefusedError("the file has changed meanwhile: fetch it again")
+        self._digest.update(piece)
+        self._hashed += len(piece)
+        return piece
+
+    def taken(self, end: int) -> None:
+        self.passed = end
+
+    def digest(self) -> str:
+        return self._digest.hexdigest()
+
+
+class _Coming:
+    """A guest's file on its way, over as many lines as it takes."""
+
+    def __init__(self, line: Line) -> None:
+        self.line, self._next = line, trio.Event()
+        self.over = trio.Event()
+        self.scope = trio.CancelScope()
+
+    def go_on(self, line: Line) -> None:
+        """Another line has come for it; the one before it is dead, whether it knows or not."""
+        self.line = line
+        self._next.set()
+        self.scope.cancel()
+
+    async def another(self) -> None:
+        """Wait for that; raises FileRefused."""
+        with trio.move_on_after(KEPT_S):
+            await self._next.wait()
+        if not self._next.is_set():
+            raise FileRefusedError("the line broke, and did not come back")
+        self._next = trio.Event()
+
+
+class SharedFiles:
+    """The folder for files, as its owner allows guests to use it."""
+
+    def __init__(
+        self, folder: Path, permission: Permission, told: Callable[..., None], paste: Callable[..., Awaitable[None]]
+    ) -> None:
+        """`told` hears what crossed: a word for the audit trail, and its fields. `paste` fills the desktop's clipboard."""
+        self._paste, self._copied, self._copies = paste, b"", 0
+        self.folder, self._permission, self._told = folder, permission, told
+        self._coming = dict[tuple[NodeId, str], _Coming]()
+        self._finished = dict[tuple[NodeId, str], dict[str, object]]()
+        self._promised = 0
+        self._room = defaultdict[NodeId, trio.CapacityLimiter](partial(trio.CapacityLimiter, AT_ONCE))
+
+    # ------------------------------------------------------------------ the folder
+
+    def ready(self) -> str:
+        """The folder, made if there was none; or why it cannot be."""
+        try:
+            with _said("made"):
+                self.folder.mkdir(parents=True, exist_ok=True)
+        except FileRefusedError as error:
+            return f"{self.folder}. But {error}"
+        return str(self.folder)
+
+    def listing(self) -> list[KeptFile]:
+        """What a guest may fetch: plain files, the youngest first; what begins with a dot is nobody's business."""
+        found = list[tuple[float, KeptFile]]()
+        with _said("read"), os.scandir(self.folder) as entries:
+            for one in entries:
+                about = one.stat(follow_symlinks=False)
+                if stat.S_ISREG(about.st_mode) and not one.name.startswith("."):
+                    found.append((-about.st_mtime, KeptFile(_shown(one.name), about.st_size)))
+        return [listed for _, listed in sorted(found)]
+
+    async def announce(self, guests: list[Guest]) -> None:
+        """Tell guests who may fetch files which there are, whenever that changes, until cancelled."""
+        told = dict[Guest, list[dict[str, object]]]()
+        while True:
+            here = [one for one in guests if not one.watches and not self._permission.refusal(one.node, DOWNLOAD)]
+            listing = list[dict[str, object]]()
+            if here:
+                with suppress(FileRefusedError):  # there is no folder yet, or no more
+                    listing = announced(await trio.to_thread.run_sync(self.listing))
+            for guest in here:
+                if told.get(guest) != listing:
+                    guest.say(Said.LIST, listing)
+            told = dict.fromkeys(here, listing)
+            await trio.sleep(LOOK_S)
+
+    def _open(self, name: str) -> BinaryIO:
+        """A file of the list; no link, no device. Raises FileRefused."""
+        with _said("read"), os.scandir(self.folder) as entries:
+            for one in entries:
+                if _shown(one.name) == name and one.name[0] != "." and one.is_file(follow_symlinks=False):
+                    file = os.fdopen(
+                        os.open(one.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb"
+                    )
+                    if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+                        return file
+                    file.close()
+        raise FileRefusedError("there is no such file any more")
+
+    def copied(self, picture: bytes) -> None:
+        """A picture is in the desktop's clipboard: guests may fetch it until there is another one."""
+        self._copied, self._copies = picture, self._copies + 1
+
+    def _open_copied(self) -> BinaryIO:
+        file = os.fdopen(os.memfd_create("copied"), "w+b")
+        file.write(self._copied)
+        file.flush()
+        return file
+
+    async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
+        """Have programs of the desktop paste files that came."""
+        places = [self.folder / clean(name) for name in names if isinstance(name, str)]
+        if self._permission.refusal(node, PASTE) or not all(map(os.path.isfile, places)):
+            return
+        uris = [place.as_uri() for place in places]
+        listed = "\n".join(["copy", *uris]).encode()  # as file managers of GNOME, Xfce and MATE want it
+        await self._paste(
+            {FILES: "".join(f"{one}\r\n" for one in uris).encode(), "x-special/gnome-copied-files": listed}
+        )
+        self._told(PASTE, node=node.hex(), files=len(places))
+
+    # ------------------------------------------------------------------ guests
+
+    async def receive(self, node: NodeId, line: Line, first: DeskMessage) -> None:
+        """A file that a guest sends."""
+        said = facts(first, id=str, name=str, size=int)
+        key, size, name = (node, said["id"][:64]), said["size"], clean(said["name"])
+        if (coming := self._coming.get(key)) is not None:
+            coming.go_on(line)
+            await coming.over.wait()
+            return
+        if (done := self._finished.get(key)) is not None:  # the line broke just before he was told
+            with suppress(ConnectionLostError, FileRefusedError):
+                await line.tell(Said.GO, {"at": size})
+                await line.hear(Said.WHOLE)
+                await line.tell(Said.WHOLE, done)
+            return
+        coming = self._coming[key] = _Coming(line)
+        right, run = UPLOAD, partial(self._receive, coming, name, size)
+        if said.get("as") == PICTURE:
+            right, run = PASTE, partial(self._receive_picture, coming, size)
+        try:
+            crossed = await self._account(node, right, name, size, coming, run)
+            if crossed:
+                if isinstance(beside := said.get("beside"), list):
+                    await self._paste_files(node, [*beside, crossed["name"]])
+                self._finished[key] = done = {name: crossed[name] for name in ("digest", "name")}
+                if len(self._finished) > LISTED_MAX:
+                    del self._finished[next(iter(self._finished))]
+                with suppress(ConnectionLostError):
+                    await coming.line.tell(Said.WHOLE, done)
+        finally:
+            del self._coming[key]
+            coming.over.set()
+
+    async def _receive(self, coming: _Coming, name: str, size: int, fields: dict[str, object]) -> None:
+        if why := self._permission.file(name, size):
+            raise FileRefusedError(why)
+        if not 0 <= size <= FILE_BYTES_MAX:
+            raise FileRefusedError(f"files have up to {FILE_BYTES_MAX // 10**9} GB: cut it into parts")
+        if free_bytes(self.folder) - self._promised < size + LEFT_FREE:
+            raise FileRefusedError("there is no room for it on the disk of the desktop's owner")
+        self._promised += size
+        try:
+            with _said("written"):
+                self.folder.mkdir(parents=True, exist_ok=True)
+                part = await trio.to_thread.run_sync(_Part, self.folder, name, size)
+            try:
+                await self._take(coming, part, fields)
+            except BaseException:
+                part.forget()
+                raise
+        finally:
+            self._promised -= size
+
+    async def _receive_picture(self, coming: _Coming, size: int, fields: dict[str, object]) -> None:
+        part = _Picture(size)
+        await self._take(coming, part, fields)
+        await self._paste({PICTURE: part.content.getvalue()})
+
+    async def _take(self, coming: _Coming, part: _Part, fields: dict[str, object]) -> None:
+        async def put(piece: bytes) -> None:
+            with _said("written"):
+                await trio.to_thread.run_sync(part.write, piece)
+            fields["passed"] = part.at
+
+        digest = ""
+        while not digest:
+            with trio.CancelScope() as coming.scope, suppress(ConnectionLostError):
+                await coming.line.tell(Said.GO, {"at": part.at})
+                digest = await take(coming.line, put, part.at)
+            if not digest:
+                await coming.another()
+        if (part.at, part.digest()) != (part.size, digest):
+            raise FileRefusedError("it arrived damaged: send it again")
+        with _said("written"):
+            fields["name"] = await trio.to_thread.run_sync(part.finish)
+        fields["digest"] = digest
+
+    async def send(self, node: NodeId, line: Line, first: DeskMessage) -> None:
+        """A file that a guest fetches."""
+        said = facts(first, name=str, at=int, version=str)
+        is_copied = said.get("as") == PICTURE
+        find = self._open_copied if is_copied else partial(self._open, said["name"])
+
+        async def run(fields: dict[str, object]) -> None:
+            with await trio.to_thread.run_sync(find) as file:
+                about = os.fstat(file.fileno())
+                fields["size"] = size = about.st_size
+                if not is_copied and (why := self._permission.file(said["name"], size)):
+                    raise FileRefusedError(why)
+                version = f"{self._copies}" if is_copied else f"{about.st_ino}-{about.st_mtime_ns}-{size}"
+                if said["version"] not in {"", version} or not 0 <= said["at"] <= size:
+                    raise FileRefusedError("the file has changed meanwhile: fetch it again")
+                kept = _Kept(file, size)
+                await line.tell(Said.GO, {"at": said["at"], "size": size, "version": version})
+                try:
+                    fields["digest"] = (await give(line, kept, said["at"]))["digest"]
+                finally:
+                    fields["passed"] = kept.passed
+                if fields["digest"] != kept.digest():
+                    raise BadMessageError("he has another file than he was given")
+
+        await self._account(node, COPY if is_copied else DOWNLOAD, clean(said["name"]), 0, _Coming(line), run)
+
+    async def _account(
+        self,
+        node: NodeId,
+        right: str,
+        name: str,
+        size: int,
+        coming: _Coming,
+        run: Callable[[dict[str, object]], Awaitable[None]],
+    ) -> dict[str, object]:
+        """Have a file cross while that is allowed, and the trail say what became of it; nothing where it did not."""
+        fields: dict[str, object] = {"name": name, "size": size, "passed": 0}
+        async with self._room[node]:
+            try:
+                await self._while_allowed(node, right, coming, partial(run, fields))
+            except (FileRefusedError, ConnectionLostError, BadMessageError) as error:
+                self._told("refused", node=node.hex(), right=right, reason=str(error), **fields)
+                await coming.line.refuse(str(error))
+                fields = {}
+            else:
+                del fields["passed"]
+                self._told(right, node=node.hex(), **fields)
+            finally:
+                await trio.sleep(PAUSE_S)
+        return fields
+
+    async def _while_allowed(
+        self, node: NodeId, right: str, coming: _Coming, run: Callable[[], Awaitable[None]]
+    ) -> None:
+        if why := self._permission.refusal(node, right):
+            raise FileRefusedError(why)
+        async with bare_nursery() as nursery:
+
+            async def watch() -> None:
+                why = await self._permission.refused(node, right)
+                with trio.move_on_after(LAST_WORD_S):
+                    await coming.line.tell(Said.NO, why)
+                raise FileRefusedError(why)
+
+            nursery.start_soon(watch)
+            await run()
+            nursery.cancel_scope.cancel()
+
+
+def _shown(name: str) -> str:
+    """A name as a guest sees it; a disk may have some that are no text."""
+    return name.encode(errors="surrogateescape").decode(errors="replace")
+
+
+@contextmanager
+def _said(what: str) -> Iterator[None]:
+    """What the disk refuses, as a sentence for the guest, who learns of no other place of it."""
+    try:
+        yield
+    except OSError as error:
+        lacks = error.errno in {errno.ENOENT, errno.ENOTDIR}
+        why = "there is none" if lacks else reason(error)
+        raise FileRefusedError(f"the owner's folder for files cannot be {what}: {why}") from error

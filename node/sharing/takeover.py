@@ -1,0 +1,24 @@
+"""Of the sessions that share one desktop the newest stays: those before it end, and are sealed like every other."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from consensus.ids import SessionId
+from node.config import Home
+from node.sessions.open_home import is_recording
+from node.sessions.pause_control import END, word
+from node.sharing.protocol import GUESTS
+
+
+def stay(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
+    """Take over a display from the sessions of this home that share it, or with `alone` from all that share any; their ids."""
+    display, ended = display.removesuffix(".0"), list[SessionId]()
+    (folder / "display").write_text(display)
+    for other in home.journal_folders():
+        if other == folder or not (other / GUESTS).exists() or not is_recording(other):
+            continue
+        if alone or word(other / "display") == display:
+            with suppress(OSError):  # it has just ended
+                (other / "wanted").write_text(END)
+                ended.append(SessionId(bytes.fromhex(other.name)))
+    return ended

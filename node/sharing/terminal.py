@@ -1,0 +1,122 @@
+"""The terminal of `share`: reads the owner's commands and reports what guests do."""
+
+import sys
+import termios
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+
+from node.console import Console, clock, moment, size
+from node.exits import CommandError
+from node.sharing.host_commands import DeskOrder, DeskOrders, typed
+from node.sharing.permissions import COPY, PASTE
+
+HELP: Final = """allow            let guests use keyboard and mouse; `allow paste` lets them bring text, `allow copy` take what is copied here,
+                 `allow upload` send files, `allow download` fetch what you put beside them, `allow sound` hear what is recorded
+allow … once     one text or file, or keyboard and mouse until the last guest leaves
+deny             revoke every right at once, or `deny keyboard` and so on
+who              list the guests and their round-trip times
+invite           invite one more guest; `invite watch` invites an observer
+end NODE         disconnect a guest
+again NODE       let a guest join later sessions without an invitation, for 30 days; `again NODE 90` for 90, at most 730
+Ctrl-C           end the session"""
+
+
+class OwnerTerminal:
+    """`status` returns the line about the recording that `who` starts with."""
+
+    def __init__(self, orders: DeskOrders, console: Console, status: Callable[[], str], now: Callable[[], int]) -> None:
+        self._orders, self._console, self._status, self._now = orders, console, status, now
+        self._accepts_yes = 0
+        """The number of the question that `y` confirms, because no guest can have typed it."""
+
+    async def run(self) -> None:
+        """Obey standard input until it ends. Only commands from a terminal need a confirmation."""
+        is_interactive = sys.stdin.isatty()
+        while line := await _read_line():
+            try:
+                await self._obey(line.strip().lower(), is_interactive=is_interactive)
+            except CommandError as error:
+                self._console.say(f"No: {error}.")
+
+    async def report_pauses(self) -> None:
+        """Say when the recording is paused or resumed from elsewhere, until cancelled."""
+        desk, was_paused = self._orders.desk, False
+        while True:
+            if desk.grants.is_paused != was_paused:
+                was_paused = desk.grants.is_paused
+                self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
+            await desk.changed.wait()
+
+    async def _obey(self, line: str, *, is_interactive: bool) -> None:
+        orders, question = self._orders, self._orders.confirmations.pending
+        if line == "who":
+            self._list_guests()
+        elif order := typed(line):
+            if "confirmation" in await orders.obey(order._replace(interactive=is_interactive)):
+                self._ask()
+        elif question is not None and is_interactive:
+            code = question.code if line in {"y", "yes"} and question.number == self._accepts_yes else line
+            await orders.obey(DeskOrder("cancel") if line in {"", "n", "no"} else DeskOrder("confirm", code=code))
+        elif line:
+            self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is none of these commands.")
+
+    def _ask(self) -> None:
+        question = self._orders.confirmations.pending
+        assert question is not None
+        with suppress(termios.error):
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)  # nothing that was typed ahead is an answer
+        say = self._console.warn if self._console.as_json else self._console.say
+        if self._orders.desk.grants.had_control:
+            say(f"{question.text} Guests' input is blocked. Type {question.code} to confirm, or press Enter to cancel.")
+        else:
+            self._accepts_yes = question.number
+            say(f"{question.text} [y/N]")
+
+    def _list_guests(self) -> None:
+        self._console.say(self._status())
+        for guest in self._orders.desk.guests:
+            since = clock((self._now() - guest.since) / 1000)
+            self._console.say(f"  {guest.title}  since {since}  {guest.line}{'  observer' * guest.watches}")
+        self._console.say(self._orders.rights_sentence())
+
+
+async def _read_line() -> str:
+    """Return the next line; empty once the input has ended or the terminal is gone."""
+    try:
+        line: str = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
+    except UnicodeDecodeError:
+        return "?"
+    except OSError:
+        return ""
+    return line
+
+
+def event_sentence(kind: str, fields: Mapping[str, Any]) -> str:
+    """Describe a line of the audit trail for the owner; empty for those that need no message."""
+    node = str(fields.get("node", ""))[:12]
+    match kind:
+        case "guest":
+            return f"{node} is here{', and only looks' if fields['watches'] else ''}."
+        case "name":
+            return f"{node} gives the name “{fields['name']}”, which is not verified."
+        case "left":
+            return f"{node} is gone."
+        case "ask":
+            right = fields["right"]
+            what = "clipboard" if right in {PASTE, COPY} else right
+            return f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing."
+        case "agreement":
+            return f"{node} may come again until {moment(int(fields['until']))}; `lucid-node again` ends that."
+        case "again":
+            return f"{node} comes again, as you agreed."
+        case "upload":
+            return f"{node} has sent {fields['name']}, {size(fields['size'])}."
+        case "download":
+            return f"{node} has fetched {fields['name']}, {size(fields['size'])}."
+        case "refused":
+            return f"{fields['name']} has not crossed ({fields['right']} by {node}): {fields['reason']}"
+        case _:
+            return ""

@@ -1,0 +1,328 @@
+"""The guest's side: a page on this machine's own 127.0.0.1, for the desktop that comes through this node.
+
+    browser ── http://127.0.0.1:PORT/TOKEN/ ──→ page, script       ── WebSocket ──→ Visit ── `visit` ──→ the daemon ══→ the desktop
+
+Another site's page may know the port, but not the token, and its browser says where it comes from. A line that breaks is made
+anew when the page asks for it.
+"""
+
+import json
+import secrets
+import webbrowser
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from importlib.resources import files
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import trio
+from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError, wrap_server_stream
+
+from consensus.encoding import MalformedError
+from consensus.ids import Network
+from node.exits import CheckFailedError, CommandError
+from node.log import EventLog
+from node.net.http import Begun, HttpConnection, NoHttp
+from node.net.nursery import bare_nursery
+from node.net.serving import Serving
+from node.sharing.guest_files import FILES, GuestFiles
+from node.sharing.invitation import Invitation
+from node.sharing.policy import in_words
+from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, DeskMessage, DeskMessages, Said
+from node.sharing.tunnel import Asked, passage, where
+from node.sharing.view_receipts import ReceiptBudget, SeenFrames, ShownFrames
+from pipeline.proofs.policy import checked_policy
+from pipeline.video.fmp4 import PIECE_BYTES_MAX
+
+CONNECTIONS_MAX: Final = 32
+RECEIPT_S: Final = 5.0
+"""How often the guest's node signs for what he saw."""
+TRY_AGAIN: Final = 1013
+REASON_BYTES_MAX: Final = 123
+"""Of a WebSocket's last words."""
+FROM_PAGE: Final = frozenset({Said.RDP, Said.INPUT, Said.PASTE, Said.ASK})
+DECLINED: Final = (
+    "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
+)
+REPLACED: Final = 4000
+"""The WebSocket close code for a page whose visit has moved to another tab."""
+NOTICE: Final = "The session is recorded. When you open it, your node signs that it was told so."
+UNKNOWN: Final = (
+    "this desktop names a policy that its owner did not sign, or shows another one: ask him for a new invitation"
+)
+PAGE: Final = files("node.sharing") / "page"
+KINDS: Final = {".html": b"text/html; charset=utf-8", ".js": b"text/javascript; charset=utf-8"}
+POLICY: Final = (
+    b"default-src 'none'; script-src 'self'; style-src 'unsafe-inline'; connect-src 'self'; base-uri 'none'; "
+    b"form-action 'none'; frame-ancestors 'none'"
+)
+
+
+Agree = Callable[[], Awaitable[str]]
+"""Has this node agree that its owner comes again; what he has to know for that."""
+
+
+class Page(Protocol):
+    """What a guest sees the desktop with."""
+
+    async def get_message(self) -> str | bytes:
+        """What he does; raises ConnectionClosed at the end."""
+
+    async def send_message(self, message: bytes, /) -> None:
+        """What the desktop says."""
+
+
+class Visit:
+    """One guest at one desktop, from his first look until he leaves or has to."""
+
+    way = b""
+    """How he sees it, as his hello says."""
+
+    def __init__(self, ask: Asked, invitation: Invitation, told: Callable[..., None], agree: Agree) -> None:
+        self._ask, self._invitation, self._told, self._agree = ask, invitation, told, agree
+        self._token = secrets.token_urlsafe(16)
+        self._port, self._network = 0, ""
+        self._telling = trio.Lock()
+        self._page: Page | None = None
+        self._files = GuestFiles(partial(passage, ask, where(invitation)), self._tell_page)
+        self.name = ""
+        """The display name that the owner sees."""
+        self._newest, self._one_page = trio.CancelScope(), trio.Lock()
+        self._agreed_policy = ""
+        self._receipts = ReceiptBudget()
+        self.ended, self.agreed = trio.Event(), trio.Event()
+        self.refusal = ""
+        """Why he has to leave, in the owner's words."""
+
+    @property
+    def url(self) -> str:
+        """Where the browser finds the desktop."""
+        return f"http://127.0.0.1:{self._port}/{self._token}/"
+
+    def announce(self) -> None:
+        """Say where it is."""
+        self._told(f"The desktop is at {self.url}", self.url)
+        self._told(NOTICE)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve the page until cancelled."""
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=CONNECTIONS_MAX)
+        self._port = listener.socket.getsockname()[1]
+        await Serving(EventLog(), CONNECTIONS_MAX).run(listener, self._serve, task_status=task_status)
+
+    async def _serve(self, stream: trio.SocketStream) -> None:
+        with suppress(NoHttp, trio.BrokenResourceError):
+            connection = HttpConnection(stream, GUEST_BYTES_MAX)
+            while (request := await connection.head()) is not None:
+                headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}
+                token, _, name = request.target.decode("ascii").removeprefix("/").partition("/")
+                here = f"127.0.0.1:{self._port}"
+                is_ours = headers.get("host") == here and headers.get("origin") in {None, f"http://{here}"}
+                if not is_ours or not secrets.compare_digest(token, self._token):
+                    await connection.answer(403, b"this desktop is shown in the browser of its guest alone\n")
+                    return
+                if name.startswith(FILES):
+                    if not await self._files.serve(connection, request, name.removeprefix(FILES)):
+                        return
+                    continue
+                while await connection.part():
+                    pass
+                if name == "desk" and headers.get("upgrade", "").lower() == "websocket":
+                    await self._show(Begun(stream, connection.read))
+                    return
+                name = name or "index.html"
+                if name not in {one.name for one in PAGE.iterdir()}:
+                    await connection.answer(404, b"there is no such page\n")
+                    return
+                page = PAGE.joinpath(name).read_bytes()
+                more = (b"content-security-policy", POLICY), (b"cache-control", b"no-store")
+                if not await connection.answer(200, page, more, kind=KINDS[Path(name).suffix]):
+                    return
+
+    async def _show(self, stream: Begun) -> None:
+        """One page that is open: a line to the desktop, as long as both live."""
+        with suppress(ConnectionClosed, ConnectionRejected, HandshakeError, trio.BrokenResourceError):
+            async with bare_nursery() as nursery:
+                asked = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX)
+                self._page = page = await asked.accept()
+                try:
+                    is_replaced = await self._take_over(page)
+                    await page.aclose(REPLACED if is_replaced else 1000)
+                except CheckFailedError as error:
+                    await self._leave(str(error), page)
+                except (CommandError, BadMessageError, OSError) as error:  # the page tries again
+                    await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
+                nursery.cancel_scope.cancel()
+
+    async def _take_over(self, page: Page) -> bool:
+        """Relay for this page instead of any earlier one; return True if a later one has replaced it.
+
+        The desktop ends the older of two connections from one node for good, so the older one is closed here first.
+        """
+        self._newest.cancel()
+        with trio.CancelScope() as scope:
+            self._newest = scope
+            async with self._one_page:
+                await self._relay(page)
+        return scope.cancelled_caught
+
+    async def _from_page(self, said: bytes, page: Page, desk: trio.SocketStream, run: ShownFrames) -> SeenFrames | None:
+        """Handle a message of the page; return a run of visible frames that it has ended."""
+        kind, content = said[0], said[1:]
+        if kind == Said.CONSENT:
+            self.agreed.set()
+        elif kind == Said.NO:
+            await self._leave(DECLINED, page)
+        elif kind == Said.HELLO:
+            self.name = content.decode(errors="replace")
+            await self._tell(desk, DeskMessage(Said.HELLO, content))
+        elif kind == Said.SHOWN:
+            await self._tell(desk, DeskMessage(Said.SHOWN, content[:4]))
+            return run.shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
+        elif kind in FROM_PAGE:
+            await self._tell(desk, DeskMessage(Said(kind), content))
+        return None
+
+    async def _relay(self, page: Page) -> None:
+        async with passage(self._ask, where(self._invitation)) as desk, bare_nursery() as nursery:
+            run = ShownFrames(self._invitation.session)
+
+            async def up() -> None:
+                with suppress(trio.BrokenResourceError, ConnectionClosed):
+                    while True:
+                        said = await page.get_message()
+                        ended = (
+                            await self._from_page(said, page, desk, run) if isinstance(said, bytes) and said else None
+                        )
+                        if ended and self._receipts.spend(trio.current_time()):
+                            nursery.start_soon(self._sign, ended, desk)
+                if ended := run.end():
+                    await self._sign(ended, desk)
+                nursery.cancel_scope.cancel()
+
+            async def sign() -> None:
+                while True:
+                    await trio.sleep(RECEIPT_S)
+                    if ended := run.end():
+                        await self._sign(ended, desk)
+
+            nursery.start_soon(up)
+            nursery.start_soon(sign)
+            with suppress(trio.BrokenResourceError):
+                await self._tell(desk, DeskMessage(Said.HELLO, self._invitation.secret + self.way))
+                async for message in DeskMessages(desk.receive_some, PIECE_BYTES_MAX):
+                    if message.kind is Said.FRAME:
+                        run.came(int.from_bytes(message.content[:4], "big"), message.content[4:])
+                    if message.kind is Said.AGAIN:
+                        nursery.start_soon(self._come_again, page)
+                    else:
+                        await self._down(message, page, desk)
+                    if message.kind is Said.NO and (ended := run.end()):
+                        await self._sign(ended, desk)
+            nursery.cancel_scope.cancel()
+
+    async def _down(self, message: DeskMessage, page: Page, desk: trio.SocketStream) -> None:
+        match message.kind:
+            case Said.TERMS:
+                facts = json.loads(message.content)
+                if facts["session"] != self._invitation.session.hex():
+                    raise CheckFailedError(
+                        "this desktop asks for a signature for another session: ask its owner for a new invitation"
+                    )
+                if any(bytes.fromhex(facts["policy"])) and facts["policy"] != self._agreed_policy:
+                    words, self.agreed = self._policy(facts), trio.Event()
+                    self._told("\n  ".join(("This desktop has a policy:", *words)))
+                    await self.consent(words, page)
+                    await self.agreed.wait()
+                    self._agreed_policy = facts["policy"]
+                told = await self._asked("consent", facts)
+                await self._tell(desk, DeskMessage(Said.CONSENT, bytes.fromhex(told["signature"])))
+                return
+            case Said.WELCOME:
+                self._network = json.loads(message.content)["network"]
+                self._told("You are there. The session is recorded, and your node has signed the notice.")
+                if self.name:
+                    await self._tell(desk, DeskMessage(Said.HELLO, self.name.encode()))
+            case Said.RIGHTS:
+                self._rights(json.loads(message.content))
+            case Said.NO:
+                await self._leave(json.loads(message.content), page)
+                return
+            case _:
+                pass
+        await page.send_message(bytes((message.kind,)) + message.content)
+
+    def _rights(self, facts: dict[str, Any]) -> None:
+        """Learn what the guest may do; a page shows that itself."""
+
+    async def _come_again(self, page: Page) -> None:
+        """The host would like to see him again."""
+        try:
+            sentence = await self._agree()
+        except (CommandError, OSError) as error:
+            sentence = f"The desktop's owner wants you to come again, and that could not be agreed on: {error}"
+        self._told(sentence)
+        await page.send_message(bytes((Said.AGAIN,)) + json.dumps(sentence).encode())
+
+    async def consent(self, words: Sequence[str], page: Page) -> None:
+        """Ask the guest whether he agrees; `agreed` is set once he does."""
+        await page.send_message(bytes((Said.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
+
+    def _policy(self, facts: dict[str, Any]) -> Sequence[str]:
+        """What the guest would agree to, in words; raises Refuted where that is not what his node would sign."""
+        named, network = bytes.fromhex(facts["policy"]), Network(bytes.fromhex(facts["network"]))
+        try:
+            policy = checked_policy(bytes.fromhex(facts["signed"]), named, self._invitation.host, network)
+        except (KeyError, ValueError, MalformedError):
+            raise CheckFailedError(UNKNOWN) from None
+        return [*in_words(policy)]
+
+    async def _leave(self, why: str, page: Page) -> None:
+        """The visit is over for good."""
+        self.refusal = why
+        await page.send_message(bytes((Said.NO,)) + json.dumps(why).encode())
+        self.ended.set()
+
+    async def _tell_page(self, kind: bytes, facts: dict[str, Any]) -> None:
+        """What becomes of a file, for the page that shows the desktop now."""
+        with suppress(ConnectionClosed):
+            if self._page is not None:
+                await self._page.send_message(kind + json.dumps(facts).encode())
+
+    async def _tell(self, desk: trio.SocketStream, message: DeskMessage) -> None:
+        async with self._telling:
+            await desk.send_all(message.pack())
+
+    async def _sign(self, seen: SeenFrames, desk: trio.SocketStream) -> None:
+        """A receipt for what was on the screen."""
+        of = {"session": seen.session.hex(), "network": self._network}
+        facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
+        signature = (await self._asked("seen", of | facts))["signature"]
+        receipt = DeskMessage(Said.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            await self._tell(desk, receipt)
+
+    async def _asked(self, call: str, args: dict[str, Any], fd: int | None = None) -> dict[str, Any]:
+        return await trio.to_thread.run_sync(self._ask, call, args, fd, abandon_on_cancel=True)
+
+
+async def visit(one: Visit, *, browser: bool, stop: trio.Event) -> None:
+    """Be a guest at a desktop until `stop`, or until its owner ends it; raises Refuted with what he says."""
+    async with trio.open_nursery() as nursery:
+        await nursery.start(one.run)
+        one.announce()
+        if browser:
+            with suppress(webbrowser.Error):
+                await trio.to_thread.run_sync(webbrowser.open, one.url, abandon_on_cancel=True)
+
+        async def ending() -> None:
+            await stop.wait()
+            nursery.cancel_scope.cancel()
+
+        nursery.start_soon(ending)
+        await one.ended.wait()
+        await trio.sleep(0.5)  # the page shows why
+        nursery.cancel_scope.cancel()
+    if one.refusal:
+        raise CheckFailedError(one.refusal)

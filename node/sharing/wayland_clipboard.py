@@ -1,0 +1,143 @@
+"""The same clipboard in a Wayland session, where the compositor lets programs without a window have it, as wlroots' do.
+
+Source: wlr-data-control-unstable-v1.xml.
+"""
+
+import os
+import select
+import struct
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from node.sharing.wayland_input import SEAT, session_of
+from node.sharing.x11_clipboard import PICTURE, TEXT, Clipboard, forms, most
+from pipeline.sources.display import NoDisplayError
+from pipeline.sources.viewport import X_SESSION, Portion
+from pipeline.sources.wayland import WaylandSession, packed_text, text_in
+
+CONTROL: Final = "zwlr_data_control_manager_v1"
+TEXTS: Final = ("text/plain;charset=utf-8", "UTF8_STRING", "text/plain")
+"""The first that a program has is asked for, and a picture where it has none."""
+OURS: Final = "application/x-lucid-guest"
+"""Among what is offered, this tells us what is our own."""
+READ_BYTES: Final = 1 << 18
+PROGRAM_S: Final = 2.0
+"""So long may a program take to give or take something."""
+
+
+class _Selection(WaylandSession):
+    """What is copied in a session; the compositor tells of our own texts, too."""
+
+    wanted: Mapping[str, int] = {SEAT: 1, CONTROL: 1}
+
+    def __init__(self, path: str) -> None:
+        self._offers = dict[int, list[str]]()
+        self._device = self._source = self._copied = 0
+        self._offered = dict[str, bytes]()
+        self.copies = self.fetches = 0
+        super().__init__(path, Portion("", ""))
+
+    def _begin(self) -> None:
+        if not all(self._globals.values()):
+            raise NoDisplayError(f"the compositor of {self._name} keeps its clipboard to itself: {X_SESSION}")
+        seat, self._control = (self._bound(name, self._globals[name][0]) for name in (SEAT, CONTROL))
+        self._device = self._new()
+        self._send(self._control, 1, struct.pack("=II", self._device, seat))
+        self._round()
+        self._copied = 0  # what was copied before is nobody's business
+
+    def _chosen(self, _portion: Portion) -> int:
+        """No monitor has a clipboard of its own."""
+        return 0
+
+    def own(self, what: Mapping[str, bytes]) -> None:
+        """Have programs paste this, each in the form that it likes."""
+        self._offered, self._source = forms(what), self._new()
+        self._send(self._control, 0, struct.pack("=I", self._source))
+        for name in (*self._offered, OURS):
+            self._send(self._source, 0, packed_text(name))
+        self._send(self._device, 0, struct.pack("=I", self._source))
+        self._round()  # the key that pastes it comes over another connection, and must not overtake this
+
+    def news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+        """What was copied since this was last asked, while it is wanted."""
+        self._hear(wait=False)
+        copied, self._copied = self._copied, 0
+        kinds = self._offers.get(copied, [])
+        kind = next((name for name in (*TEXTS, PICTURE) if name in kinds), None)
+        self.copies += bool(kinds) and OURS not in kinds
+        if not is_wanted or kind is None or OURS in kinds:
+            return []
+        reading, writing = os.pipe()
+        self._send(copied, 0, packed_text(kind), writing)
+        os.close(writing)
+        what = PICTURE if kind == PICTURE else TEXT
+        found = _read(reading, most(what))
+        os.close(reading)
+        return [(what, found)]
+
+    def _event(self, thing: int, opcode: int, body: bytes) -> None:
+        match thing, opcode:
+            case self._device, 0:
+                self._offers[struct.unpack("=I", body)[0]] = []
+            case self._device, 1:
+                self._copied = struct.unpack("=I", body)[0]
+                for former in [one for one in self._offers if one != self._copied]:
+                    del self._offers[former]
+                    self._send(former, 1)
+            case self._source, 0:
+                self._give(self._offered.get(text_in(body), b""), self._files.pop(0))
+                self.fetches += 1
+            case _ if thing in self._offers:
+                self._offers[thing].append(text_in(body))
+            case _:
+                super()._event(thing, opcode, body)
+
+    def _give(self, data: bytes, fd: int) -> None:
+        """Write it for a program that pastes."""
+        os.set_blocking(fd, False)
+        left, until = memoryview(data), time.monotonic() + PROGRAM_S
+        with suppress(OSError):  # it has enough
+            while left and select.select([], [fd], [], max(0.0, until - time.monotonic()))[1]:
+                left = left[os.write(fd, left) :]
+        os.close(fd)
+
+
+class WaylandClipboard(Clipboard):
+    """One session's clipboard."""
+
+    def __init__(self, path: str) -> None:
+        """Raises NoDisplay."""
+        self._display = self._selection = _Selection(path)
+        self._one_at_a_time = trio.CapacityLimiter(1)
+        self.copies = 0
+
+    def _own(self, what: Mapping[str, bytes]) -> None:
+        self._selection.own(what)
+        self._is_unfetched, self._selection.fetches = True, 0
+
+    def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+        news = self._selection.news(is_wanted=is_wanted)
+        self.copies = self._selection.copies
+        self._is_unfetched &= not self._selection.fetches
+        return news
+
+
+def clipboard_of(display: str) -> Clipboard:
+    """The clipboard of what is recorded of a display. Raises NoDisplay."""
+    session = session_of(display)
+    return Clipboard(display) if session is None else WaylandClipboard(session)
+
+
+def _read(fd: int, most: int) -> bytes | None:
+    """What a program gives, unless that is too long or takes too long."""
+    found, until = bytearray(), time.monotonic() + PROGRAM_S
+    while len(found) <= most and select.select([fd], [], [], max(0.0, until - time.monotonic()))[0]:
+        if not (more := os.read(fd, READ_BYTES)):
+            return bytes(found)
+        found += more
+    return None

@@ -1,0 +1,104 @@
+"""Inject a guest's mouse and keyboard input into an X display through XTEST.
+
+Text arrives as characters, whatever keyboard the guest has. A key is one stroke with its modifiers, pressed and released
+here, so that a slow connection can neither leave a key down nor repeat it. Source: the XTEST and core protocols.
+"""
+
+import time
+from collections.abc import Iterable
+from typing import Final
+
+from Xlib import X
+from Xlib.ext import xtest
+
+from node.sharing.input_queue import RETRY_S, InputQueue
+from node.sharing.key_readers import KeyReaders
+from node.sharing.owner_activity import OwnerActivity
+from node.sharing.x11_keyboard import XKeyboard
+from pipeline.sources.display import NoDisplayError, open_display
+from pipeline.sources.monitors import Monitor, chosen, monitors
+
+SIDE_MAX: Final = 0x7FFF
+"""Of a screen in the X protocol."""
+CLOSING_S: Final = 3.0
+"""How long busy programs get to read the last spare keys before those are returned."""
+
+
+class Hands(InputQueue):
+    """The input of one display. All methods block briefly."""
+
+    def __init__(self, display: str, monitor: str = "") -> None:
+        """Of all of a display, or of one monitor; raises NoDisplay."""
+        super().__init__()
+        self._name, self._monitor = display, monitor
+        self._display = open_display(display)
+        self._readers = KeyReaders(self._display)
+        self._keyboard = XKeyboard(self._display, self._readers)
+        self._owner = OwnerActivity(display)
+
+    @property
+    def owner_is_active(self) -> bool:
+        """Whether the owner is using the desktop's own mouse or keyboard. Does not block."""
+        return self._owner.is_active
+
+    def monitors(self) -> list[Monitor]:
+        """What there is to see; none where it is one monitor alone."""
+        with self._lock:
+            return [] if self._monitor else monitors(self._display)
+
+    def close(self) -> None:
+        """Drop the input that waits, release the buttons and return the spare keys."""
+        self._owner.close()
+        with self._lock:
+            self.discard()
+            deadline = time.monotonic() + CLOSING_S
+            while not self._keyboard.spare.settle() and time.monotonic() < deadline:
+                time.sleep(RETRY_S)
+            self._keyboard.close()
+            self._display.sync()
+            self._display.close()
+
+    def _area(self) -> tuple[int, int, int, int] | None:
+        """Left, top, width and height of what the guest sees; None while that is nothing."""
+        if not self._monitor:
+            return 0, 0, SIDE_MAX, SIDE_MAX
+        try:
+            return chosen(monitors(self._display), self._monitor, self._name)[1:5]
+        except NoDisplayError:  # it was unplugged
+            return None
+
+    def _is_visible(self) -> bool:
+        return self._area() is not None
+
+    def _sync(self) -> None:
+        self._display.sync()
+        self._keyboard.spare.settle()
+
+    def _focus(self) -> int:
+        return self._readers.focus()
+
+    def _give_up(self) -> None:
+        self._readers.forget_unfocused()
+
+    def _point(self, x: int, y: int) -> None:
+        if area := self._area():
+            left, top, width, height = area
+            x, y = left + max(0, min(x, width - 1)), top + max(0, min(y, height - 1))
+            xtest.fake_input(self._display, X.MotionNotify, x=x, y=y)
+
+    def _roll(self, down: int, right: int) -> None:
+        with self._keyboard.holding(""):
+            for number in [5 if down > 0 else 4] * abs(down) + [7 if right > 0 else 6] * abs(right):
+                for kind in (X.ButtonPress, X.ButtonRelease):
+                    xtest.fake_input(self._display, kind, number)
+
+    def _button(self, number: int, modifiers: str, *, down: bool) -> None:
+        # Pressing the keys again for the release would be a double tap of Shift or Ctrl, which programs act on.
+        with self._keyboard.holding(modifiers, with_keys=down):
+            xtest.fake_input(self._display, X.ButtonPress if down else X.ButtonRelease, number)
+
+    def _stroke(self, keysym: int, modifiers: str) -> bool:
+        return self._keyboard.stroke(keysym, modifiers)
+
+    def _borrow(self, keysym: int, modifiers: str, coming: Iterable[int]) -> bool:
+        return self._keyboard.borrow(keysym, modifiers, coming)

@@ -1,0 +1,286 @@
+"""`./lucid payday`: volunteers are paid, on this machine and without any value, with every step that people would take.
+
+Five nodes run a chain and earn LUCID. Beside them runs a TRON sandbox, on which somebody pays into the network's treasury. Once a MONTH
+has closed (here it takes a minute), each node works the same payroll out, two of three signers sign it, and everybody has his USDT.
+"""
+
+import argparse
+import json
+import shlex
+import shutil
+import sys
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from consensus.ids import Address
+from consensus.rewards.revenue import USDT
+from node import entrypoint as program
+from node.config import Home
+from node.console import Console, Progress, clock
+from node.control.client import ask
+from node.exits import DONE, NO, CheckFailedError, CommandError, UnavailableError
+from node.log import EventLog
+from node.network_spec.membership import joined
+from node.network_spec.network_file import Carrier, Timing, payouts_of
+from node.sandbox.process import RunningSandbox, sandbox
+from node.secp256k1 import address_of, sign_digest
+from node.store import Key
+from node.store.memory import MemoryStore
+from node.testbed.cli_runner import typed
+from node.testbed.demo import RUN
+from node.testbed.devnet import LOOK_S, Devnet, devnet, laid_out, started
+from node.tron import routers
+from node.tron.addresses import written
+from node.tron.outbox import TronOutbox
+from node.tron.responses import OutcomeState
+from node.tron.transactions import (
+    ContractCall,
+    Deploy,
+    Operation,
+    SignedTransaction,
+    TrxTransfer,
+    deployed_at,
+    draft,
+    txid,
+)
+from node.tron.worker_client import Tron, tron
+from node.wallet.vault import open_vault
+from pipeline import durable
+from pipeline.session import cause
+
+NODES: Final = 5
+TIMING: Final = Timing(slot_s=3, hour_slots=3, era_hours=3, month_hours=3, rank_ms=300, vote_ms=1_900, window_days=30)
+"""A MONTH of 27 seconds, and as long an ERA: who registers in one publishes in the next."""
+LEAD_S: Final = 20
+"""From now to the first slot: the network's author makes its treasury meanwhile."""
+BLOCK_MS, LAG = 500, 2
+"""Of the sandbox: TRON makes a block in three seconds, and nineteen of them make one solid."""
+TRX: Final = 1_000_000
+INCOME: Final = 5_000 * USDT
+PRICE: Final = "0.30"
+PATIENCE_S: Final = 300.0
+
+
+class Faucet:
+    """The sandbox's account with all TRX, and the token without value that it makes."""
+
+    def __init__(self, asked: Tron, outbox: TronOutbox, secret: bytes) -> None:
+        self._tron, self.outbox, self._secret = asked, outbox, secret
+        self.address = address_of(secret)
+        self._count = 0
+
+    async def does(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
+        """Have something happen; its raw data."""
+        self._count += 1
+        key: Key = ("faucet", self._count)
+        newest = await self._tron.newest()
+        raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, fee_limit)
+        await self.outbox.put({key: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
+        (row,) = await self.outbox.over([key])
+        if row.state is not OutcomeState.SOLID:
+            raise UnavailableError(f"the sandbox did not take {operation}: {row.reason}")
+        return raw
+
+    async def usdt(self) -> Address:
+        """A new token without value; the faucet has all of it."""
+        return deployed_at(await self.does(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address)
+
+    async def pays(self, usdt: Address, to: Address, amount: int) -> None:
+        """Give somebody some of it."""
+        await self.does(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
+
+
+@asynccontextmanager
+async def _faucet(box: RunningSandbox) -> AsyncIterator[Faucet]:
+    async with tron([box.url], None, may_be_plain=True) as asked, trio.open_nursery() as nursery:
+        outbox = TronOutbox(MemoryStore(), asked, EventLog("warning"), LOOK_S)
+        nursery.start_soon(outbox.run)
+        yield Faucet(asked, outbox, box.faucet)
+        nursery.cancel_scope.cancel()
+
+
+class Payday:
+    """A network, its TRON, and what people type."""
+
+    def __init__(self, root: Path, box: RunningSandbox, faucet: Faucet, console: Console) -> None:
+        self._root, self._box, self._faucet, self._console = root, box, faucet, console
+        self._homes = [
+            home for home, _ in laid_out(root, NODES, Carrier.LOOPBACK, TIMING, founders=NODES, lead_s=LEAD_S)
+        ]
+        self.accounts = [open_vault(home.vault.read_bytes(), None).address for home in self._homes]
+
+    async def _typed(self, at: int, *words: str) -> dict[str, Any]:
+        self._console.say(f"  node {at}$ lucid-node {shlex.join(words)}")
+        return await trio.to_thread.run_sync(typed, self._homes[at].path, words)
+
+    async def found(self) -> tuple[Address, Address]:
+        """Have the network's author make its treasury, and every node know of it; the token and the treasury."""
+        usdt, file = await self._faucet.usdt(), self._root / "payouts.network"
+        await self._faucet.does(TrxTransfer(self._faucet.address, self.accounts[0], 2_000 * TRX))
+        for home in self._homes:
+            text = home.settings.read_text()
+            home.settings.write_text(text.replace('# nodes = ""', f'nodes = "{self._box.url}"'))
+        file.unlink(missing_ok=True)
+        signers = map(written, self.accounts[:3])
+        async with started(self._homes[0]):
+            await self._patiently(self._homes[0], "status", {})
+            words = ["payout", "found", "--usdt", written(usdt), "--signer", *signers]
+            await self._typed(0, *words, "--compliance", written(self.accounts[4]), "--out", str(file))
+        for at in range(NODES):
+            await self._typed(at, "network", "update", str(file))
+        durable.replace(self._root / "devnet.network", file.read_bytes())
+        terms = joined(self._homes[0])
+        payouts = None if terms is None else payouts_of(terms)
+        assert payouts is not None, "the author's node has just named them"
+        await self._faucet.does(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
+        return usdt, payouts.treasury
+
+    async def _patiently(self, home: Home, call: str, asked: dict[str, Any], progress: Progress | None = None) -> None:
+        """Ask a daemon until it has an answer."""
+        until = trio.current_time() + PATIENCE_S
+        while True:
+            try:
+                await trio.to_thread.run_sync(ask, home.path, call, asked)
+            except CommandError as error:
+                if trio.current_time() > until:
+                    raise
+                if progress is not None:
+                    progress.tell(str(error))
+                await trio.sleep(LOOK_S)
+            else:
+                return
+
+    async def month(self, net: Devnet, usdt: Address, treasury: Address) -> int:
+        """Have an income come, and wait until its MONTH is closed for good; its number."""
+        while net.connected_s is None:
+            await net.look()
+            await trio.sleep(LOOK_S)
+        await self._earned()
+        self._console.say(f"Everybody has earned LUCID. Somebody pays {INCOME // USDT:,} USDT into the treasury.")
+        await self._faucet.pays(usdt, treasury, INCOME)
+        await net.look()
+        month = int(net.said[0]["hour"]) // TIMING.month_hours
+        progress = self._console.progress(f"MONTH {month}")
+        for home in self._homes:
+            await self._patiently(home, "payroll", {"month": month}, progress)
+        progress.end()
+        return month
+
+    async def _earned(self) -> None:
+        """Wait until each node has published a slot that paid."""
+        until, progress = trio.current_time() + PATIENCE_S, self._console.progress("LUCID")
+        for at, home in enumerate(self._homes):
+            while not (await trio.to_thread.run_sync(ask, home.path, "rewards", {"first": 0}))["rewards"]:
+                if trio.current_time() > until:
+                    raise UnavailableError(f"node {at} has earned nothing: see {home.log}")
+                progress.tell(f"{at} of {NODES} nodes have published a slot")
+                await trio.sleep(LOOK_S)
+        progress.end()
+
+    async def pay(self, month: int) -> list[dict[str, Any]]:
+        """Prepare, attest, sign twice and send; what became of each payment."""
+        batch, seen = self._root / f"{month}.batch", self._root / "approved.csv"
+        batch.unlink(missing_ok=True)
+        rows = [f"{written(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
+        seen.write_text("\n".join(["account,papers", *rows, ""]))
+        await self._typed(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
+        await self._typed(1, "payout", "pass", str(batch))  # from there on it goes over the nodes' own network
+        await self._typed(4, "payout", "attest", "--approved", str(seen))
+        for signer in (1, 2):
+            await self._typed(signer, "payout", "sign", "--yes")
+        sent = await self._typed(0, "payout", "send")
+        return [one for one in sent["transactions"] if one["account"] is not None]
+
+    async def told(self, month: int) -> dict[str, int]:
+        """What the volunteers' own nodes say that they were paid for a MONTH, by account."""
+        # They look for payments up to the end of the MONTH that runs by their final blocks, and MONTHs are short here.
+        paid_ms, until = time.time_ns() // 1_000_000, trio.current_time() + PATIENCE_S
+        for home in self._homes:
+            while (await trio.to_thread.run_sync(ask, home.path, "payouts"))["until"] < paid_ms:
+                if trio.current_time() > until:
+                    raise UnavailableError(f"a node does not look for its payments: see {home.log}")
+                await trio.sleep(LOOK_S)
+        said = [(await self._typed(at, "earnings"))["payouts"] for at in range(NODES)]
+        return {one["account"]: one["paid"] for rows in said for one in rows if one["month"] == month and one["txid"]}
+
+    async def lists(self, month: int) -> set[str]:
+        """The roots of the payroll that each node works out by itself."""
+        return {(await self._typed(at, "payroll", "show", str(month)))["root"] for at in range(NODES)}
+
+
+async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
+    began = time.monotonic()
+    console.say("A sandbox of TRON begins on this machine. Nothing on it has any value.")
+    async with sandbox(root / "tron", BLOCK_MS, LAG) as box, _faucet(box) as faucet:
+        day = Payday(root, box, faucet, console)
+        usdt, treasury = await day.found()
+        console.say(f"{NODES} nodes run a chain, and take turns in publishing its slots.")
+        async with devnet(root, NODES, Carrier.LOOPBACK, TIMING) as net:
+            month = await day.month(net, usdt, treasury)
+            if len(roots := await day.lists(month)) != 1:
+                raise CheckFailedError(f"the nodes do not agree on MONTH {month}: {', '.join(sorted(roots))}")
+            console.say(f"All {NODES} nodes come to the same payroll.")
+            payments = await day.pay(month)
+            paid = {one["account"]: one["amount"] for one in payments if one["done"]}
+            if (told := await day.told(month)) != paid:
+                raise CheckFailedError(f"the volunteers' nodes show other payments than were made: {told}")
+        accounts = [written(one) for one in day.accounts]
+        found = await _read(reader, box.url, written(usdt), accounts)
+    for one, account in zip(day.accounts, accounts, strict=True):
+        console.say(f"  {account}  {found.get(account, paid.get(one.hex(), 0)) / USDT:>14,.6f} USDT")
+    agree = not reader or all(
+        found[account] == paid.get(one.hex()) for one, account in zip(day.accounts, accounts, strict=True)
+    )
+    console.say(f"{len(paid)} volunteers were paid in {clock(time.monotonic() - began)}.")
+    if reader:
+        console.say(
+            "Another program, which knows nothing of Lucid, read these balances."
+            if agree
+            else "Another program reads other balances."
+        )
+    console.result({"paid": paid, "month": month, "balances": found, "seconds": round(time.monotonic() - began)})
+    return DONE if agree and len(paid) == NODES else NO
+
+
+async def _read(reader: Sequence[str], url: str, usdt: str, accounts: Sequence[str]) -> dict[str, int]:
+    """What a program that is not ours says of balances; nothing without one."""
+    if not reader:
+        return {}
+    node, *program = reader
+    # A program that is linked to would look for its packages beside the file itself.
+    command = [node, "--preserve-symlinks-main", *program, url, usdt, *accounts]
+    done = await trio.run_process(command, capture_stdout=True)
+    return {account: int(amount) for account, amount in json.loads(done.stdout).items()}
+
+
+def main() -> int:
+    """`./lucid payday`."""
+    options = argparse.ArgumentParser(prog="./lucid payday", description=__doc__)
+    options.add_argument(
+        "--reader",
+        nargs="+",
+        default=[],
+        help="a program that is given URL, USDT and accounts, and tells balances as JSON",
+    )
+    options.add_argument("--json", action="store_true", help="one JSON object on the last line")
+    args = options.parse_args()
+    console, root = Console(as_json=args.json), RUN / "payday"
+    shutil.rmtree(root, ignore_errors=True)
+    root.mkdir(parents=True, mode=0o700)
+
+    def run() -> int:
+        try:
+            return trio.run(_payday, root, args.reader, console)
+        except BaseExceptionGroup as errors:
+            raise cause(errors) from errors
+
+    return program.run(run, lambda sentence, _: console.warn(sentence))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,52 @@
+"""A tor of our own beside a command that blocks: a thread looks after it, and it ends with the command."""
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from threading import Event
+from typing import Final
+
+import trio
+
+from node.exits import UnavailableError
+from node.net.nursery import bare_nursery
+from node.tor.interface import ManagedTor, TorLimits, TorOutdatedError, TorState
+from node.tor.supervisor import open_tor
+
+ARRIVES_S: Final = 300.0
+"""A tor that knows no relay yet fetches their list first, which takes minutes over a bridge."""
+
+
+@contextmanager
+def tor_beside(mode: ManagedTor, limits: TorLimits, tell: Callable[[str], None]) -> Iterator[None]:
+    """The block runs once tor is in its network; `tell` hears how far it is until then. Raises Unavailable."""
+    arrived, ended = Future[None](), Event()
+
+    async def keep() -> None:
+        async with open_tor(mode, limits) as tor:
+            status, deadline = await tor.changed(tor.status()), trio.current_time() + ARRIVES_S
+            while status.progress < 100:
+                if status.state is TorState.DOWN or trio.current_time() >= deadline:
+                    raise UnavailableError(f"the Tor network was not reached: {status.reason}")
+                tell(f"tor: {status.progress} %, {status.reason}")
+                with trio.move_on_at(deadline):
+                    status = await tor.changed(status)
+            arrived.set_result(None)
+            await trio.sleep_forever()
+
+    async def until_ended() -> None:
+        async with bare_nursery() as nursery:
+            nursery.start_soon(keep)
+            await trio.to_thread.run_sync(ended.wait, abandon_on_cancel=True)
+            nursery.cancel_scope.cancel()
+
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            kept = thread.submit(trio.run, until_ended)
+            if kept in wait((arrived, kept), return_when=FIRST_COMPLETED).done:
+                kept.result()
+            yield
+        except TorOutdatedError as error:
+            raise UnavailableError(str(error)) from error
+        finally:
+            ended.set()

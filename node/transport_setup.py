@@ -1,0 +1,239 @@
+"""The transport that a network prescribes, opened for one home: Tor, or loopback for devnets.
+
+    HOME/onion          32 bytes, the seed of our onion: a key of its own, so that it can change while the identity stays. Of a
+                        node that has moved to another one, or begun to, all that node/tor/rotation keeps
+    HOME/rpc.onion      32 bytes, the same for the onion of the JSON-RPC
+    HOME/onion.socket   where tor hands over who comes through it
+    HOME/torrc          more lines for a tor of our own; where they name authorities it is a private Tor network, as of devnets
+    HOME/tor/           what a tor of our own keeps
+
+Source: docs/architecture.md.
+"""
+
+import os
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final, NamedTuple
+
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Millis
+from consensus.records import pack, unpack
+from node.config import Home
+from node.exits import UnavailableError, UsageError
+from node.log import EventLog
+from node.net.endpoints import BadEndpointError, Endpoint, connect, parse_endpoint
+from node.net.loopback import Loopback
+from node.net.multiaddrs import written_out
+from node.net.swarm import Transport
+from node.network_spec.membership import carrier_of
+from node.network_spec.network_file import Carrier, Mode, NetworkTerms, payouts_of
+from node.settings import Config
+from node.tor.blocking import tor_beside
+from node.tor.control import target
+from node.tor.interface import (
+    SYSTEM_SOCKS,
+    ExternalOnion,
+    ManagedTor,
+    SystemTor,
+    Tor,
+    TorLimits,
+    TorOutdatedError,
+    is_private,
+)
+from node.tor.onion import BadOnionError, onion_of, parse_onion
+from node.tor.process import NoTorProcessError
+from node.tor.rotation import OnionKeys, RotatingOnion
+from node.tor.supervisor import open_tor
+from node.tor.transport import Onions, multiaddr
+from node.tron.worker_client import Tron, asked_at
+from pipeline import durable
+
+SEED_BYTES = 32
+PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5)
+"""Of a private network, whose tors run where little else does: a frozen one is killed within 25 s instead of 45."""
+
+
+class Carried(NamedTuple):
+    """An open transport, and the tor under it, if any."""
+
+    transport: Transport
+    tor: Tor | None
+    onion: RotatingOnion | None = None
+    """Ours, where we hold its key."""
+
+
+@asynccontextmanager
+async def carrier(home: Home, config: Config, terms: NetworkTerms, log: EventLog) -> AsyncIterator[Carried]:
+    """The transport, as long as the block runs; raises Unavailable, Usage."""
+    if carrier_of(home, terms) is Carrier.LOOPBACK:
+        yield Carried(Loopback(int(config.listen.rpartition(":")[2])), None)
+        return
+    torrc = more_torrc(home)
+    mode = _mode(home, config, torrc)
+    try:
+        async with open_tor(mode, _limits(config, torrc)) as tor:
+            log.info("tor.opened", mode=config.tor_mode)
+            if isinstance(mode, ExternalOnion):
+                there = Onions(tor, bytes(SEED_BYTES), mode.backend, port=mode.port, onion=mode.onion)
+                yield Carried(there, tor)
+                return
+            target(home.onion_socket)
+            ours = RotatingOnion(tor, onion_keys(home), partial(keep_onion, home))
+            yield Carried(Onions(tor, ours, home.onion_socket), tor, ours)
+    except (TorOutdatedError, NoTorProcessError, BadEndpointError) as error:
+        raise UnavailableError(str(error)) from error
+
+
+def _limits(config: Config, torrc: str) -> TorLimits:
+    return replace(PRIVATE if is_private(torrc) else TorLimits(), allow_outdated=config.tor_allow_outdated)
+
+
+def _mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor | ExternalOnion:
+    if config.tor_mode == "system":
+        socks = _endpoint("tor.socks", config.tor_socks) if config.tor_socks else SYSTEM_SOCKS
+        return SystemTor(_endpoint("tor.control", config.tor_control), socks, private=is_private(torrc))
+    if config.tor_mode == "external":
+        name, _, port = config.tor_onion.rpartition(":")
+        try:
+            onion = parse_onion(name)
+        except BadOnionError as error:
+            raise UsageError(f"tor.onion: {error}") from error
+        backend = home.onion_socket if config.listen.endswith(":0") else _endpoint("network.listen", config.listen)
+        return ExternalOnion(onion, backend, int(port), _endpoint("tor.socks", config.tor_socks))
+    return ManagedTor(home.tor, torrc, config.tor_bridges)
+
+
+def more_torrc(home: Home) -> str:
+    """The lines of HOME/torrc, none where there is no such file; raises Unavailable."""
+    file = home.torrc
+    try:
+        return file.read_text(errors="replace")
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise UnavailableError(f"{file} cannot be read: {error.strerror}") from error
+
+
+def _endpoint(setting: str, text: str) -> Endpoint:
+    try:
+        return parse_endpoint(text)
+    except BadEndpointError as error:
+        raise UsageError(f"{setting}: {error}") from error
+
+
+def own_address(home: Home, carrier: Carrier) -> str:
+    """The multiaddr at which this home's daemon is met, known before it runs; raises Usage, Unavailable."""
+    config = home.config()
+    if carrier is Carrier.LOOPBACK:
+        host, _, port = config.listen.rpartition(":")
+        if port == "0":
+            raise UsageError(
+                "over loopback newcomers need a fixed port: set network.listen in config.toml, or name --bootstrap"
+            )
+        return f"/ip4/{host}/tcp/{port}"
+    if config.tor_mode == "external":
+        onion, _, port = config.tor_onion.rpartition(":")
+        return f"/onion3/{onion.removesuffix('.onion')}:{port}"
+    return written_out(multiaddr(onion_of(onion_keys(home).current)))
+
+
+def onion_keys(home: Home) -> OnionKeys:
+    """The keys of this home's onion, made when they are first asked for; raises Unavailable where they cannot be kept."""
+    kept = _kept(home.onion)
+    if len(kept) == SEED_BYTES:
+        return OnionKeys(kept)
+    try:
+        return unpack(OnionKeys, kept)
+    except MalformedError as error:
+        raise UsageError(
+            f"{home.onion} is damaged: it holds the keys of this node's onion; remove it for a new one"
+        ) from error
+
+
+def onion_since(home: Home, keys: OnionKeys) -> Millis:
+    """When this home's onion became the one to tell, Unix ms: at the last move, or when its file was made."""
+    return keys.since or Millis(home.onion.stat().st_mtime_ns // 1_000_000)
+
+
+def keep_onion(home: Home, keys: OnionKeys) -> None:
+    """Keep what has become of this home's onion, whole and durable; raises OSError."""
+    made = home.onion.stat()
+    durable.replace(home.onion, pack(keys))
+    if keys.since is None:
+        os.utime(home.onion, ns=(made.st_atime_ns, made.st_mtime_ns))
+
+
+def onion_seed(file: Path) -> bytes:
+    """The seed of an onion of this home that stays the same, made when it is first asked for; raises Usage, Unavailable."""
+    seed = _kept(file)
+    if len(seed) != SEED_BYTES:
+        raise UsageError(
+            f"{file} is damaged: it holds the {SEED_BYTES} bytes of an onion's seed; remove it for a new onion"
+        )
+    return seed
+
+
+def _kept(file: Path) -> bytes:
+    """What a file of keys holds, a new seed where there is none."""
+    try:
+        durable.create(file, os.urandom(SEED_BYTES), 0o600)
+    except FileExistsError:
+        pass
+    except OSError as error:
+        raise UnavailableError(f"{file} cannot be written: {error.strerror}") from error
+    try:
+        return file.read_bytes()
+    except OSError as error:
+        raise UnavailableError(f"{file} cannot be read: {error.strerror}") from error
+
+
+def onions_by(home: Home, config: Config) -> Endpoint:
+    """The SOCKS port through which this home's tor reaches onions; raises Usage."""
+    mode = _mode(home, config, "")
+    return mode.folder / "socks" if isinstance(mode, ManagedTor) else mode.socks
+
+
+def outside_by(home: Home, config: Config) -> Endpoint:
+    """The one through which it also reaches hosts outside the Tor network; raises Usage."""
+    mode = _mode(home, config, "")
+    return mode.folder / "outside" if isinstance(mode, ManagedTor) else mode.socks
+
+
+@contextmanager
+def outside_meanwhile(home: Home, config: Config, tell: Callable[[str], None]) -> Iterator[Endpoint]:
+    """The same for a command, with a tor of its own where no node runs, as on a machine that has no home yet; raises Ended."""
+    ours, torrc = outside_by(home, config), more_torrc(home)
+    if config.tor_mode != "managed" or trio.run(_listens, ours):
+        yield ours
+        return
+    with TemporaryDirectory(prefix="lucid-") as folder:
+        mode = ManagedTor(Path(folder), torrc, config.tor_bridges)
+        with tor_beside(mode, _limits(config, torrc), tell):
+            yield mode.folder / "outside"
+
+
+async def _listens(endpoint: Endpoint) -> bool:
+    try:
+        async with await connect(endpoint):
+            return True
+    except (OSError, BadEndpointError):
+        return False
+
+
+def tron_of(home: Home, config: Config, terms: NetworkTerms) -> Tron | None:
+    """What asks TRON, where the settings name nodes of it; raises Usage for a place past tor."""
+    nodes, payouts = config.tron_nodes.split(), payouts_of(terms)
+    genesis = None if payouts is None else payouts.tron
+    if not nodes:
+        return None
+    if carrier_of(home, terms) is Carrier.LOOPBACK:
+        return asked_at(nodes, None, may_be_plain=True, genesis=genesis)
+    return asked_at(
+        nodes, outside_by(home, config), may_be_plain=terms.genesis.mode is not Mode.MAINNET, genesis=genesis
+    )

@@ -1,0 +1,92 @@
+"""The process that talks to TRON: python -P -m node.tron.worker FD SOCKS URL …
+
+It alone opens sockets to its nodes, and through tor's SOCKS port alone; `-` for none is for a sandbox on loopback. It ends with
+its parent, keeps nothing, and knows no key. Source: docs/architecture.md, "A node's processes".
+"""
+
+import signal
+import socket
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
+from typing import Any
+
+import trio
+
+from consensus.ids import Address, Digest, Millis
+from node.exits import UnavailableError
+from node.net.endpoints import parse_endpoint
+from node.net.leaks import forbid_leaks
+from node.tron.client import open_node
+from node.tron.quorum import BroadcastRefusedError, TronNodes
+from node.tron.transactions import SignedTransaction
+from node.tron.worker_client import DIRECTLY
+from node.worker_rpc import READY, Messages, VerbFault, frame
+
+Verb = Callable[..., Awaitable[Any]]
+
+
+def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
+    """What can be asked, by its name; arguments are plain values."""
+    return {
+        "head": nodes.head,
+        "genesis": nodes.genesis,
+        "block": nodes.block,
+        "prices": nodes.prices,
+        "account": lambda address: nodes.account(Address(address)),
+        "view": lambda contract, data, caller, value: nodes.view(
+            Address(contract) if contract else None, data, Address(caller), value
+        ),
+        "logs": lambda contract, topics, since, until: nodes.logs(
+            Address(contract), topics, Millis(since), Millis(until)
+        ),
+        "send": lambda raw, signatures: nodes.send(SignedTransaction(raw, tuple(signatures))),
+        "outcome": lambda name, expires_ms: nodes.outcome(Digest(name), expires_ms),
+    }
+
+
+async def answer(known: Mapping[str, Verb], question: list[Any]) -> list[Any]:
+    """The answer to a question of ours."""
+    number, verb, *arguments = question
+    try:
+        return [number, VerbFault.NONE, await known[verb](*arguments)]
+    except BroadcastRefusedError as error:
+        return [number, VerbFault.INVALID, str(error)]
+    except UnavailableError as error:
+        return [number, VerbFault.UNAVAILABLE, str(error)]
+
+
+async def serve(stream: trio.SocketStream, socks: str, urls: list[str]) -> None:
+    """Answer until the other end is closed; questions do not wait for one another."""
+    through = None if socks == DIRECTLY else parse_endpoint(socks)
+    async with AsyncExitStack() as stack, stream:
+        known = verbs(TronNodes([await stack.enter_async_context(open_node(url, through)) for url in urls]))
+        sending = trio.Lock()
+
+        async def one(question: list[Any]) -> None:
+            data = frame(await answer(known, question))
+            async with sending:
+                await stream.send_all(data)
+
+        await stream.send_all(frame([READY, VerbFault.NONE]))
+        async with trio.open_nursery() as nursery:
+            async for question in Messages(stream):
+                nursery.start_soon(one, question)
+            nursery.cancel_scope.cancel()
+
+
+def main(fd: str, socks: str, *urls: str) -> None:
+    """Serve on an open socket."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal's ctrl-C is the parent's to translate
+    forbid_leaks()
+    with socket.socket(fileno=int(fd)) as connection:
+        connection.setblocking(False)
+
+        async def run() -> None:
+            await serve(trio.SocketStream(trio.socket.from_stdlib_socket(connection)), socks, list(urls))
+
+        trio.run(run)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,120 @@
+"""A release made from a checkout: the program's own wheel, and those of all pins for each platform, as the lock files have them.
+
+Pins are fetched as wheels also for other processors. One that has none for a platform is built where it is this machine's, and
+named otherwise.
+"""
+
+import re
+import subprocess
+import sys
+import tomllib
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import file_digest
+from pathlib import Path
+from typing import Final
+
+from node.appliance.release_info import Wheelhouse, here, platform_of
+from node.exits import UnavailableError, UsageError
+
+GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
+"""Whose wheels Debian 12 and Ubuntu 24.04 can load, by the version of the C library that they ask for."""
+AT_ONCE: Final = 8
+_PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--no-input", "-q")
+
+
+def version_of(checkout: Path) -> str:
+    """The version that a checkout is; raises Usage for what is no checkout."""
+    try:
+        table = tomllib.loads((checkout / "pyproject.toml").read_text())["project"]
+        return str(table["version"]) if table["name"] == "lucid-node" else _no_checkout(checkout)
+    except (OSError, KeyError):
+        return _no_checkout(checkout)
+
+
+def _no_checkout(folder: Path) -> str:
+    raise UsageError(
+        f"{folder} is no checkout of this program, from which alone a release can be built: use its ./lucid release"
+    )
+
+
+def pins(lock: Path) -> dict[str, frozenset[str]]:
+    """Each pin of a lock file as NAME==VERSION, with the SHA-256 of all its files."""
+    text = lock.read_text().replace("\\\n", " ")
+    found = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(.*)$", text, re.MULTILINE)
+    return {pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", rest)) for pin, rest in found}
+
+
+def own_wheel(checkout: Path, into: Path) -> Path:
+    """The program's wheel; raises Unavailable."""
+    before = set(into.glob("lucid_node-*.whl"))
+    for old in before:
+        old.unlink()
+    done = _pip("wheel", "--no-deps", "--no-build-isolation", "-w", str(into), str(checkout))
+    if done:
+        raise UnavailableError(f"the program's own wheel could not be built: {done}")
+    return next(into.glob("lucid_node-*.whl"))
+
+
+def wheelhouse(
+    lock: Path, python: str, machine: str, folder: Path, tell: Callable[[int, int], None] = lambda _done, _all: None
+) -> list[Path]:
+    """The wheels of all pins for a platform, in a folder that keeps them for the next time; raises Unavailable."""
+    folder.mkdir(parents=True, exist_ok=True)
+    wanted = pins(lock)
+    known = {_digest(file): file for file in folder.glob("*.whl")}
+    found = {pin: known[one] for pin, hashes in wanted.items() for one in hashes if one in known}
+    missing = [pin for pin in wanted if pin not in found]
+    refused = dict[str, str]()
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        fetched = pool.map(lambda pin: _fetch(pin, wanted[pin], python, machine, folder), missing)
+        for done, (pin, (file, why)) in enumerate(zip(missing, fetched, strict=True), 1):
+            tell(len(found) + done, len(wanted))
+            if file is None:
+                refused[pin] = why
+            else:
+                found[pin] = file
+    if refused:
+        names = ", ".join(refused)
+        raise UnavailableError(
+            f"there is no wheel for {machine} and Python {python} of {names}: {next(iter(refused.values()))}"
+        )
+    return [found[pin] for pin in wanted]
+
+
+def listed(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ...]:
+    """Wheelhouses by their platforms, as a release lists them."""
+    return tuple(Wheelhouse(one, tuple(sorted(file.name for file in files))) for one, files in houses.items())
+
+
+def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: Path) -> tuple[Path | None, str]:
+    """The wheel of one pin, or why there is none."""
+    own = folder / f".{pin}"
+    own.mkdir(exist_ok=True)
+    lock = own / "pin"
+    lock.write_text(f"{pin} {' '.join(f'--hash=sha256:{one}' for one in sorted(hashes))}\n")
+    common = ("--no-deps", "--require-hashes", "-r", str(lock))
+    platforms = [f"--platform=manylinux_{one}_{machine}" for one in GLIBC] + [
+        f"--platform=manylinux{one}_{machine}" for one in ("2014", "2010", "1")
+    ]
+    why = _pip("download", "--only-binary=:all:", *platforms, f"--python-version={python}", "-d", str(own), *common)
+    if why and platform_of(python, machine) == here():
+        why = _pip("wheel", "-w", str(own), *common)
+    made = next(own.glob("*.whl"), None)
+    file = None if made is None else made.replace(folder / made.name)
+    for left in own.iterdir():
+        left.unlink()
+    own.rmdir()
+    return file, why
+
+
+def _pip(*words: str) -> str:
+    """Run pip; empty if it did, or else what it said last."""
+    done = subprocess.run([*_PIP, *words], capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
+    said = [line for line in done.stderr.splitlines() if line.startswith("ERROR")] or done.stderr.splitlines()
+    return "" if done.returncode == 0 else (said[-1] if said else f"pip ended with {done.returncode}")
+
+
+def _digest(file: Path) -> str:
+    with file.open("rb") as data:
+        return file_digest(data, "sha256").hexdigest()

@@ -1,0 +1,98 @@
+"""The Debian package of a release: the same wheels, unpacked as on a node that follows releases, for those who prefer apt.
+
+Source: Debian policy 4.6, deb-control(5), dpkg-deb(1).
+"""
+
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from node.appliance.release_info import platform_of
+from node.appliance.venv import make_environment, take_compiled
+from node.exits import UnavailableError
+from node.updates import build
+
+PLACE: Final = Path("/usr/lib/lucid-node")
+ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+_CONTROL: Final = """\
+Package: lucid-node
+Version: {version}
+Architecture: {architecture}
+Maintainer: The publishers of this release <root@localhost>
+Installed-Size: {size}
+Depends: python{python}, tor, util-linux, ca-certificates
+Recommends: ffmpeg, libpangocairo-1.0-0, libpulse0, libxkbcommon0, nftables, xvfb
+Section: net
+Priority: optional
+Description: records remote-desktop sessions into sealed chunks
+ A peer-to-peer network of remote-desktop recordings that anyone can verify
+ and nobody can quietly change. Its nodes meet over Tor.
+"""
+_AFTER: Final = """\
+#!/bin/sh
+set -e
+if [ "$1" = configure ]; then
+    python{python} -I -m compileall -q {place}/lib || true
+    [ ! -d /run/systemd/system ] || systemctl try-restart lucid-node.service || true
+fi
+"""
+_BEFORE: Final = """\
+#!/bin/sh
+set -e
+if [ "$1" = remove ] && grep -qsF {place}/ /etc/systemd/system/lucid-node.service; then
+    {place}/bin/lucid-node service uninstall
+fi
+find {place} -name __pycache__ -type d -prune -exec rm -rf {{}} +
+"""
+
+
+def built(checkout: Path, python: str, machine: str, into: Path) -> Path:
+    """The package of a checkout, with the wheels of its pins; raises Unavailable, Usage."""
+    kept = checkout / ".run" / "wheels"
+    kept.mkdir(parents=True, exist_ok=True)
+    version, own = build.version_of(checkout), build.own_wheel(checkout, kept)
+    found = build.wheelhouse(checkout / "requirements.lock", python, machine, kept / platform_of(python, machine))
+    return package(version, python, machine, [own, *found], into)
+
+
+def package(
+    version: str, python: str, machine: str, wheels: Sequence[Path], into: Path, compiled: Path | None = None
+) -> Path:
+    """Write lucid-node_VERSION+pyPYTHON_ARCHITECTURE.deb; raises Unavailable, Usage.
+
+    One that stays on this machine can have what is `compiled` here already, which names this machine's folders.
+    """
+    if shutil.which("dpkg-deb") is None:
+        raise UnavailableError("dpkg-deb is not here: Debian packages are built on Debian or Ubuntu")
+    architecture = ARCHITECTURES[machine]
+    into.mkdir(parents=True, exist_ok=True)
+    version = f"{version}+py{python}"  # wheels are for one Python alone
+    target = into / f"lucid-node_{version}_{architecture}.deb"
+    with tempfile.TemporaryDirectory(dir=into, prefix=".deb-") as name:
+        root = Path(name) / "root"
+        place = root / PLACE.relative_to("/")
+        place.mkdir(parents=True)
+        root.chmod(0o755)
+        make_environment(place, PLACE, Path(f"/usr/bin/python{python}"), python, wheels)
+        if compiled is not None:
+            take_compiled(compiled, place / "lib")
+        programs, about = root / "usr/bin", root / "DEBIAN"
+        programs.mkdir()
+        about.mkdir()
+        for program in ("lucid-node", "lucid-netsim"):
+            (programs / program).symlink_to(f"../lib/lucid-node/bin/{program}")
+        size = sum(file.lstat().st_size for file in place.rglob("*")) // 1024
+        words = {"version": version, "architecture": architecture, "size": size, "python": python, "place": PLACE}
+        (about / "control").write_text(_CONTROL.format_map(words))
+        for script, text in (("postinst", _AFTER), ("prerm", _BEFORE)):
+            (about / script).write_text(text.format_map(words))
+            (about / script).chmod(0o755)
+        # xz takes minutes, and saves little; Debian 12 and Ubuntu read both.
+        command = ["dpkg-deb", "--root-owner-group", "-Zzstd", "-z3", "--build", str(root), str(target)]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise UnavailableError(f"dpkg-deb could not build {target.name}: {done.stderr.strip()}")
+    return target

@@ -1,0 +1,156 @@
+"""One look at the releases, and what follows from it: nothing, a reason to wait, or a switch."""
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from itertools import takewhile
+from typing import Final
+
+from consensus.ids import Millis
+from node.alerts import Alert, Severity, told
+from node.appliance.installed_versions import SOURCE_LOST, Switch, UpdateState, Versions
+from node.appliance.release_info import HOUR_MS, Release, here
+from node.config import Home
+from node.console import moment
+from node.exits import CheckFailedError, CommandError, UnavailableError
+from node.net.endpoints import Endpoint
+from node.sessions.open_home import is_recording
+from node.updates.preferences import UpdateWish, wished
+from node.updates.rollback import JudgedNode, settle, switch
+from node.updates.tuf_client import ReleaseSource
+
+PATIENCE_MS: Final = 72 * HOUR_MS
+"""So long a release waits for recordings to end. A recorder outlives the daemon's restart, but a guest's desktop does not."""
+PAUSE_MS: Final = 24 * HOUR_MS
+"""After a trial for which no version was blamed, before the next try."""
+
+Tell = Callable[[int, int], None]
+
+
+def choose(state: UpdateState, wish: UpdateWish, releases: Sequence[Release], now: Millis) -> Release | None:
+    """The release that this node shall run, None if that is the one that it runs."""
+    running, forced = state.proven[0] if state.proven else "", wish.now > state.asked or not state.proven
+    good = [one for one in releases if forced or one.version not in state.bad]
+    if wish.pinned:
+        return next((one for one in good if one.version == wish.pinned != running), None)
+    newer = [one for one in good if one.number > state.number and one.version not in state.bad and one.wheels(here())]
+    if not forced:
+        newer = [one for one in newer if (turn := one.turn(state.node)) is not None and turn <= now]
+    return max(newer, key=lambda one: one.number, default=None)
+
+
+def _since(history: Sequence[Switch], known: Sequence[Switch]) -> list[Switch]:
+    """The switches that came after those that were known, the last one first."""
+    return list(takewhile(lambda one: one not in known[:1], history))
+
+
+def _alert(one: Switch) -> Alert:
+    if one.why:
+        failed = f"{', '.join(one.failed)} did not do well, and " if one.failed else ""
+        return Alert("ReleaseFailed", f"{failed}{one.after} runs: {one.why}")
+    return Alert("ReleaseRuns", f"{one.after} runs, after {one.before or 'no release'}", Severity.INFO)
+
+
+@dataclass(frozen=True, slots=True)
+class Updating:
+    """The updates of one home's node."""
+
+    home: Home
+    versions: Versions
+    node: JudgedNode
+    socks: Endpoint | None
+    """Of the home's tor."""
+    name: Callable[[], bytes]
+    """The node's id, empty while nobody knows it."""
+
+    def look(self, now: Millis) -> tuple[Release, ...]:
+        """The releases that there are, noted as seen; raises Ended, which is noted as well."""
+        with self._noting(now):
+            return self._seen()
+
+    def run(self, now: Millis, tell: Tell = lambda _done, _all: None) -> bool:
+        """End what was begun, look, and take what shall run; whether the node runs another version than before. Raises Ended."""
+        before, known = self.versions.running, self.versions.state().history
+        try:
+            self._run(now, tell)
+        finally:
+            for one in reversed(_since(self.versions.state().history, known)):
+                told(self.home, _alert(one))
+        return self.versions.running != before
+
+    def _run(self, now: Millis, tell: Tell) -> None:
+        before = self.versions.running
+        with self._noting(now):
+            settle(self.versions, self.node, now)
+            releases, wish = self._seen(), wished(self.home)
+            state = self.versions.state()
+            wanted = choose(state, wish, releases, now)
+            if wanted is not None:
+                self._install(wanted, tell)
+                if waits := self._waits(wanted.version, now, at_once=wish.now > state.asked):
+                    self.versions.keep(replace(state, waits=waits, waits_since=min(state.waits_since or now, now)))
+                    return
+                switch(self.versions, self.node, wanted.version, wanted.number, now)
+                self._forget(releases)
+            elif wish.pinned and all(wish.pinned != one for one in (before, *(one.version for one in releases))):
+                raise CheckFailedError(
+                    f"{wish.pinned} is pinned, and there is no such release: `lucid-node update unpin`"
+                )
+            self.versions.keep(replace(self.versions.state(), asked=wish.now))
+
+    @contextmanager
+    def _noting(self, now: Millis) -> Iterator[None]:
+        """Note that we look, and why nothing came of it: whoever asked for it may not be root, and reads it there."""
+        state = self.versions.state()
+        self.versions.keep(replace(state, looked=now, waits="", trouble=""))
+        try:
+            yield
+        except CommandError as error:
+            self.versions.keep(replace(self.versions.state(), trouble=str(error)[:1000]))
+            raise
+
+    def _seen(self) -> tuple[Release, ...]:
+        state = self.versions.state()
+        node = self.name() or state.node or os.urandom(32)
+        found = self._source(state).releases()
+        newest = max((one for one in found if one.wheels(here())), key=lambda one: one.number, default=None)
+        turn = None if newest is None else newest.turn(node)
+        self.versions.keep(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
+        return found
+
+    def _install(self, wanted: Release, tell: Tell) -> None:
+        names = wanted.wheels(here())
+        if not names:
+            raise CheckFailedError(f"{wanted.version} is not made for {here()}: its publishers have to add that")
+        if not self.versions.has(wanted.version):
+            wheels = self._source(self.versions.state()).wheels(names, tell)
+            self.versions.install(wanted.version, wheels)
+
+    def _waits(self, wanted: str, now: Millis, *, at_once: bool) -> str:
+        """Why the switch has to wait; empty if it need not."""
+        state = self.versions.state()
+        last = state.history[0] if state.history else None
+        is_again = last is not None and (wanted in last.failed or not last.failed)
+        if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
+            return f"{last.why}; it is tried again after {moment(last.at + PAUSE_MS)}"
+        session = next((one.name for one in self.home.journal_folders() if is_recording(one)), None)
+        end = (state.waits_since or now) + PATIENCE_MS
+        if session is None or now >= end:
+            return ""
+        return f"session {session[:12]} is being recorded: its end is waited for, until {moment(end)} at the latest"
+
+    def _source(self, state: UpdateState) -> ReleaseSource:
+        if not state.source and self.versions.running:
+            raise UnavailableError(SOURCE_LOST)
+        if not state.source:
+            raise UnavailableError(
+                "this machine follows no releases: `sudo lucid-node update follow SOURCE --root FILE` begins with it"
+            )
+        return ReleaseSource(state.source, self.versions.trusted, self.versions.root.read_bytes(), self.socks)
+
+    def _forget(self, releases: Sequence[Release]) -> None:
+        """Make room: only wheels of versions that may be wanted again stay."""
+        self.versions.prune()
+        kept = frozenset(name for one in releases if self.versions.has(one.version) for name in one.wheels(here()))
+        self._source(self.versions.state()).forget(kept)

@@ -1,0 +1,191 @@
+"""A Ledger with its app for TRON: the key is in it, and its owner reads on its screen what he signs.
+
+request = E0 ‖ what 1 ‖ part 1 ‖ 0 ‖ length 1 ‖ data        answer = data ‖ status 2
+USB      packets of 64 bytes: 01 01 05 ‖ number 2 ‖ data, of which the first begins with the length of it all
+emulator length 4 ‖ request; length 4 ‖ answer, whose status does not count for the length
+
+The app reads each part of a transaction by itself, so every field comes whole: one that is longer than a request can only be
+signed elsewhere. Source: LedgerHQ/app-tron, docs/APDU.md; LedgerHQ/blue-loader-python, ledgerWrapper.py.
+"""
+
+import os
+import select
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from node.exits import CheckFailedError, UnavailableError, reason
+from node.tron.messages import RAW
+from node.tron.transactions import txid
+
+DATA_BYTES_MAX: Final = 250
+OWNER_S: Final = 300
+"""How long the owner may take to read and to press."""
+HIDRAW: Final = Path("/sys/class/hidraw")
+DEVICES: Final = Path("/dev")
+_MAKER: Final = ":00002C97:"
+_RULE: Final = 'KERNEL=="hidraw*", ATTRS{idVendor}=="2c97", TAG+="uaccess"'
+_USAGE: Final = bytes.fromhex("06a0ff")
+"""How the interface for programs describes itself; the same device can also be a keyboard and a security key."""
+_ADDRESS, _SIGN, _SIGN_NUMBER = 2, 4, 5
+_WHOLE, _FIRST, _MORE, _LAST = 0x10, 0x00, 0x80, 0x90
+_DONE: Final = 0x9000
+_PACKET, _HEAD = 64, 5
+_OTHER_APP: Final = "shows no TRON app: open the app Tron on it, and try again"
+_SAID: Final = {
+    0x5515: "is locked: type its PIN on it, and try again",
+    0x6982: "is locked: type its PIN on it, and try again",
+    0x6804: "is locked: type its PIN on it, and try again",
+    0x6511: _OTHER_APP,
+    0x6D00: _OTHER_APP,
+    0x6E00: _OTHER_APP,
+    0x6E01: _OTHER_APP,
+    0x6A80: "cannot read this transaction: install the newest app Tron with its makers' program, and try again",
+    0x6A8B: 'signs no memo: switch on "Transactions data" in the settings of its app Tron, and try again',
+    0x6A8C: (
+        'signs no bare numbers: let others sign this, or switch on "Sign by hash" in the settings of its app Tron, say '
+        "`--by ledger-blind`, compare the number that it shows, and switch it off again"
+    ),
+    0x6A8D: 'signs no payout: switch on "Custom contracts" in the settings of its app Tron, and try again',
+}
+
+Exchange = Callable[[bytes], bytes]
+"""Sends a request, and gives its answer with the status."""
+
+
+class LedgerDevice:
+    """The key of one account in a device that is there."""
+
+    def __init__(self, exchange: Exchange, account: int = 0) -> None:
+        self._exchange = exchange
+        steps = (44 | 1 << 31, 195 | 1 << 31, account | 1 << 31, 0, 0)
+        self._path = bytes([len(steps)]) + b"".join(step.to_bytes(4, "big") for step in steps)
+        answer = self._ask(_ADDRESS, 0, self._path)
+        self.public = answer[1 : 1 + answer[0]]
+        """4 ‖ x 32 ‖ y 32."""
+
+    def sign(self, raw: bytes) -> bytes:
+        """Have the owner look at a transaction and press: r 32 ‖ s 32 ‖ v 1. Raises Refuted where he says no."""
+        parts, answer = [self._path], b""
+        said = RAW.FromString(raw)
+        for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in said.ListFields()]:
+            if len(field) > DATA_BYTES_MAX:
+                raise UnavailableError(
+                    f"a Ledger takes {DATA_BYTES_MAX} bytes of a call at most, and this one has {len(field)}: let others sign it, "
+                    "or read it here and say `--by ledger-blind`"
+                )
+            if len(parts[-1]) + len(field) > DATA_BYTES_MAX:
+                parts.append(b"")
+            parts[-1] += field
+        orders = [_WHOLE] if len(parts) == 1 else [_FIRST, *[_MORE] * (len(parts) - 2), _LAST]
+        for order, part in zip(orders, parts, strict=True):
+            answer = self._ask(_SIGN, order, part)
+        return answer
+
+    def sign_blindly(self, raw: bytes) -> bytes:
+        """Have the owner compare a transaction's number alone, for what the device cannot show."""
+        return self._ask(_SIGN_NUMBER, 0, self._path + txid(raw))
+
+    def _ask(self, what: int, part: int, data: bytes) -> bytes:
+        try:
+            answer = self._exchange(bytes([0xE0, what, part, 0, len(data)]) + data)
+        except TimeoutError as error:
+            raise UnavailableError(
+                f"nobody pressed anything on the Ledger for {OWNER_S // 60} minutes: try again"
+            ) from error
+        except (EOFError, OSError) as error:
+            raise UnavailableError("the Ledger was pulled out, or fell silent: plug it in, and try again") from error
+        status = int.from_bytes(answer[-2:], "big")
+        if status == 0x6985:
+            raise CheckFailedError("the owner of the Ledger said no on it: nothing was signed")
+        if status != _DONE:
+            raise UnavailableError(
+                f"the Ledger {_SAID.get(status, f'failed with {status:04x}: plug it in anew, and try again')}"
+            )
+        if len(answer) < 67 and (what != _SIGN or part in {_WHOLE, _LAST}):
+            raise UnavailableError("the Ledger answered with too little: plug it in anew, and try again")
+        return answer[:-2]
+
+
+@contextmanager
+def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
+    """The Ledger at `usb`, or at 127.0.0.1:PORT as its emulator is; raises Unavailable."""
+    if where == "usb":
+        device = _opened()
+        try:
+            yield LedgerDevice(usb(device), account)
+        finally:
+            os.close(device)
+        return
+    host, _, port = where.rpartition(":")
+    try:
+        line = socket.create_connection((host, int(port)), timeout=OWNER_S)
+    except OSError as error:
+        raise UnavailableError(
+            f'no emulator of a Ledger answers at {where} ({reason(error)}): start it, or set wallet.ledger = "usb" in config.toml'
+        ) from error
+    with line:
+        yield LedgerDevice(_emulated(line), account)
+
+
+def _opened() -> int:
+    """The file of the first Ledger that is plugged in."""
+    for found in sorted(HIDRAW.glob("hidraw*")):
+        description = found / "device" / "report_descriptor"
+        try:
+            if _MAKER in (found / "device" / "uevent").read_text() and description.read_bytes().startswith(_USAGE):
+                return os.open(DEVICES / found.name, os.O_RDWR | os.O_CLOEXEC)
+        except PermissionError as error:
+            raise UnavailableError(
+                f"this user may not use the Ledger at {error.filename}: write {_RULE} into /etc/udev/rules.d/70-ledger.rules, "
+                "and plug it in anew"
+            ) from error
+        except OSError:
+            continue  # it was pulled out just now
+    raise UnavailableError("no Ledger is plugged in: plug one in, type its PIN, and open the app Tron on it")
+
+
+def usb(device: int) -> Exchange:
+    """Requests over the file of a USB device."""
+
+    def exchange(request: bytes) -> bytes:
+        rest, number = len(request).to_bytes(2, "big") + request, 0
+        while rest:
+            head = b"\1\1\5" + number.to_bytes(2, "big")
+            os.write(device, b"\0" + (head + rest[: _PACKET - _HEAD]).ljust(_PACKET, b"\0"))  # 0: the only report
+            rest, number = rest[_PACKET - _HEAD :], number + 1
+        answer, number, until = b"", 0, time.monotonic() + OWNER_S
+        while len(answer) < 2 or len(answer) - 2 < int.from_bytes(answer[:2], "big"):
+            if not select.select([device], [], [], max(0, until - time.monotonic()))[0]:
+                raise TimeoutError
+            packet = os.read(device, _PACKET)
+            if packet[:_HEAD] != b"\1\1\5" + number.to_bytes(2, "big"):
+                raise EOFError
+            answer, number = answer + packet[_HEAD:], number + 1
+        return answer[2 : 2 + int.from_bytes(answer[:2], "big")]
+
+    return exchange
+
+
+def _emulated(line: socket.socket) -> Exchange:
+    """Requests over the socket of an emulator."""
+
+    def read(size: int) -> bytes:
+        data = b""
+        while len(data) < size:
+            if not (more := line.recv(size - len(data))):
+                raise EOFError
+            data += more
+        return data
+
+    def exchange(request: bytes) -> bytes:
+        line.sendall(len(request).to_bytes(4, "big") + request)
+        size = int.from_bytes(read(4), "big")
+        if size > 1 << 16:
+            raise EOFError
+        return read(size + 2)
+
+    return exchange

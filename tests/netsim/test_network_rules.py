@@ -1,0 +1,121 @@
+"""Worlds go by the rules of a network: its slots, HOURs and leaders, from options or from its own file."""
+
+import json
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.ids import Millis, NodeId
+from consensus.params import DEVNET, MAINNET, LeaderRule, bounds, complaints
+from consensus.signing import KeyPair
+from netsim.__main__ import HELD, main
+from netsim.engine.faults import Plan
+from netsim.explain import means
+from netsim.network_rules import RULES, broken_by, law_of, limits_of, options_of
+from netsim.scenario_kinds import KINDS
+from netsim.scenarios import SCENARIOS, named, recipe
+from node.exits import USAGE
+from node.network_spec.consensus_rules import params_of
+from node.network_spec.membership import load
+from node.network_spec.network_file import TIMINGS, Carrier, Genesis, Mode, NetworkTerms, seal_terms, write_file
+from node.overlay.replicas.custody import ReplicateLimits
+
+
+def network_file(
+    path: Path, mode: Mode = Mode.SANDBOX, rule: LeaderRule = LeaderRule.SORTITION, slot_s: int = 60
+) -> Path:
+    """The file of a network with its own slots."""
+    author = KeyPair.from_seed(bytes(32))
+    usual = TIMINGS[mode]
+    vote_ms = usual.vote_ms if 3 * usual.vote_ms < 2_000 * slot_s else 600 * slot_s
+    timing = replace(usual, slot_s=slot_s, vote_ms=vote_ms, rank_ms=min(usual.rank_ms, (vote_ms - 1) // 6))
+    node = NodeId(author.public)
+    genesis = Genesis("ours", mode, node, Millis(1_767_225_600_000), timing, rule, (node,), 0, Carrier.TOR)
+    path.write_text(write_file(seal_terms(NetworkTerms(genesis, 0, genesis.created, ()), author), []))
+    return path
+
+
+def test_without_options_the_law_is_mainnets_and_replication_has_the_daemons_limits() -> None:
+    assert law_of({}) == MAINNET
+    assert limits_of(MAINNET, challenge_hours=3, repair_hours=24) == ReplicateLimits()
+    assert {*RULES} == {*bounds()} - {"voter_hours"}
+
+
+@given(st.integers(1_100, 3_600_000))
+def test_any_slot_makes_a_law_that_a_network_can_run_on(slot_ms: int) -> None:
+    assert complaints(law_of({"slot_ms": slot_ms})) == []
+
+
+def test_the_law_of_a_devnet_can_be_said_in_options() -> None:
+    said = {name: int(value) for name, value in asdict(DEVNET).items() if name in RULES}
+    assert law_of(said) == replace(DEVNET, voter_hours=MAINNET.voter_hours)
+
+
+@pytest.mark.parametrize("slot_s", [32, 60, 70, 120, 300])
+def test_a_file_says_the_same_law_as_to_the_daemon(slot_s: int, tmp_path: Path) -> None:
+    file = network_file(tmp_path / "ours.network", slot_s=slot_s)
+    theirs = params_of(load(file)[1].genesis)
+    assert law_of(options_of(file)) == theirs
+    assert bool(options_of(file)) == (slot_s != 120)
+
+
+def test_what_contradicts_itself_is_told() -> None:
+    assert broken_by({"slot_ms": 60_000, "vote_ms": 45_000}) == [
+        "vote_ms has to be below two thirds of a slot (docs/protocol.md)"
+    ]
+    assert "and not 7" in broken_by({"rule": 7})[0]
+
+
+@pytest.mark.component
+def test_half_the_slot_is_twice_the_blocks(capsys: pytest.CaptureFixture[str]) -> None:
+    blocks = {}
+    for slot_ms in (60_000, 120_000):
+        words = ["--nodes", "3", "--minutes", "360", "--option", f"slot_ms={slot_ms}", "--json"]
+        assert main(["run", "agree-steady", *words]) == HELD
+        numbers = json.loads(capsys.readouterr().out)
+        assert numbers["slots"] == numbers["blocks"] == 360 * 60_000 // slot_ms - 2
+        assert numbers["final_hour"] >= 360 * 60_000 // slot_ms // 30 - 3
+        blocks[slot_ms] = numbers["blocks"]
+    assert blocks[60_000] == pytest.approx(2 * blocks[120_000], rel=0.02)
+
+
+@pytest.mark.component
+def test_a_networks_own_file_is_the_world(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = network_file(tmp_path / "ours.network", rule=LeaderRule.RANK)
+    words = ["run", "agree-churn", "--nodes", "3", "--minutes", "300", "--json"]
+    assert main([*words, "--network", str(file)]) == HELD
+    numbers = json.loads(capsys.readouterr().out)
+    assert (numbers["slots"], numbers["options"]["rule"]) == (298, 2)
+    (tmp_path / "mine.toml").write_text('base = "agree-churn"\nnodes = 3\nminutes = 300\nnetwork = "ours.network"\n')
+    assert main(["run", str(tmp_path / "mine.toml"), "--json"]) == HELD
+    assert json.loads(capsys.readouterr().out)["digest"] == numbers["digest"]
+    again = numbers["command"].split()[1:]  # needs no file
+    assert "--network" not in again
+    assert main([*again, "--json"]) == HELD
+    assert json.loads(capsys.readouterr().out)["digest"] == numbers["digest"]
+
+
+def test_a_world_without_slots_takes_no_rules_and_no_file_that_is_none(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = network_file(tmp_path / "ours.network")
+    assert main(["run", "bootstrap", "--network", str(file)]) == USAGE
+    assert "has no slots" in capsys.readouterr().err
+    assert main(["run", str(file)]) == USAGE
+    assert "stands behind --network" in capsys.readouterr().err
+    file.write_text("lucid-network 1\nAAAA\n")
+    assert main(["run", "agree-steady", "--network", str(file)]) == USAGE
+    assert "no network file" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.has_slots])
+def test_each_rule_is_an_option_with_a_meaning(kind: str) -> None:
+    scenario = next(one for one in SCENARIOS.values() if one.kind == kind)
+    for name in RULES:
+        text = str(int(getattr(MAINNET, name)))
+        assert recipe(scenario, 100, 1, None, {name: text}, Plan()).options
+        assert means(scenario, name)
+    assert named(scenario.name) is scenario

@@ -1,0 +1,91 @@
+"""Rewards are counted by the month in which they came, those of this node alone, and a spreadsheet reads the file as it is."""
+
+import argparse
+import json
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.ids import Address, Millis
+from node.accounts.rewards_api import Earnings
+from node.chain.execution.index import number_key
+from node.commands import earnings
+from node.config import Home
+from node.console import Console
+from node.control.server import Request
+from node.exits import UsageError
+from node.payouts.month_close import Closing
+from node.payouts.payroll_api import Payrolls
+from node.store.memory import MemoryStore
+from tests.node.chain.test_governance_api import Hall
+from tests.node.chain.test_outbox import LAW, ME
+from tests.node.network_spec.test_network_file import TERMS
+from tests.node.payouts.test_month_close import CALENDAR
+
+pytestmark = pytest.mark.component
+OTHER = Address(b"\x55" * 20)
+LATER = 20 * 86_400 // LAW.slot_s
+"""Slots of twenty days: the chain begins on 15 January 2027."""
+
+
+async def _deaf(_facts: object) -> None:
+    """Nobody listens."""
+
+
+def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hall = Hall()
+    hall.earn(1, ME, 5)
+    hall.earn(2, OTHER, 3)
+    hall.earn(3, ME, 2)
+    hall.slot += LATER
+    hall.earn(hall.slot, ME, 1)
+    hall.earn(hall.slot, OTHER, 9)
+    now = Millis(1_000 * LAW.time_of(hall.slot + 1))
+    calls: dict[str, Any] = {}
+    control: Any = argparse.Namespace(add=calls.__setitem__)
+    known = Earnings(hall, [ME], lambda: now, MemoryStore())  # type: ignore[arg-type]
+    known.offer(control)
+    Payrolls(Closing(hall, TERMS, CALENDAR, tmp_path, None), [ME]).offer(control)  # type: ignore[arg-type]
+    monkeypatch.setattr("node.accounts.rewards_api.PAGE_BLOCKS", 2)
+    monkeypatch.setattr(Home, "check", lambda _: None)
+
+    def ask(_home: Path, call: str, args: Any = None, *, progress: object = None) -> Any:
+        del progress
+        return json.loads(json.dumps(trio.run(calls[call], Request(args or {}, None, _deaf))))
+
+    monkeypatch.setattr(earnings, "ask", ask)
+    monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
+    out, file = StringIO(), tmp_path / "rewards.csv"
+    said = argparse.Namespace(since=None, csv=str(file))
+    assert earnings.earnings(said, Home(tmp_path), Console(out=out)) == 0
+    lines = out.getvalue().splitlines()
+    assert [line.split() for line in lines[1:3]] == [
+        ["2027-01", "2", "7", "7.00", "70.0000", "%"],
+        ["2027-02", "1", "1", "8.00", "40.0000", "%", "still", "open"],
+    ]
+    assert "USDT: this network pays nothing out: its file names no treasury." in lines
+    first, *rows = file.read_bytes().decode().split("\r\n")
+    assert first.startswith("time,month,month_closed,slot,block,transaction,account,lucid,")
+    assert [row.split(",")[:4] + row.split(",")[6:8] for row in rows[:-1]] == [
+        ["2027-01-15T08:00:15Z", "2027-01", "yes", "1", f"0x{ME.hex()}", "5"],
+        ["2027-01-15T08:00:25Z", "2027-01", "yes", "3", f"0x{ME.hex()}", "2"],
+        ["2027-02-04T08:00:30Z", "2027-02", "no", str(3 + LATER + 2), f"0x{ME.hex()}", "1"],
+    ]
+    with pytest.raises(UsageError):
+        earnings.earnings(said, Home(tmp_path), Console(out=out))  # the file is there
+
+    height = int(hall.evm.header(hall.head).block_number)
+    for begin, end in ((0, 2), (2, height)):  # what is kept of blocks that go says the same
+        trio.run(known.keep, begin, end)
+        hall.evm._rows.commit((number_key(number), None) for number in range(1, end))
+        again, said.csv = StringIO(), str(tmp_path / f"{end}.csv")
+        assert earnings.earnings(said, Home(tmp_path), Console(out=again)) == 0
+        assert again.getvalue().splitlines()[:-1] == lines[:-1]
+        assert Path(said.csv).read_bytes() == file.read_bytes()
+
+    for wrong in (-1, "0", None):
+        with pytest.raises(UsageError, match="block's number"):
+            ask(tmp_path, "rewards", {"first": wrong})

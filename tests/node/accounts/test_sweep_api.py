@@ -1,0 +1,56 @@
+"""What former accounts have goes to the present one, whole and once, also from an account that cannot pay for it."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from consensus.ids import Millis
+from node.accounts.sweep_api import RESERVE_WEI, Collecting
+from node.chain.execution.evm import Grant
+from node.chain.execution.transactions import FEE_WEI
+from node.chain.outbox import Outbox
+from node.control.server import Request
+from node.log import EventLog
+from node.secp256k1 import address_of
+from node.store.memory import MemoryStore
+from tests.node.chain.test_governance_api import Hall, served
+from tests.node.chain.test_outbox import LAW, ME
+
+pytestmark = pytest.mark.component
+RICH, POOR = b"\3" * 32, b"\4" * 32
+LUCID = 10**18
+
+
+async def test_all_is_moved_but_what_pays_for_closing_sessions() -> None:
+    hall, store = Hall(), MemoryStore()
+    hall.grant(Grant(address_of(RICH), 10**9))
+    hall.earn(1, address_of(RICH), 5)
+    hall.earn(2, address_of(POOR), 7)
+    former, present = [_outbox(store, hall, secret) for secret in (RICH, POOR)], _outbox(store, hall, b"\1" * 32)
+    boxes = {one.address: one for one in (*former, present)}
+    collecting = Collecting(hall, boxes, present, lambda: Millis(0))  # type: ignore[arg-type]
+
+    async def asked(**args: Any) -> Mapping[str, Any]:
+        return await served(hall, [*boxes.values()], lambda: collecting._collect(Request(args, None, _deaf)))
+
+    looked = await asked(look=True)
+    assert [one["lucid"] for one in looked["accounts"]] == [str(5 * LUCID), str(7 * LUCID)]
+    assert looked["block"] is None
+    moved = await asked()
+    assert moved["accounts"] == looked["accounts"]
+    assert [one["lucid"] for one in moved["left"]] == ["0", "0"]
+    assert await hall.executor.lucid(hall.head, ME) == 12 * LUCID
+    rich, poor = (int(one["wei"]) for one in moved["left"])
+    assert RESERVE_WEI <= rich <= RESERVE_WEI + 21_000 * FEE_WEI
+    assert poor < 200_000 * FEE_WEI, "what it was lent for the fee"
+    again = await asked()
+    assert (again["block"], again["accounts"]) == (None, moved["left"])
+
+
+def _outbox(store: MemoryStore, hall: Hall, secret: bytes) -> Outbox:
+    return Outbox(store, hall, secret, LAW.chain_id, EventLog(level="error"))
+
+
+async def _deaf(_facts: Mapping[str, Any]) -> None:
+    """Nobody listens."""

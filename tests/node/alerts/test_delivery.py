@@ -1,0 +1,204 @@
+"""An alert waits until each channel has taken it, through failures and restarts, and no channel has it twice without need."""
+
+import json
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from consensus.ids import Millis
+from node import alerts
+from node.alerts import Alert, AlertState, KeptAlert, Severity, kept, told
+from node.alerts.channels import AlertFile, channels_of
+from node.alerts.delivery import PAUSE_MOST_S, AlertSending
+from node.alerts.state import NodeWatch, watched
+from node.config import Home
+from node.exits import UnavailableError, UsageError
+from node.log import EventLog
+from node.settings import Config
+from tests.examples import examples
+from tests.node.alerts.receivers import receiver
+from tests.node.backup.servers import socks_to
+
+ME = "3d" * 32
+LATE = Alert("BackupLate", "the last backup is 3 days old", since=Millis(1_790_000_000_123))
+QUIET = EventLog("error")
+NAMES = [
+    *[
+        "alert",
+        "says",
+        "severity",
+        "state",
+        "since",
+        "until",
+        "told",
+        "taken",
+        "looked",
+        "found",
+        "held",
+        "figures",
+        "seen",
+    ]
+]
+
+
+class Clock:
+    now = 1000.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+def nowhere() -> Path:
+    raise AssertionError("a webhook of this machine needs no tor")
+
+
+def lines(file: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in file.read_text().splitlines()]
+
+
+def test_an_alert_comes_to_each_channel_in_the_form_that_its_readers_know(tmp_path: Path) -> None:
+    home, file = Home(tmp_path), tmp_path / "alerts.jsonl"
+    over = Alert("BackupLate", "made", Severity.WARNING, AlertState.RESOLVED, LATE.since, Millis(1_790_000_060_000))
+    with receiver() as there:
+        config = Config(alerts_file=str(file), alerts_webhook=f"http://localhost:{there.port}/hook?to=me")
+        sending = AlertSending(home, ME, channels_of(config, nowhere), QUIET)
+        told(home, LATE)
+        sending.look()
+        told(home, over)
+        sending.look()
+        sending.look()
+    written = {"alert": "BackupLate", "severity": "warning", "since": LATE.since, "node": ME}
+    assert lines(file) == [
+        {**written, "state": "firing", "says": LATE.says},
+        {**written, "state": "resolved", "until": over.until, "says": "made"},
+    ]
+    (path, first), (_, second) = there.posts
+    assert path == "/hook?to=me"
+    assert (first["version"], first["status"], second["status"]) == ("4", "firing", "resolved")
+    labels = {"alertname": "BackupLate", "severity": "warning", "node": ME}
+    assert first["alerts"] == [
+        {
+            "status": "firing",
+            "labels": labels,
+            "annotations": {"summary": LATE.says},
+            "startsAt": "2026-09-21T14:13:20.123Z",
+            "endsAt": "0001-01-01T00:00:00Z",
+            "generatorURL": "",
+            "fingerprint": first["alerts"][0]["fingerprint"],
+        }
+    ]
+    assert second["alerts"][0]["endsAt"] == "2026-09-21T14:14:20.000Z"
+    assert second["alerts"][0]["fingerprint"] == first["alerts"][0]["fingerprint"]
+    assert first["commonLabels"] == labels
+
+
+def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_file_has_it_once(
+    tmp_path: Path,
+) -> None:
+    home, file, clock = Home(tmp_path), tmp_path / "alerts.jsonl", Clock()
+    with receiver() as there:
+        there.answers = 503
+        config = Config(alerts_file=str(file), alerts_webhook=f"http://127.0.0.1:{there.port}/")
+        sending = AlertSending(home, ME, channels_of(config, nowhere), QUIET, clock)
+        pauses = []
+        for number in range(15):
+            told(home, Alert(f"Number{number}", "it is so"))
+            sending.look()
+            assert len(lines(file)) == number + 1
+            pauses.append(sending._next["webhook"] - clock.now)
+            clock.now = sending._next["webhook"]
+        assert pauses[:4] == [15, 30, 60, 120]
+        assert pauses[-1] == PAUSE_MOST_S
+        there.answers = 200
+        again = AlertSending(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node was begun anew
+        again.look()
+        again.look()
+        assert there.names() == [f"Number{number}" for number in range(15)]
+        assert len(there.posts) == 1
+    assert len(lines(file)) == 15
+    assert all(one.told for one in kept(home))
+
+
+def test_an_onion_is_asked_through_the_homes_tor_by_its_name(tmp_path: Path) -> None:
+    onion = "b" * 56 + ".onion"
+    with receiver() as there, socks_to(there.port, tmp_path) as (socks, asked):
+        config = Config(alerts_webhook=f"http://{onion}/hook")
+        told(Home(tmp_path), LATE)
+        AlertSending(Home(tmp_path), ME, channels_of(config, lambda: socks), QUIET).look()
+        assert (asked, there.names()) == ([onion], ["BackupLate"])
+
+
+def test_without_channels_the_newest_stay_to_be_shown_and_none_is_sent_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = Home(tmp_path)
+    monkeypatch.setattr(alerts, "KEPT_MAX", 5)
+    for number in range(8):
+        told(home, Alert(f"Number{number}", "it is so"))
+    (tmp_path / "alerts" / "kept" / "0.json").write_text("{")
+    AlertSending(home, ME, {}, QUIET).look()
+    assert [one.alert.alert for one in kept(home)] == [f"Number{number}" for number in range(3, 8)]
+    with receiver() as there:
+        config = Config(alerts_webhook=f"http://127.0.0.1:{there.port}/")
+        AlertSending(home, ME, channels_of(config, nowhere), QUIET).look()
+        assert there.posts == []
+
+
+def test_any_text_is_one_line_and_a_torn_one_spoils_no_other(tmp_path: Path) -> None:
+    file, says = tmp_path / "alerts.jsonl", 'a "label"\nof\u2028mine \ud800 </script>'
+    file.write_text('{"alert": "Torn')
+    told(Home(tmp_path), Alert("Text", says))
+    AlertFile(str(file)).send([one.alert for one in kept(Home(tmp_path))], ME)
+    torn, line = file.read_text().split("\n", 1)
+    assert torn == '{"alert": "Torn'
+    assert line.count("\n") == 1
+    assert json.loads(line)["says"] == says.replace("\ud800", "?")
+    with pytest.raises(UnavailableError, match="is no plain file"):
+        AlertFile("/dev/null").send([LATE], ME)
+
+
+ANYTHING = st.recursive(
+    st.none() | st.booleans() | st.floats() | st.integers() | st.text(),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from(NAMES) | st.text(), inner, max_size=9),
+    max_leaves=20,
+)
+
+
+@settings(max_examples=examples(20))
+@given(st.dictionaries(st.sampled_from(NAMES), ANYTHING).map(json.dumps).map(str.encode) | st.binary(max_size=200))
+def test_whatever_lies_where_alerts_are_kept_hinders_none(data: bytes) -> None:
+    with TemporaryDirectory() as folder:
+        home = Home(Path(folder))
+        (home.alerts / "kept").mkdir(parents=True)
+        for name in ("kept/1.json", "watched"):
+            (home.alerts / name).write_bytes(data)
+        assert {type(one) for one in kept(home)} <= {KeptAlert}
+        assert isinstance(watched(home), NodeWatch)
+
+
+@pytest.mark.parametrize(
+    "url", ["https://hooks.example/x", "http://192.0.2.7/", "http://a.onion/", "http://127.0.0.1.example/", "http://me@127.0.0.1/"]
+)  # fmt: skip
+def test_a_webhook_past_tor_is_refused_with_a_sentence(url: str, tmp_path: Path) -> None:
+    (tmp_path / "config.toml").write_text(f"[alerts]\nwebhook = '{url}'\n")
+    with pytest.raises(UsageError, match=r"alerts\.webhook .* alerts leave this machine through tor alone"):
+        Home(tmp_path).config()
+
+
+def test_a_channel_that_is_back_learns_that_alerts_were_dropped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home, clock, file = Home(tmp_path), Clock(), tmp_path / "absent" / "alerts.jsonl"
+    monkeypatch.setattr(alerts, "WAITING_MAX", 3)
+    sending = AlertSending(home, ME, {"file": AlertFile(str(file))}, QUIET, clock)
+    for number in range(8):
+        told(home, Alert(f"Number{number}", "it is so"))
+        sending.look()
+        clock.now += PAUSE_MOST_S
+    file.parent.mkdir()
+    sending.look()
+    assert [line["alert"] for line in lines(file)] == ["AlertsDropped", "Number5", "Number6", "Number7"]

@@ -1,0 +1,125 @@
+"""A look at a home finds what `doctor` finds, and what lasts is told by the next node that runs and shown by `lucid-node alerts`."""
+
+import os
+import time
+from pathlib import Path
+
+import pytest
+
+from consensus.ids import Millis
+from node.alerts import AlertState, kept
+from node.alerts.rules import DAY_MS, HOUR_MS, MINUTE_MS, judged
+from node.alerts.state import watched
+from node.config import Home
+from node.exits import UNAVAILABLE
+from node.health.check_system import failing
+from node.health.monitor import SENT, look, main, uncredited
+from tests.node.alerts.receivers import receiver
+from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+
+__all__ = ["home", "passphrase", "recorded", "typed"]
+pytestmark = pytest.mark.component
+BEGAN = 1_790_000_000_000
+
+
+def told(home: Home, *names: str) -> list[tuple[str, AlertState]]:
+    """What was told, of these: the machine that tests may have troubles of its own."""
+    return [(one.alert.alert, one.alert.state) for one in kept(home) if one.alert.alert in names]
+
+
+def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there_is_one(
+    home: Path, tmp_path: Path, typed: Typed
+) -> None:
+    ours, now = Home(home), BEGAN
+    ours.choose({"backup_to": str(tmp_path / "place")})
+
+    def looks(minutes: int) -> list[tuple[str, AlertState]]:
+        nonlocal now
+        for _ in range(0, minutes, 30):
+            now += 30 * MINUTE_MS
+            look(ours, Millis(now))
+        return told(ours, "BackupLate", "NodeDown")
+
+    assert looks(60) == []
+    assert "backup.late" in watched(ours).found
+    assert looks(180) == [("BackupLate", AlertState.FIRING)]
+    code, facts, _ = typed("alerts")
+    firing, waits = (next(one for one in facts[name] if one["alert"] == "BackupLate") for name in ("firing", "told"))
+    assert (code, waits["told"], "BackupLate" in typed("status")[1]["alerts"]) == (0, None, True)
+    assert firing["says"].startswith("this home was never backed up")
+    (tmp_path / "place").mkdir()
+    assert typed("backup")[0] == 0
+    assert looks(60) == [("BackupLate", AlertState.FIRING), ("BackupLate", AlertState.RESOLVED)]
+    now += 9 * HOUR_MS
+    (*_, (name, state)) = looks(30)
+    assert (name, state) == ("NodeDown", AlertState.RESOLVED)
+
+
+def test_once_a_week_there_is_a_report_of_what_was(recorded: str, home: Path, typed: Typed) -> None:
+    ours, now = Home(home), int(time.time() * 1000) - DAY_MS
+    ours.choose({"alerts_report": 1})
+    for day in range(15):
+        look(ours, Millis(now + day * DAY_MS))
+    reports = [one.alert.says for one in kept(ours) if one.alert.alert == "WeeklyReport"]
+    assert len(reports) == 2
+    assert "\n\nYou recorded 1 session, " in reports[0]
+    assert "You recorded" not in reports[1]
+    assert "You recorded 1 session" in typed("report")[1]["report"]
+
+
+def test_damaged_records_are_told_though_nothing_else_can_be_asked(recorded: str, home: Path) -> None:
+    ours, now = Home(home), Millis(BEGAN)
+    look(ours, now)
+    look(ours, Millis(now + MINUTE_MS))
+    assert told(ours, "StoreDamaged") == []
+    for file in (home / "store").glob("*.mdb"):
+        file.write_bytes(b"nonsense" * 4096)
+    found = look(ours, Millis(now + 2 * MINUTE_MS)).found
+    assert "store.damaged" in found
+    assert told(ours, "StoreDamaged") == [("StoreDamaged", AlertState.FIRING)]
+
+
+def test_what_the_disk_cannot_keep_is_sent_at_once_and_not_at_every_look(recorded: str, home: Path) -> None:
+    Home(home).alerts.write_bytes(b"")  # no folder, and none can be made: as on a disk that takes nothing
+    for file in (home / "store").glob("*.mdb"):
+        file.write_bytes(b"nonsense" * 4096)
+    with receiver() as there:
+        Home(home).choose({"alerts_webhook": f"http://127.0.0.1:{there.port}/"})
+        assert main(str(home)) == SENT
+        assert "StoreDamaged" in there.names()
+        assert main(str(home), "quiet") == UNAVAILABLE
+        assert len(there.posts) == 1
+
+
+def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path, typed: Typed) -> None:
+    assert typed("alerts", "test")[0] == 2
+    with receiver() as there:
+        Home(home).choose({"alerts_file": str(tmp_path), "alerts_webhook": f"http://127.0.0.1:{there.port}/"})
+        code, facts, _ = typed("alerts", "test")
+        assert code == 3
+        assert facts["channels"] == {
+            "file": {"taken": False, "says": f"{tmp_path} takes no alerts: it is a folder"},
+            "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which answered with 200"},
+        }
+        assert there.names() == ["Test"]
+
+
+@pytest.mark.parametrize(("held", "expected"), [(8192, []), (8193, ["ReplicasUncredited"])])
+def test_a_holder_is_alerted_when_its_replicas_no_longer_fit_into_a_claim(held, expected):
+    found = {one.code: one.mend for one in uncredited(held)}
+    assert [one.alert for one in judged({}, found, Millis(0), Millis(1))[1]] == expected
+
+
+def test_a_file_system_that_counts_errors_is_told(tmp_path: Path) -> None:
+    about = tmp_path.stat().st_dev
+    (tmp_path / "dev/block").mkdir(parents=True)
+    (tmp_path / f"dev/block/{os.major(about)}:{os.minor(about)}").symlink_to("../../devices/mmcblk0p2")
+    assert list(failing(Home(tmp_path), tmp_path)) == []
+    (tmp_path / "fs/ext4/mmcblk0p2").mkdir(parents=True)
+    count = tmp_path / "fs/ext4/mmcblk0p2/errors_count"
+    count.write_text("0\n")
+    assert list(failing(Home(tmp_path), tmp_path)) == []
+    count.write_text("3\n")
+    (found,) = failing(Home(tmp_path), tmp_path)
+    assert found.code == "disk.failing"
+    assert "(mmcblk0p2) has had errors, 3 so far" in found.mend

@@ -1,0 +1,74 @@
+"""A week is told in plain sentences, with what was and nothing else."""
+
+from dataclasses import replace
+
+import pytest
+
+from consensus.ids import Millis
+from node.alerts import Alert, AlertState
+from node.alerts.anomalies import PastSession
+from node.alerts.rules import DAY_MS, HOUR_MS
+from node.alerts.weekly_report import NodeWeek, report
+
+UNTIL = 1_798_031_258_000
+BEGAN = Millis(UNTIL - 3 * DAY_MS)
+QUIET = NodeWeek(UNTIL - 7 * DAY_MS, UNTIL, (), 0, 0, False, 0, 0, 0, 0, (), ())
+HOUR_LONG = PastSession(BEGAN, Millis(BEGAN + HOUR_MS), True)
+
+
+def test_a_full_week() -> None:
+    late = Alert("BackupLate", "it is late", since=BEGAN)
+    week = replace(
+        QUIET,
+        sessions=(HOUR_LONG,) * 4 + (replace_end(False),),
+        session_bytes=1_234_000_000,
+        safe=4,
+        held_bytes=24 * 10**9,
+        offered_bytes=50 * 10**9,
+        blocks=12,
+        lucid=1_038,
+        told=(
+            Alert("NodeDown", "it was off", state=AlertState.RESOLVED, since=BEGAN, until=Millis(BEGAN + 3 * HOUR_MS)),
+            late,
+            replace(late, state=AlertState.RESOLVED),
+            Alert("DiskLow", "it is nearly full", since=BEGAN),
+        ),
+        wanted=("only 0.9 GB are free: free 1 GB or more",),
+    )
+    assert (
+        report(week)
+        == """\
+Your node from 16 December to 23 December
+
+You recorded 5 sessions, 6 hours in all, 1.2 GB. 1 of them still waits for nodes that hold it.
+1 recording broke off; what was there until then is kept.
+Your node keeps 24.0 GB of other people's recordings, of 50.0 GB that you offer.
+It published 12 blocks of the network's chain, and earned 1,038 LUCID.
+It was off for 3 hours.
+It told you: there is no recent backup (over); the disk is nearly full.
+
+What to do next:
+- only 0.9 GB are free: free 1 GB or more."""
+    )
+
+
+def replace_end(complete: bool) -> PastSession:
+    return PastSession(BEGAN, Millis(BEGAN + 2 * HOUR_MS), complete)
+
+
+@pytest.mark.parametrize(
+    ("week", "line"),
+    [
+        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, safe=1), "You recorded 1 session, 60 minutes, 5.0 MB. It is safe on three other nodes."),
+        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000), "You recorded 1 session, 60 minutes, 5.0 MB. It still waits for nodes that hold it."),
+        (replace(QUIET, sessions=(HOUR_LONG,) * 2, session_bytes=5_000_000, safe=2), "You recorded 2 sessions, 2 hours in all, 5.0 MB. Each of them is safe on three other nodes."),
+        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, is_alone=True), "You recorded 1 session, 60 minutes, 5.0 MB."),
+        (replace(QUIET, blocks=1, lucid=3), "It published 1 block of the network's chain, and earned 3 LUCID."),
+    ],
+)  # fmt: skip
+def test_what_was_not_is_not_told(week: NodeWeek, line: str) -> None:
+    assert report(week) == f"Your node from 16 December to 23 December\n\n{line}"
+
+
+def test_a_week_in_which_nothing_was_has_no_report() -> None:
+    assert report(QUIET) == ""

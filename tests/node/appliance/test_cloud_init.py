@@ -1,0 +1,173 @@
+"""The seed of a machine: what cloud-init, netplan and a shell make of it, whatever people typed."""
+
+import json
+import subprocess
+from base64 import b64decode
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.appliance.cloud_init import Seed, hashed
+from node.appliance.partitions import boot_offset
+from node.cli import main
+from node.exits import UsageError
+from node.tor.onion import onion_of
+from tests.node.test_cli import Typed, passphrase, typed
+
+__all__ = ["passphrase", "typed"]
+pytestmark = pytest.mark.component
+
+CLOUD_INIT = Path("/usr/lib/python3/dist-packages/cloudinit/config/schemas/schema-cloud-config-v1.json")
+SSH = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ8f me@home"
+
+
+def read(text: str) -> dict[str, Any]:
+    """A file of the seed: a line for each entry, its value in JSON."""
+    rows = [line.partition(": ") for line in text.splitlines() if not line.startswith("#")]
+    return {name: json.loads(value) for name, _, value in rows}
+
+
+@pytest.fixture(scope="module")
+def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    """What is needed besides the place: a network's file and a package."""
+    folder = tmp_path_factory.mktemp("given")
+    at, onion = ["--home", str(folder / "home")], f"/onion3/{onion_of(bytes(32))}:4001"
+    assert main(["init", "--insecure-plaintext-keys", *at]) == 0
+    made = ["network", "create", "club", "--mode", "devnet", "--bootstrap", onion, "--out", str(folder / "network")]
+    assert main([*made, *at]) == 0
+    about = folder / "root" / "DEBIAN"
+    about.mkdir(parents=True)
+    (about / "control").write_text(
+        "Package: lucid-node\nVersion: 1.0+py3.12\nArchitecture: arm64\nMaintainer: A <a@localhost>\nDescription: it\n"
+    )
+    subprocess.run(["dpkg-deb", "-b", about.parent, folder / "d.deb"], check=True, capture_output=True)
+    return {"--network": str(folder / "network"), "--package": str(folder / "d.deb")}
+
+
+def test_the_key_of_a_wifi_is_that_of_the_standard() -> None:
+    """IEEE 802.11i, annex H.4.1, both test cases."""
+    assert hashed("IEEE", "password") == "f42c6fc52df0ebef9ebb4b90b38a5f902e83fe1b135a70e23aed762e9710a12e"
+    assert (
+        hashed("ThisIsASSID", "ThisIsAPassword") == "0dc0d6eb90555ed6419756b9a15ec3e3209b63df707dd508d14581f8982721af"
+    )
+    assert hashed("x", "AB" * 32) == "ab" * 32
+    for wrong in ("sieben7", "x" * 64, "Schlüssel!"):
+        with pytest.raises(UsageError, match="8 to 63 letters"):
+            hashed("x", wrong)
+
+
+def test_what_people_type_is_what_the_machine_gets(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+    (tmp_path / "wifi").write_bytes("\ufeffMein WLAN geheim\r\n".encode("utf-16-le"))
+    (tmp_path / "key.pub").write_bytes(f"\ufeff{SSH}\r\n".encode())
+    options = {
+        **words,
+        "--wifi": '\u00a0Mu\u0308llers "Cafe\u0301": 5 GHz\u200b',
+        "--wifi-passphrase-file": str(tmp_path / "wifi"),
+        "--country": "de",
+        "--time-zone": "america/argentina/buenos aires",
+        "--ssh-key": str(tmp_path / "key.pub"),
+        "--quota-gb": "0,2 TB",
+        "--name": "Küche".replace("ü", "ue"),
+    }
+    code, facts, _ = typed("image", "seed", tmp_path / "card", *(word for pair in options.items() for word in pair))
+    assert (code, facts["files"]) == (0, ["user-data", "meta-data", "network-config", "lucid-node_arm64.deb"])
+    found = {name: (tmp_path / "card" / name).read_text() for name in facts["files"][:3]}
+    assert "geheim" not in "".join(found.values())
+    name = 'Müllers "Café": 5 GHz'
+    assert read(found["network-config"])["wifis"]["wlan0"] == {
+        "dhcp4": True,
+        "optional": True,
+        "access-points": {name: {"password": hashed(name, "Mein WLAN geheim")}},
+        "regulatory-domain": "DE",
+    }
+    user = read(found["user-data"])
+    assert (user["timezone"], user["hostname"]) == ("America/Argentina/Buenos_Aires", "kueche")
+    assert user["ssh_authorized_keys"] == [SSH]
+    files = {one["path"]: b64decode(one["content"]) for one in user["write_files"]}
+    assert files["/etc/lucid-node.network"] == Path(words["--network"]).read_bytes()
+    script = files["/usr/local/sbin/lucid-setup"]
+    assert b"--network /etc/lucid-node.network --quota-gb 200\n" in script
+    subprocess.run(["shellcheck", "--exclude=SC1091", "-"], input=script, check=True)
+    _valid(tmp_path / "card" / "user-data", user)
+
+
+def _valid(file: Path, user: dict[str, Any]) -> None:
+    """By cloud-init's own schema, which does not look for names that it does not know."""
+    if not CLOUD_INIT.exists():
+        pytest.skip("cloud-init is not installed")
+    said = subprocess.run(["cloud-init", "schema", "--config-file", file], capture_output=True, text=True, check=False)
+    assert (said.returncode, said.stdout) == (0, f"Valid cloud-config: {file}\n"), said.stderr
+    modules = json.loads(CLOUD_INIT.read_text())["$defs"].values()
+    assert {*user} <= {name for module in modules for name in module.get("properties", ())}
+
+
+@pytest.mark.parametrize(
+    ("option", "value", "said"),
+    [
+        ("--wifi", "x" * 33, "no name of a Wi-Fi"),
+        ("--country", "Germany", "two letters"),
+        ("--time-zone", "Berlin", "Europe/Berlin"),
+        ("--name", "my_pi", "no name for a machine"),
+        ("--ssh-key", "private", "the private half"),
+        ("--ssh-key", "words", "no public SSH key"),
+        ("--package", "words", "no Debian package of lucid-node"),
+        ("--releases", "http://x.onion", "go together"),
+    ],
+)
+def test_what_no_machine_could_use_is_refused_in_words(
+    option: str, value: str, said: str, words: dict[str, str], typed: Typed, tmp_path: Path
+) -> None:
+    (tmp_path / "private").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\n")
+    (tmp_path / "words").write_text("hello\n")
+    made = tmp_path / value if (tmp_path / value).exists() else value
+    options = {**words, option: str(made)}
+    code, _, told = typed("image", "seed", tmp_path / "card", *(word for pair in options.items() for word in pair))
+    assert code == 2
+    assert said in told
+    assert not (tmp_path / "card").exists()
+
+
+def test_a_seed_goes_into_an_image_beside_what_is_there(words: dict[str, str], typed: Typed, tmp_path: Path) -> None:
+    """An image as of a card: a table, and a partition with a FAT that begins at 1 MB."""
+    image, start = tmp_path / "card.img", 2048
+    row = bytes([0, 0, 0, 0, 0x0C, 0, 0, 0]) + start.to_bytes(4, "little") + (8192).to_bytes(4, "little")
+    with image.open("wb") as file:
+        file.write(bytes(446) + row + bytes(48) + b"\x55\xaa")
+        file.truncate((start + 8192) * 512)
+    fat = f"{image}@@{start * 512}"
+    subprocess.run(["mformat", "-i", fat, "-T", "8192", "::"], check=True)
+    (tmp_path / "cmdline.txt").write_text("quiet")
+    subprocess.run(["mcopy", "-i", fat, tmp_path / "cmdline.txt", "::/user-data"], check=True)
+    assert boot_offset(image) == start * 512
+    for _ in range(2):  # a second seed takes the place of the first one
+        assert typed("image", "seed", image, *(word for pair in words.items() for word in pair))[0] == 0
+    listed = subprocess.run(["mdir", "-b", "-i", fat], capture_output=True, text=True, check=True).stdout.split()
+    assert sorted(listed) == ["::/lucid-node_arm64.deb", "::/meta-data", "::/network-config", "::/user-data"]
+    said = subprocess.run(["mtype", "-i", fat, "::/user-data"], capture_output=True, text=True, check=True).stdout
+    assert read(said)["hostname"] == "lucid"
+
+
+def test_an_image_that_is_packed_or_none_is_named(tmp_path: Path) -> None:
+    for head, said in ((b"\xfd7zXZ\0", "xz -d"), (bytes(600), "no image of a disk"), (b"", "no image of a disk")):
+        (tmp_path / "x").write_bytes(head)
+        with pytest.raises(UsageError, match=said):
+            boot_offset(tmp_path / "x")
+    (tmp_path / "x").write_bytes(bytes(510) + b"\x55\xaa")
+    with pytest.raises(UsageError, match="no partition"):
+        boot_offset(tmp_path / "x")
+
+
+def test_a_package_that_is_in_the_folder_already_is_not_emptied(
+    words: dict[str, str], typed: Typed, tmp_path: Path
+) -> None:
+    card, given = tmp_path / "card", ("--network", words["--network"], "--package")
+    assert typed("image", "seed", card, *given, words["--package"])[0] == 0
+    (package,) = card.glob("*.deb")
+    assert typed("image", "seed", card, *given, package)[0] == 0
+    assert package.read_bytes() == Path(words["--package"]).read_bytes()
+
+
+def test_another_seed_is_another_first_start() -> None:
+    one, same, other = (Seed("p.deb", network).files()["meta-data"] for network in (b"1", b"1", b"2"))
+    assert one == same != other

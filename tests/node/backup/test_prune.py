@@ -1,0 +1,191 @@
+"""Nothing leaves a backup before it is proved to be unwanted, or stored in a snapshot that stays."""
+
+import shutil
+import time
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from node.backup.repository import CopySeries
+from tests.node.backup.fake_s3 import FakeS3, Reply, Request, error, etag
+from tests.node.backup.machines import Machine, files_in, flip_a_bit
+
+pytestmark = pytest.mark.component
+DAY_NS = 86_400 * 10**9
+GARBLED = Reply(200, bytes(100), etag(bytes(100)))
+"""A response that the S3 client cannot tell from an object."""
+
+
+@pytest.mark.parametrize(("rotations", "recorded_since"), [(0, 0), (0, 1), (1, 0), (2, 2)])
+def test_a_home_that_lost_its_records_keeps_the_snapshot_that_has_them(
+    machine: Machine, rotations: int, recorded_since: int
+) -> None:
+    lost = machine.record()
+    good = machine.backup("--chunks").facts["snapshot"]
+    machine.lose_records()
+    for _ in range(rotations):
+        machine.run("keys", "rotate")
+    for _ in range(recorded_since):
+        machine.record()
+    for _ in range(2):
+        code, _, stderr = machine.backup("--chunks")
+        assert (code, f"--snapshot {good}" in stderr) == (1, True)
+    assert len(machine.snapshots()) == 2
+    # Without newer sessions the older snapshot is the complete one. With them, no snapshot is.
+    outcome, restored = machine.restore("default")
+    assert (outcome.code, outcome.facts["snapshot"] == good) == ((1, False) if recorded_since else (0, True))
+    if recorded_since:
+        assert f"--snapshot {good}" in outcome.stderr
+        outcome, restored = machine.restore("named", "--snapshot", good)
+    assert (outcome.code, restored.plays(lost)) == (0, True)
+
+
+def test_a_date_alone_does_not_forget_the_only_record_of_a_session(machine: Machine) -> None:
+    machine.record()
+    good = machine.backup().facts["snapshot"]
+    machine.lose_records()
+    machine.backup()
+    code, facts, stderr = machine.backup("forget", "--before", "2200-01")
+    assert (code, facts["forgotten"], f"--snapshot {good}" in stderr) == (1, 0, True)
+    assert machine.backup("forget", "--snapshot", "123").code == 2
+    assert machine.backup("forget", "--snapshot", *machine.snapshots()).code == 2, "none would remain"
+    assert machine.backup("forget", "--snapshot", good).facts["forgotten"] == 1
+    assert machine.backup().code == 0
+
+
+def test_forget_removes_nothing_while_the_newest_snapshot_lacks_a_piece(machine: Machine, disk: Path) -> None:
+    with patch("time.time_ns", return_value=time.time_ns() - DAY_NS):
+        machine.backup()
+    before = files_in(disk).keys()
+    machine.home.torrc.write_text("# changed\n")
+    machine.backup()
+    (new,) = (name for name in files_in(disk).keys() - before if "/pieces/" in name)
+    (disk / new).unlink()
+    assert (machine.backup("forget", "--before", "2200-01").code, len(machine.snapshots())) == (1, 2)
+
+
+def test_two_machines_with_the_same_keys_prune_only_their_own_snapshots(machine: Machine) -> None:
+    first = machine.backup("--chunks").facts["snapshot"]
+    twin = machine.clone("twin")
+    assert twin.backup("--chunks").code == 0
+    assert first in machine.snapshots(), "although the twin's snapshot has all that it has"
+    sessions = machine.record(), twin.record()
+    for _ in range(2):
+        newest = [one.backup("--chunks").facts["snapshot"] for one in (machine, twin)]
+    assert machine.snapshots() == newest
+    twin.run("keys", "rotate")
+    assert twin.backup("--chunks").code == 1
+    drill = machine.backup("drill", "--all").facts
+    assert (drill["chunks"], drill["absent"]) == (1, 0), "the rotation on the twin took nothing from this machine"
+    assert "newer master key" in drill["faults"][-1]
+    assert twin.restore("ours", "--snapshot", newest[0])[1].plays(sessions[0])
+    assert twin.restore("theirs")[1].plays(sessions[1])
+
+
+def test_snapshots_of_a_lost_machine_stay_until_they_are_forgotten(machine: Machine, disk: Path) -> None:
+    session = machine.record()
+    machine.backup("--chunks")
+    former = disk / CopySeries.of(machine.secrets).name
+    _, successor = machine.restore("successor")
+    successor.run("keys", "rotate")
+    code, _, stderr = successor.backup("--chunks")
+    assert (code, len(successor.snapshots()), "forget --before now" in stderr) == (0, 2, True)
+    assert successor.backup("forget", "--before", "now").facts["forgotten"] == 1
+    assert successor.backup("--chunks")[::2] == (0, "")
+    assert (files_in(former), successor.restore("again")[1].plays(session)) == ({}, True)
+
+
+def test_a_former_backup_stays_until_every_chunk_was_read_back_from_the_new_one(cloud: Machine, server: FakeS3) -> None:
+    session = cloud.record()
+    cloud.backup("--chunks")
+    former = {name for name in server.objects if name.startswith(CopySeries.of(cloud.secrets).name)}
+    shutil.rmtree(cloud.home.chunks)
+    cloud.run("keys", "rotate")
+    assert cloud.backup().code == 0
+    assert former <= server.objects.keys(), "the new snapshot is of the records alone"
+    assert cloud.restore("meanwhile")[1].plays(session)
+
+    new = f"{CopySeries.of(cloud.secrets).name}/chunks/"
+    server.intercept = lambda request: GARBLED if request.method == "GET" and request.key.startswith(new) else None
+    assert cloud.backup("--chunks").code == 1
+    assert former <= server.objects.keys()
+    server.intercept = lambda _request: None
+    assert cloud.backup("--chunks").code == 0
+    assert former.isdisjoint(server.objects)
+    assert cloud.restore("afterwards")[1].plays(session)
+
+
+@pytest.mark.parametrize("kind", ["copies", "pieces", "chunks"])
+@pytest.mark.parametrize("garbled", [1, 1000])
+def test_garbled_reads_delete_nothing(cloud: Machine, server: FakeS3, kind: str, garbled: int) -> None:
+    session = cloud.record()
+    cloud.backup("--chunks")
+    shutil.rmtree(cloud.home.chunks)
+    before, pages = dict(server.objects), [GARBLED] * garbled
+    server.intercept = lambda request: (
+        pages.pop() if pages and request.method == "GET" and f"/{kind}/" in request.key else None
+    )
+    assert cloud.backup("drill", "--all").code == (0 if garbled == 1 else 1)
+    assert server.objects == before
+    server.intercept = lambda _request: None
+    code, facts, _ = cloud.backup("--chunks")
+    assert (code, facts["sent"], cloud.restore("new")[1].plays(session)) == (0, 0, True)
+
+
+def test_a_snapshot_that_only_reads_badly_keeps_its_pieces(cloud: Machine, server: FakeS3) -> None:
+    twin = cloud.clone("twin")
+    twin.home.torrc.write_text("# the twin's\n")
+    twin.backup()
+    before = dict(server.objects)
+    server.intercept = lambda request: (
+        GARBLED if request.method == "GET" and request.key in before and "/copies/" in request.key else None
+    )
+    code, _, stderr = cloud.backup()
+    assert (code, "could not be read" in stderr, before.items() <= server.objects.items()) == (0, True, True)
+
+
+@pytest.mark.parametrize("fate", [flip_a_bit, Path.unlink])
+def test_records_without_an_intact_snapshot_stay_if_they_have_other_sessions(
+    machine: Machine, disk: Path, fate
+) -> None:
+    twin = machine.clone("twin")
+    session = twin.record()
+    theirs = twin.backup("--chunks").facts["snapshot"]
+    (snapshot,) = disk.glob("*/copies/*")
+    intact = snapshot.read_bytes()
+    fate(snapshot)
+    assert "forget --force" in machine.backup("--chunks").stderr
+    assert machine.restore("lacking")[0].code == (1 if fate is flip_a_bit else 0)
+    snapshot.write_bytes(intact)  # as when a file synchroniser delivers it late
+    assert machine.restore("whole", "--snapshot", theirs)[1].plays(session)
+    fate(snapshot)
+    assert machine.backup("forget", "--force").code == 0
+    assert machine.backup("--chunks")[::2] == (0, "")
+
+
+@pytest.mark.parametrize("how", ["option", "setting", "unannounced"])
+def test_credentials_that_may_not_delete_make_complete_backups(cloud: Machine, server: FakeS3, how: str) -> None:
+    def write_once(request: Request) -> Reply | None:
+        is_refused = request.method == "DELETE" or (request.method == "PUT" and request.key in server.objects)
+        return error(403, "AccessDenied") if is_refused else None
+
+    server.intercept = write_once
+    if how == "setting":
+        cloud.home.choose({"backup_append_only": True})
+    option = ["--append-only"] if how == "option" else []
+    deleted, kept = cloud.record(), cloud.record()
+    assert cloud.backup("--chunks", *option).code == 0
+    cloud.run("delete", deleted, "--yes")
+    cloud.run("keys", "rotate")
+    code, facts, stderr = cloud.backup("--chunks", *option)
+    assert (code, facts["removed"], "1 chunk of deleted sessions" in stderr) == (0, 0, True)
+    assert ("--append-only" in stderr) == (how == "unannounced")
+    assert cloud.backup("drill", *option).code == 0
+    assert cloud.restore("new", *option)[1].plays(kept)
+    assert cloud.backup("forget", "--before", "now", *option).code == 2
+    assert any(request.method == "DELETE" for request in server.requests) == (how == "unannounced")
+
+    server.intercept = lambda _request: None  # an administrator's credentials
+    assert cloud.backup("--chunks", "--no-append-only")[::2] == (0, "")
+    assert [sum(part in name for name in server.objects) for part in ("/copies/", "/chunks/", "locks/")] == [1, 1, 0]

@@ -1,0 +1,47 @@
+"""A node that has a place for backups makes one a day, in a process of its own, and tells when none comes about."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.ids import Millis
+from node.backup.last_run import DAY_MS, account_of, keep_account
+from node.backup.scheduler import DailyBackup
+from node.config import Home
+from node.health.check_home import backed_up
+from node.health.status import status_of
+from node.log import EventLog
+from node.wallet.vault import open_vault
+from tests.node.test_cli import home, passphrase, typed
+from tests.system.waiting import awaited
+
+__all__ = ["home", "passphrase", "typed"]
+pytestmark = pytest.mark.component
+
+
+async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_path: Path) -> None:
+    place, ours = tmp_path / "place", Home(home)
+    ours.choose({"backup_to": str(place)})
+    secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
+    now = account_of(ours).made
+
+    async def looks() -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(DailyBackup(ours, secrets, log, lambda: Millis(DAY_MS + now)).run)
+            await awaited("account", lambda: account_of(ours).tried > now)
+            nursery.cancel_scope.cancel()
+
+    await looks()
+    assert "there is no folder" in account_of(ours).trouble
+    (told,) = backed_up(ours)
+    assert "never backed up" in told.mend
+    assert "there is no folder" in told.mend
+    place.mkdir()
+    ahead = Millis(100_000 * DAY_MS)  # as a clock said that was wrong
+    keep_account(ours, replace(account_of(ours), trouble="", tried=Millis(0), made=ahead))
+    await looks()
+    await awaited("backup", lambda: account_of(ours).made < ahead)
+    assert list(backed_up(ours)) == []
+    assert status_of(ours)["backup"]["place"] == str(place)

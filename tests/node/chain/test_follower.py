@@ -1,0 +1,154 @@
+"""The participant's questions: a parent that got lost is executed again, one that nobody kept leaves the question open."""
+
+import json
+from io import StringIO
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.blocks.actions import BuildPayload, ExecutePayload
+from consensus.blocks.block import Block, BlockBody, block_id
+from consensus.blocks.payload import PayloadTerms
+from consensus.ids import Digest
+from consensus.records import pack
+from consensus.replicas.session_events import BUSY
+from node.chain import oracle_updates
+from node.chain.contract_calls import Order
+from node.chain.execution.genesis import ChainLaw
+from node.chain.execution.transactions import read, sign
+from node.chain.executor import PayloadRefusedError
+from node.chain.follower import TOPIC, Chain
+from node.log import EventLog
+from node.overlay.consensus.agreement import MempoolChanged, PayloadJudged
+from node.overlay.pubsub.topics import Delivered, Publish
+from node.secp256k1 import address_of
+from tests.consensus.worlds import NETWORK, Village, named
+
+VILLAGE = Village(2)
+SECRET = b"\1" * 32
+
+
+class Scene:
+    """Two blocks, an executor that knows some payloads, and a host and a participant that write down and give back."""
+
+    def __init__(self) -> None:
+        self.told: list[Any] = []
+        self.known: set[bytes] = set()
+        self.replayed: list[bytes] = []
+        self.kept: dict[Digest, bytes] = {}
+        self.law = ChainLaw(1, 0, (), 5)
+        self.refuses = False
+        first = VILLAGE.genesis
+        self.blocks: list[Block] = []
+        for slot in (1, 2):
+            body = BlockBody(payload=BUSY + bytes([slot]))
+            block = VILLAGE.block(first, slot, body)
+            first = VILLAGE.after(first, slot, body)
+            self.blocks.append(block)
+        self.finalised = SimpleNamespace(past=SimpleNamespace(genesis=VILLAGE.genesis.id))
+        self.out = StringIO()
+        self.chain = Chain(self, self, self, SECRET, EventLog(out=self.out, as_json=True))  # type: ignore[arg-type]
+
+    def on_fact(self, *_: object) -> None:
+        pass
+
+    def tell(self, order: object) -> None:
+        self.told.append(order)
+
+    def block(self, name: Digest) -> bytes | None:
+        return self.kept.get(name)
+
+    async def knows(self, name: Digest) -> bool:
+        return name in self.known
+
+    async def replay(self, payload: bytes) -> None:
+        self.replayed.append(payload)
+        self.known.add(b"parent")
+
+    async def judge(self, terms: PayloadTerms, name: Digest, payload: bytes) -> None:
+        assert payload == self.blocks[1].body.payload
+        if self.refuses:
+            raise PayloadRefusedError("no")
+        if b"parent" not in self.known:
+            raise KeyError(terms.parent)
+
+    async def account(self, _payload: Digest, _address: bytes) -> Any:
+        return SimpleNamespace(nonce=0, wei=10**18)
+
+    async def build(self, _terms: PayloadTerms, transactions: list[bytes]) -> tuple[Digest, bytes]:
+        self.built = transactions
+        return named(9), b""
+
+    async def asked(self) -> list[Any]:
+        terms = PayloadTerms(named(1), 2, named(2), VILLAGE.genesis.payload, named(3), (), None, ())  # type: ignore[arg-type]
+        await self.chain._judge(ExecutePayload(7, self.blocks[1], terms))
+        return self.told
+
+
+def name_of(block: Block) -> Digest:
+    return block_id(block.header, NETWORK)
+
+
+@pytest.fixture
+def scene() -> Scene:
+    return Scene()
+
+
+async def test_what_is_known_is_judged_at_once_and_what_breaks_a_rule_refused(scene: Scene) -> None:
+    scene.known = {b"parent"}
+    assert await scene.asked() == [PayloadJudged(7, True)]
+    scene.refuses = True
+    assert (await scene.asked())[1:] == [PayloadJudged(7, False)]
+    assert scene.replayed == []
+
+
+async def test_a_parent_that_got_lost_is_executed_again_from_the_blocks_that_were_kept(scene: Scene) -> None:
+    scene.kept = {name_of(scene.blocks[0]): pack(scene.blocks[0])}
+    assert await scene.asked() == [PayloadJudged(7, True)]
+    assert scene.replayed == [scene.blocks[0].body.payload]
+
+
+async def test_a_parent_that_nobody_kept_leaves_the_question_open_and_the_daemon_up(scene: Scene) -> None:
+    assert await scene.asked() == []
+    said = json.loads(scene.out.getvalue().splitlines()[-1])
+    assert (said["event"], said["slot"]) == ("payload.parent_unknown", 2)
+    assert "restart" in said["mend"]
+
+
+def test_that_transactions_wait_is_told_once_and_that_none_do_any_more(scene: Scene) -> None:
+    sent = [sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
+    for data in (*sent, sent[0]):
+        scene.chain._delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
+    assert scene.told == [MempoolChanged(is_empty=False)]
+    scene.chain.mempool.settle({address_of(SECRET): (2, 0)})
+    for _ in range(2):
+        scene.chain._tell_of_mempool()
+    assert scene.told[1:] == [MempoolChanged(is_empty=True)]
+
+
+async def test_the_account_with_which_a_node_is_registered_mints(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def orders(*_: object) -> list[Order]:
+        return [Order(address_of(SECRET), b"mint", 100_000)]
+
+    monkeypatch.setattr(oracle_updates, "orders", orders)
+    former = b"\2" * 32
+    scene.chain = Chain(scene, scene, scene, SECRET, EventLog(out=scene.out), [former])  # type: ignore[arg-type]
+    for recipient, payer in ((former, former), (SECRET, SECRET), (b"\3" * 32, SECRET)):
+        terms = PayloadTerms(named(1), 2, named(2), address_of(recipient), named(3), (), None, ())  # type: ignore[arg-type]
+        await scene.chain._build(BuildPayload(7, terms, None))  # type: ignore[arg-type]
+        assert [read(one, scene.law.chain_id).sender for one in scene.built] == [address_of(payer)]
+
+
+async def test_what_was_submitted_here_is_spread_ever_more_rarely_until_a_block_has_it(scene, autojump_clock, nursery):
+    ours, theirs = (sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1))
+    scene.chain.mempool.learn(address_of(SECRET), 0, 10**18)
+    scene.tell = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
+    await scene.chain.submit(ours)
+    scene.chain._delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
+    nursery.start_soon(scene.chain._spread_again)
+    await trio.sleep(500)
+    scene.chain.mempool.settle({address_of(SECRET): (1, 10**18)})
+    await trio.sleep(500)
+    assert scene.told == [(slot, ours) for slot in (0, 2, 4, 8, 16, 32, 64, 96)]

@@ -1,0 +1,257 @@
+"""What is voted on is listed as the contracts have it, and an account takes part in it once, or is told why it may not."""
+
+import argparse
+import io
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from consensus.encoding import decode, encode
+from consensus.ids import Address, Digest, Millis
+from consensus.rewards.facts import (
+    REWARD,
+    VOTERS,
+    Facts,
+    Listed,
+    Minting,
+    facts_proof,
+    facts_root,
+    list_proofs,
+    list_root,
+    voters_entries,
+)
+from node.chain.contract_calls import Order, VoterEntry, enrol_voters, mint
+from node.chain.engine import Engine
+from node.chain.execution.evm import Attributes, Grant
+from node.chain.execution.transactions import sign
+from node.chain.executor import Executor
+from node.chain.governance import DELAY, EXECUTION, VOTING
+from node.chain.governance_api import Governing
+from node.chain.outbox import Outbox
+from node.commands import governance
+from node.commands.governance import _MEANS, _listed
+from node.config import Home
+from node.console import Console
+from node.control.server import Request
+from node.exits import CheckFailedError, UsageError
+from node.log import EventLog
+from node.secp256k1 import address_of
+from node.store.memory import MemoryStore
+from node.tron.addresses import written
+from tests.consensus.worlds import named
+from tests.contracts.world import World
+from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
+from tests.system.waiting import PATIENCE_S
+
+pytestmark = pytest.mark.component
+OTHER = b"\2" * 32
+NOTHING = Minting(0, Address(bytes(20)), 0)
+NOBODY_LISTED = Listed(0, Digest(bytes(32)), 0)
+
+
+class Direct(Executor):
+    """An executor whose answers are those of an engine at once."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine, self.law = engine, LAW
+
+    async def ask(self, verb: str, *arguments: Any) -> Any:
+        spoken: Any = decode(encode([*arguments]))  # as between two processes
+        return decode(encode(self._engine.verbs[verb](*spoken)))
+
+
+class Hall(Branches):
+    """A chain on which some accounts may vote."""
+
+    def __init__(self, *eligible: Address) -> None:
+        super().__init__()
+        self.executor = Direct(Engine(self.evm, LAW))
+        self.grant(Grant(address_of(OTHER), 10**8))
+        if eligible:
+            self._enrol(eligible)
+            self.block()
+
+    def _enrol(self, accounts: Sequence[Address]) -> None:
+        entries = voters_entries(dict.fromkeys(accounts, True))
+        listed = Listed(1, list_root(entries), len(entries))
+        facts = Facts(named(1), NOTHING, NOBODY_LISTED, listed)
+        said = [VoterEntry(place, account, True) for place, account in enumerate(sorted(accounts))]
+        self.show(facts, lambda at: enrol_voters(listed, at, facts_proof(facts, VOTERS), said, list_proofs(entries)))
+
+    def earn(self, slot: int, account: Address, amount: int) -> None:
+        """Mint an account what a slot was worth."""
+        payout = Minting(slot, account, amount)
+        facts = Facts(named(1), payout, NOBODY_LISTED, NOBODY_LISTED)
+        self.show(facts, lambda at: mint(payout, at, facts_proof(facts, REWARD)))
+
+    def show(self, facts: Facts, order_at: Callable[[int], Order]) -> None:
+        """The next block, in which something is proven of facts that it was told."""
+        self.slot += 1
+        time_s = LAW.began_s + 5 * self.slot
+        order = order_at(time_s)
+        nonce = self.evm.at(self.head).nonce(address_of(OTHER))
+        call = sign(OTHER, LAW.chain_id, nonce, order.to, order.data, order.gas)
+        says = Attributes(time_s, named(self.slot), LEADER, facts_root(facts), ())
+        name, payload = self.evm.build(self.head, says, [call])
+        self.evm.execute(self.head, says, payload)
+        self.move(name)
+
+    async def rpc(self, method: str, params: str) -> list[Any]:
+        return list(await self.executor.ask("rpc", method, params, {}))
+
+
+class Voter:
+    """One account's part, with blocks that follow whenever something waits for them."""
+
+    def __init__(self, hall: Hall) -> None:
+        self.hall = hall
+        self.outbox = Outbox(MemoryStore(), hall, SECRET, LAW.chain_id, EventLog(level="error"))
+        self.governing = Governing(hall, self.outbox, lambda: Millis(1_000 * LAW.began_s))
+        self.said: list[Mapping[str, Any]] = []
+
+    async def listed(self) -> dict[str, Any]:
+        facts = await self.governing._standing(Request({}, None, self._hear))
+        return json.loads(json.dumps(facts, default=bytes.hex))  # type: ignore[no-any-return]
+
+    async def _hear(self, facts: Mapping[str, Any]) -> None:
+        self.said.append(dict(facts))
+
+    async def does(self, **args: Any) -> Mapping[str, Any]:
+        return await served(self.hall, [self.outbox], lambda: self.governing._govern(Request(args, None, self._hear)))
+
+
+async def served(
+    hall: Hall, outboxes: Sequence[Outbox], call: Callable[[], Awaitable[Mapping[str, Any]]]
+) -> Mapping[str, Any]:
+    """What a call answers while outboxes run, and blocks follow whenever all wait for one."""
+    found: list[Mapping[str, Any]] = []
+
+    async def ask() -> None:
+        found.append(await call())
+        nursery.cancel_scope.cancel()
+
+    async def follow() -> None:
+        while True:
+            await trio.testing.wait_all_tasks_blocked()
+            hall.block()
+            await trio.testing.wait_all_tasks_blocked()
+            hall.finalise()
+
+    with trio.fail_after(PATIENCE_S):
+        try:
+            async with trio.open_nursery() as nursery:
+                for one in outboxes:
+                    nursery.start_soon(one.run)
+                nursery.start_soon(follow)
+                nursery.start_soon(ask)
+        except BaseExceptionGroup as group:
+            raise group.exceptions[0] from None
+    return found[0]
+
+
+async def test_who_may_not_vote_is_told_why_and_nothing_is_sent() -> None:
+    voter = Voter(Hall())
+    with pytest.raises(CheckFailedError, match="registered for three complete MONTHs"):
+        await voter.does(do="propose", parameter="cooldownSlots", value=24)
+    assert voter.outbox.subjects() == ()
+    facts = await voter.listed()
+    assert (facts["eligible"], facts["may_vote"], facts["proposals"], facts["signers"]) == (0, False, [], [])
+
+
+async def test_a_proposal_is_made_voted_on_and_listed() -> None:
+    voter = Voter(Hall(ME, address_of(OTHER)))
+    tried = await voter.does(do="propose", parameter="cooldown-slots", value=24, description="rest longer", look=True)
+    assert tried["block"] is None
+    assert voter.outbox.subjects() == ()
+    made = await voter.does(do="propose", parameter="cooldown-slots", value=24, description="rest longer")
+    assert made["proposal"] == tried["proposal"]
+    assert [one["final"] for one in voter.said] == [False, False, False, True]
+    begins = made["proposal"].hex()[:8]
+    (listed,) = (await voter.listed())["proposals"]
+    assert listed["proposal"] == made["proposal"].hex()
+    assert listed["change"] == {"parameter": "cooldownSlots", "value": 24}
+    assert (listed["state"], listed["description"], listed["eligible"]) == ("active", "rest longer", 2)
+    assert (listed["for"], listed["carries"], listed["may_vote"], listed["voted"]) == (0, False, True, False)
+    assert listed["until_block"] == made["block"] - 1 + VOTING
+    await voter.does(do="vote", proposal=begins, support="for")
+    (listed,) = (await voter.listed())["proposals"]
+    assert (listed["for"], listed["carries"], listed["voted"]) == (1, True, True)
+    for wrong, why, args in (
+        (CheckFailedError, "a vote is for good", {"do": "vote", "proposal": begins, "support": "against"}),
+        (CheckFailedError, "cannot be executed now: it is active", {"do": "execute", "proposal": begins}),
+        (CheckFailedError, "an account has one at a time", {"do": "propose", "parameter": "dMinPpm", "value": 50_000}),
+        (
+            UsageError,
+            "cooldownSlots can be 8 to 64, and not 65",
+            {"do": "propose", "parameter": "cooldownSlots", "value": 65},
+        ),
+        (UsageError, "there is no parameter 'slots'", {"do": "propose", "parameter": "slots", "value": 1}),
+        (UsageError, "is named twice", {"do": "propose", "signers": [ME.hex(), ME.hex(), "ab" * 20]}),
+        (UsageError, "no proposal begins with 'ff00ff'", {"do": "vote", "proposal": "ff00ff", "support": "for"}),
+        (UsageError, "for, against or abstain", {"do": "vote", "proposal": begins, "support": "yes"}),
+    ):
+        with pytest.raises(wrong, match=why):
+            await voter.does(**args)
+
+
+def test_the_list_says_what_holds_and_that_no_rule_reads_it() -> None:
+    """In a list of a vote that goes on; what a proposer wrote stays one line."""
+    change = {"parameter": "cooldownSlots", "value": 24}
+    vote = {"for": 1, "against": 0, "abstain": 0, "eligible": 2, "carries": True, "may_vote": True, "voted": False}
+    ends = {"state": "active", "until_block": 2_164, "until": 1_800_000_000_000}
+    says = {"proposal": "ab" * 32, "proposer": "cd" * 20, "description": "rest\nlonger", "change": change}
+    limits = {"name": "cooldownSlots", "value": 16, "usual": 16, "low": 8, "high": 64}
+    facts = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits], "signers": []}
+    lines = [*_listed({**facts, "proposals": [{**says, **vote, **ends}]})]
+    assert lines[2:7] == [
+        "abababab  cooldownSlots becomes 24, and is 16: slots for which a publisher rests",
+        "          “rest longer”",
+        f"          by 0x{'cd' * 20}",
+        "          voted on until block 2164, 2027-01-15 08:00:00 UTC at the earliest; as it stands it carries",
+        "          1 for, 0 against, 0 abstain, of 2; you may vote",
+    ]
+    assert any("No rule of this release reads these parameters" in line for line in lines)
+    assert "Nothing is voted on." in [*_listed({**facts, "proposals": []})]
+
+
+def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    asked: list[Mapping[str, Any]] = []
+    monkeypatch.setattr(Home, "check", lambda _: None)
+    monkeypatch.setattr(governance, "ask", lambda _home, _call, says, **_: asked.append(says) or {})
+
+    def propose(*change: str) -> int:
+        args = argparse.Namespace(change=list(change), why="", dry_run=True)
+        return governance.propose(args, Home(Path("nowhere")), Console(out=io.StringIO()))
+
+    for change in (("cooldownSlots", "24"), ("cooldownSlots=24",), ("cooldownSlots =", "24")):
+        propose(*change)
+    assert [(one["parameter"], one["value"]) for one in asked] == [("cooldownSlots", 24)] * 3
+    propose("signers", "0x" + "ab" * 20, "CD" * 20 + ",", "ef" * 20)
+    propose("signers", written(Address(b"\xab" * 20)), "CD" * 20, "ef" * 20)
+    assert [one["signers"] for one in asked[-2:]] == [["ab" * 20, "cd" * 20, "ef" * 20]] * 2
+    for wrong in (
+        ("cooldownSlots",),
+        ("cooldownSlots", "-1"),
+        ("a", "9" * 5_000),
+        ("signers", "ab" * 20),
+        ("a", "1", "2"),
+    ):
+        with pytest.raises(UsageError, match="PARAMETER N"):
+            propose(*wrong)
+    with pytest.raises(UsageError, match="is no account"):
+        propose("signers", "x", "y", "z")
+
+
+def test_the_periods_are_those_of_the_contract_and_each_parameter_is_explained() -> None:
+    world = World()
+    assert tuple(world.ask("Governance", name) for name in ("VOTING", "DELAY", "EXECUTION")) == (
+        VOTING,
+        DELAY,
+        EXECUTION,
+    )
+    assert {key.rstrip(b"\0").decode() for key in world.ask("ParamRegistry", "keys")} == set(_MEANS)

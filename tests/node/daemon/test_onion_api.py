@@ -1,0 +1,136 @@
+"""A node moves to a new onion under its peers' eyes: whole daemons over a Tor that is sockets of this machine."""
+
+import json
+import random
+import tempfile
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from io import StringIO
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.ids import Millis, NodeId
+from node.cli import main
+from node.config import Home
+from node.daemon.wiring import Daemon, build
+from node.libp2p.swarm import Libp2pSwarm
+from node.log import EventLog
+from node.net.addresses import AddressBook
+from node.network_spec.network_file import Carrier
+from node.sessions.open_home import OpenHome
+from node.settings import Config
+from node.store.files import ChunkFiles
+from node.store.memory import MemoryStore
+from node.tor.loopback import LoopbackOnions
+from node.tor.onion import onion_of
+from node.tor.rotation import OVERLAP_MS, RotatingOnion
+from node.tor.transport import Onions, multiaddr
+from node.transport_setup import keep_onion, onion_keys, onion_since
+from node.wallet.vault import Secrets
+from tests.node.sessions.test_network import Network, until
+
+pytestmark = pytest.mark.component
+DAY_MS = 86_400_000
+
+
+class Met(Network):
+    """A network whose nodes meet by onions, and a clock of its own for these."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.onions, self.later_ms = LoopbackOnions(), 0
+        self.terms = replace(self.terms, genesis=replace(self.terms.genesis, carrier=Carrier.TOR))
+
+    def now(self) -> Millis:
+        return Millis(time.time_ns() // 1_000_000 + self.later_ms)
+
+    def home(self, secrets: Secrets) -> Home:
+        home = Home(self.folder / secrets.identity.public.hex()[:4])
+        if not home.path.exists():
+            home.create()
+        return home
+
+    @asynccontextmanager
+    async def met(self, secrets: Secrets, *, days: int = 0) -> AsyncIterator[tuple[Daemon, RotatingOnion]]:
+        home, tor = self.home(secrets), self.onions.tor()
+        onion = RotatingOnion(tor, onion_keys(home), partial(keep_onion, home), now=self.now)
+        config = Config(replicas_gb=1, tor_rotate_days=days)
+        desk = OpenHome(home, config, secrets, MemoryStore(), ChunkFiles(home.chunks))
+        server = multiaddr(onion_of(onion_keys(self.home(self.server)).current))
+        book = AddressBook(NodeId(secrets.identity.public), {self.terms.bootstrap[0].node: [server]})
+        swarm = Libp2pSwarm(secrets.identity, Onions(tor, onion, home.onion_socket), book.locate, random.Random(1))
+        daemon = await build(desk, self.terms, swarm, book, tor, EventLog(out=StringIO()), None, onion)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(daemon.run)
+            yield daemon, onion
+            nursery.cancel_scope.cancel()
+
+
+@pytest.fixture
+def network() -> Iterator[Met]:
+    with tempfile.TemporaryDirectory(prefix="mv") as folder:  # short: sockets have names of 107 bytes
+        yield Met(Path(folder))
+
+
+async def typed(home: Home, *words: str, capfd: pytest.CaptureFixture[str]) -> tuple[int, dict[str, object]]:
+    code = await trio.to_thread.run_sync(main, ["--home", str(home.path), "--json", "onion", *words])
+    return code, json.loads(capfd.readouterr().out.splitlines()[-1])
+
+
+async def test_peers_learn_both_onions_and_then_the_new_one_alone(
+    network: Met, capfd: pytest.CaptureFixture[str]
+) -> None:
+    secrets = Secrets.generate()
+    home, me = network.home(secrets), NodeId(secrets.identity.public)
+    first = onion_of(onion_keys(home).current)
+    async with network.met(network.server) as (peer, _), network.met(secrets) as (_, onion):
+
+        def seen() -> tuple[bytes, ...]:
+            return peer.book.locate(me)
+
+        await until(lambda: seen() == (multiaddr(first),))
+        code, facts = await typed(home, "rotate", capfd=capfd)
+        assert (code, facts["named"]) == (0, False)
+        assert facts["onion"] == f"{onion.onion}.onion" != f"{first}.onion"
+        assert facts["old"] == {"onion": f"{first}.onion", "until": onion.keys.old_until}
+        await until(lambda: seen() == (multiaddr(onion.onion), multiaddr(first)))
+        assert {first, onion.onion} <= {*network.onions.known}
+        code, refused = await typed(home, "rotate", capfd=capfd)
+        assert (code, "still answers" in str(refused["error"])) == (3, True)
+        network.later_ms = OVERLAP_MS
+        onion.recheck()
+        await until(lambda: seen() == (multiaddr(onion.onion),))
+        assert first not in network.onions.known
+    assert onion_keys(home) == onion.keys
+    assert onion_keys(home).old is None
+
+
+async def test_a_node_moves_by_its_schedule_and_one_that_the_networks_file_names_does_not(network: Met) -> None:
+    secrets = Secrets.generate()
+    async with network.met(network.server, days=30) as (_, named), network.met(secrets, days=30) as (daemon, onion):
+        first, stays = onion.onion, named.onion
+        for days, moves in ((29, 0), (31, 1), (44, 1), (46, 1), (62, 2)):  # a move waits for the end of the old onion
+            network.later_ms = days * DAY_MS
+            named.recheck()
+            onion.recheck()
+            await until(lambda moves=moves: onion.keys.seq == moves)  # type: ignore[misc]
+            await until(lambda: daemon.addresses == tuple(map(multiaddr, onion.onions)))
+        assert onion.onion != first
+        assert named.onion == stays
+
+
+def test_a_home_that_never_moved_keeps_its_seed_alone_and_its_age(tmp_path: Path) -> None:
+    home = Home(tmp_path / "h")
+    home.create()
+    keys = onion_keys(home)
+    assert home.onion.read_bytes() == keys.current
+    made = onion_since(home, keys)
+    keep_onion(home, replace(keys, next=bytes(32)))  # a move that was begun, and not finished
+    assert onion_keys(home) == replace(keys, next=bytes(32))
+    assert onion_since(home, onion_keys(home)) == made
+    assert home.onion.stat().st_mode & 0o777 == 0o600

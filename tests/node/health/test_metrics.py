@@ -1,0 +1,76 @@
+"""The exposition is read by Prometheus' own client, and every figure of it has a help and a type."""
+
+import re
+from importlib.metadata import version
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from node.health.metrics import FORMER, exposition
+
+ABBREVIATED = {"s", "ms", "us", "ns", "sec", "b", "kb", "mb", "gb", "tb", "pb", "m", "h", "d"}
+"""What promtool takes for a unit that is not written out."""
+FACTS = {
+    "node": "ab" * 32,
+    "network": 'so "called" \\ net\nwork',
+    "hour": 7,
+    "tor": {"state": "up"},
+    "peers": ["cd" * 32, "ef" * 32],
+    "mesh": 2,
+    "contacts": 3,
+    "directory": 4,
+    "holders": 3,
+    "bytes_in": 1000,
+    "bytes_out": 2000,
+    "replicas_held": 5,
+    "replica_bytes": 6000,
+    "replica_bytes_most": 7000,
+    "sessions": 2,
+    "sessions_replicated": 1,
+    "sessions_missing": 0,
+    "chunks_owed": 9,
+    "replicas_owed": 20,
+    "disk_free": 10**10,
+    "steps": 10,
+}
+
+
+def test_prometheus_reads_the_figures_with_their_labels() -> None:
+    families = {family.name: family for family in text_string_to_metric_families(exposition(FACTS))}
+    assert families.pop("lucid_build_info").samples[0].labels["version"] == version("lucid-node")
+    assert len(families) == 19
+    for family in families.values():
+        assert family.documentation, family.name
+        (sample,) = family.samples
+        assert sample.labels == {"node": FACTS["node"], "network": FACTS["network"]}
+    assert families["lucid_peers"].samples[0].value == 2
+    assert families["lucid_steps"].type == "counter"
+    assert families["lucid_tor_up"].samples[0].value == 1
+
+
+def test_a_node_is_labelled_by_its_id_in_hex_as_the_daemon_gives_it() -> None:
+    assert exposition({**FACTS, "node": bytes.fromhex("ab" * 32)}) == exposition(FACTS)
+
+
+def test_names_are_as_prometheus_asks_and_former_ones_are_kept_beside_them() -> None:
+    chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -1500}
+    kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", exposition({**FACTS, "chain": chain}), flags=re.MULTILINE))
+    assert kinds.keys() >= set(FORMER)
+    for name in kinds.keys() - set(FORMER):
+        assert (kinds[name] == "counter") is name.endswith("_total")
+        assert not set(name.split("_")) & ABBREVIATED
+
+
+def test_a_chain_has_six_figures_more() -> None:
+    chain = {"slot": 40, "head_slot": 39, "final_hour": 8, "voters": 5, "clock_offset_ms": -12}
+    families = {one.name: one for one in text_string_to_metric_families(exposition({**FACTS, "chain": chain}))}
+    assert len(families) == 26
+    told = {f"lucid_{name}": value for name, value in chain.items()} | {"lucid_clock_offset_seconds": -0.012}
+    assert {name: families[name].samples[0].value for name in told} == told
+    without = {one.name for one in text_string_to_metric_families(exposition({**FACTS, "chain": None}))}
+    assert families.keys() - without == told.keys()
+
+
+def test_what_a_node_does_not_have_is_left_out() -> None:
+    names = {family.name for family in text_string_to_metric_families(exposition({**FACTS, "tor": None}))}
+    assert "lucid_peers" in names
+    assert "lucid_tor_up" not in names

@@ -1,0 +1,138 @@
+"""A network that pays over a sandbox of TRON: founded, with a payroll of its own, and a program that sends a batch and can be killed.
+
+python -P -m tests.node.payouts.payer FOLDER URL PAYOUTS BATCH      sends the batch with what FOLDER remembers, and prints how many are paid
+"""
+
+import sys
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from consensus.ids import Address, Digest, Millis, Network
+from consensus.records import unpack
+from consensus.rewards.revenue import USDT
+from node.control.server import Control, Request
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch import Approval, BatchFile, PayrollBatch, read_batch, transactions
+from node.payouts.batch_api import PausingCalls
+from node.payouts.disburse import Disbursing
+from node.payouts.payroll import MonthSpan, Payroll, Snapshot, closed
+from node.payouts.prepare import Preparing, balance
+from node.payouts.setup import Founding, PayoutsWanted
+from node.sandbox.process import RunningSandbox, sandbox
+from node.secp256k1 import address_of, sign_digest
+from node.store import Store
+from node.store.lmdb import LmdbStore
+from node.store.memory import MemoryStore
+from node.testbed.payout_demo import TRX, Faucet
+from node.tron import routers
+from node.tron.outbox import TronOutbox
+from node.tron.responses import OutcomeState
+from node.tron.transactions import TrxTransfer, txid
+from node.tron.worker_client import Tron, tron
+
+NETWORK = Network(b"\x07" * 32)
+AUTHOR, COMPLIANCE, *SIGNERS = (bytes([at]) * 32 for at in range(1, 6))
+PEOPLE = [Address(bytes([0x80, at]) * 10) for at in range(20)]
+INCOME = 5_000 * USDT
+
+
+class Lists:
+    """The payroll of MONTH 0: everybody holds as much."""
+
+    def __init__(self, income: int = INCOME, people: Collection[Address] = PEOPLE) -> None:
+        found = Snapshot(9, Digest(b"\x09" * 32), dict.fromkeys(people, 10**18), ())
+        self.made = closed(NETWORK, MonthSpan(0, Millis(0), Millis(1)), found, income, None)
+
+    async def closed(self, month: int) -> Payroll:
+        assert month == 0
+        return self.made
+
+
+class PayingNetwork:
+    """What signers and a sending node do."""
+
+    def __init__(self, box: RunningSandbox, asked: Tron, store: Store, payouts: Payouts, faucet: Faucet) -> None:
+        self.box, self.tron, self.store, self.payouts, self.faucet = box, asked, store, payouts, faucet
+
+    def preparing(self, lists: Lists | None = None) -> Preparing:
+        return Preparing(NETWORK, self.payouts, lists or Lists(), self.tron, lambda: Millis(1))
+
+    async def prepare(self, lists: Lists | None = None) -> PayrollBatch:
+        return (await self.preparing(lists).prepare(0, 300_000, {})).batch
+
+    async def pause(self, secret: bytes, *, pause: bool) -> list[Address]:
+        """The routers that a person with that key has stopped, or let go on."""
+
+        async def tell(_facts: Mapping[str, Any]) -> None:
+            """Nobody waits."""
+
+        control = Control(Path())
+        PausingCalls(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).offer(control)
+        return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, tell)))["changed"])
+
+    def signed(self, batch: PayrollBatch, *keys: bytes) -> BatchFile:
+        orders = transactions(NETWORK, self.payouts, batch)
+        approvals = [
+            Approval(address_of(key), tuple(sign_digest(key, txid(one.raw)) for one in orders)) for key in keys
+        ]
+        return BatchFile(NETWORK, batch, tuple(approvals))
+
+    async def has(self, account: Address) -> int:
+        return await balance(self.tron, self.payouts, account)
+
+
+@asynccontextmanager
+async def sending(asked: Tron, store: Store, payouts: Payouts, folder: Path) -> AsyncIterator[Disbursing]:
+    async def signers() -> Collection[Address]:
+        return payouts.signers
+
+    async with trio.open_nursery() as nursery:
+        outbox = TronOutbox(store, asked, EventLog("error"), 0.1)
+        await outbox.load()
+        nursery.start_soon(outbox.run)
+        yield Disbursing(payouts, outbox, folder, signers, EventLog("error"))
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
+    """A network whose treasury has the income, and enough TRX."""
+    async with (
+        sandbox(folder, lag=0) as box,
+        tron([box.url], None, may_be_plain=True) as asked,
+        trio.open_nursery() as nursery,
+    ):
+        outbox = TronOutbox(MemoryStore(), asked, EventLog("error"), 0.1)
+        nursery.start_soon(outbox.run)
+        faucet = Faucet(asked, outbox, box.faucet)
+        usdt = await faucet.usdt()
+        await faucet.does(TrxTransfer(faucet.address, address_of(AUTHOR), 2_000 * TRX))
+
+        async def tell(_said: str) -> None:
+            """Nobody waits."""
+
+        first, second, third = map(address_of, SIGNERS)
+        caps = routers.Caps(10_000 * USDT, 10_000 * USDT)
+        wanted = PayoutsWanted(usdt, (first, second, third), address_of(COMPLIANCE), caps, 0)
+        payouts = await Founding(asked, outbox, NETWORK, AUTHOR, tell).found(box.genesis, wanted)
+        await faucet.does(TrxTransfer(faucet.address, payouts.treasury, 2_000 * TRX))
+        await faucet.pays(usdt, payouts.treasury, INCOME)
+        yield PayingNetwork(box, asked, MemoryStore(), payouts, faucet)
+        nursery.cancel_scope.cancel()
+
+
+async def _main(folder: str, url: str, payouts: str, batch: str) -> None:
+    async with tron([url], None, may_be_plain=True) as asked, LmdbStore.open(Path(folder) / "store") as store:
+        async with sending(asked, store, unpack(Payouts, Path(payouts).read_bytes()), Path(folder)) as post:
+            found = await post.send(read_batch(Path(batch).read_bytes()))
+    sys.stdout.write(f"{sum(one.sent.state is OutcomeState.SOLID for one in found)}\n")
+
+
+if __name__ == "__main__":
+    words: Any = sys.argv[1:]
+    trio.run(_main, *words)

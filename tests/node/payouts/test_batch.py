@@ -1,0 +1,171 @@
+"""Batches: every node makes the same transactions of one, a signature holds for one batch alone, and nobody is in it twice."""
+
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest, Millis, Network
+from consensus.records import pack
+from consensus.rewards.revenue import USDT
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch import (
+    Approval,
+    BatchFile,
+    ComplianceWord,
+    PayoutAddress,
+    PayrollBatch,
+    PayrollPayment,
+    attested,
+    check_approval,
+    merged,
+    read_batch,
+    signed,
+    to_attest,
+    transactions,
+    wish,
+)
+from node.payouts.payroll import payment_id
+from node.secp256k1 import address_of, sign_digest
+from node.tron import routers
+from node.tron.transactions import ContractCall, read, txid
+
+KEYS = [bytes([at]) * 32 for at in range(1, 8)]
+ALICE, BOB, CAROL = accounts = sorted(map(address_of, KEYS[:3]))
+SIGNERS = KEYS[3:6]
+NETWORK = Network(b"\x07" * 32)
+PAYOUTS = Payouts(
+    Digest(b"\x01" * 32),
+    *(Address(bytes([at]) * 20) for at in (0x11, 0x12, 0x13, 0x14)),
+    compliance=address_of(KEYS[6]),
+    signers=(*map(address_of, SIGNERS),),
+    first_month=0,
+)
+PAYMENTS = (
+    PayrollPayment(ALICE, 30 * USDT, is_worker=False),
+    PayrollPayment(BOB, 40 * USDT, is_worker=True),
+    PayrollPayment(CAROL, 50 * USDT, is_worker=False),
+)
+BATCH = PayrollBatch(
+    month=3,
+    payroll=Digest(b"\x02" * 32),
+    made=Millis(1_000_000),
+    expires=Millis(2_000_000),
+    block=77,
+    block_id=Digest(b"\x03" * 32),
+    fee=2 * USDT,
+    fee_limit=30_000_000,
+    to_router=76 * USDT,
+    to_kyc_router=38 * USDT,
+    payments=PAYMENTS,
+)
+
+
+def approved(batch: PayrollBatch, key: bytes) -> Approval:
+    orders = transactions(NETWORK, PAYOUTS, batch)
+    return Approval(address_of(key), tuple(sign_digest(key, txid(one.raw)) for one in orders))
+
+
+def word(batch: PayrollBatch, payment: PayrollPayment) -> ComplianceWord:
+    kyc = Digest(b"\x05" * 32)
+    return ComplianceWord(kyc, 99, sign_digest(KEYS[6], to_attest(NETWORK, PAYOUTS, batch, payment, kyc, 99)))
+
+
+def test_a_batch_gives_the_routers_their_money_and_has_them_pay_what_is_left_after_the_fee() -> None:
+    orders = transactions(NETWORK, PAYOUTS, BATCH)
+    assert [(one.to, one.amount) for one in orders] == [
+        (PAYOUTS.router, 76 * USDT),
+        (ALICE, 28 * USDT),
+        (CAROL, 48 * USDT),
+    ]
+    said = [read(one.raw) for one in orders]
+    assert {(one.operation.owner, one.permission, one.fee_limit) for one in said} == {(PAYOUTS.treasury, 2, 30_000_000)}
+    payment = routers.Disbursement(payment_id(NETWORK, 3, ALICE), ALICE, 28 * USDT)
+    assert said[1].operation == ContractCall(PAYOUTS.treasury, PAYOUTS.router, routers.disburse(payment))
+
+
+def test_a_node_workers_payment_waits_for_the_word_of_the_compliance_key() -> None:
+    ready = attested(BATCH, {BOB: word(BATCH, PAYMENTS[1])})
+    orders = transactions(NETWORK, PAYOUTS, ready)
+    assert [one.to for one in orders] == [PAYOUTS.router, PAYOUTS.kyc_router, ALICE, BOB, CAROL]
+    assert orders[1].amount == 38 * USDT
+    operation = read(orders[3].raw).operation
+    assert isinstance(operation, ContractCall)
+    assert operation.contract == PAYOUTS.kyc_router
+
+
+def test_two_of_three_signatures_go_with_each_transaction() -> None:
+    approvals = [approved(BATCH, key) for key in SIGNERS]
+    file = merged([BatchFile(NETWORK, BATCH, (one,)) for one in approvals])
+    assert read_batch(pack(file)) == file
+    orders = transactions(NETWORK, PAYOUTS, BATCH)
+    for one in file.approvals:
+        check_approval(orders, one)
+    found = [*signed(orders, file.approvals)]
+    assert [one.raw for one in found] == [one.raw for one in orders]
+    assert {len(one.signatures) for one in found} == {2}
+
+
+CHANGES = {
+    "month": 4,
+    "made": Millis(1_000_001),
+    "expires": Millis(2_000_001),
+    "block": 78,
+    "block_id": Digest(b"\x04" * 32),
+    "fee": 2 * USDT + 1,
+    "fee_limit": 30_000_001,
+    "to_router": 1,
+    "payments": (replace(PAYMENTS[0], gross=31 * USDT), *PAYMENTS[1:]),
+}
+
+
+@pytest.mark.parametrize("field", CHANGES)
+def test_a_signature_holds_for_one_batch_alone(field: str) -> None:
+    orders = transactions(NETWORK, PAYOUTS, replace(BATCH, **{field: CHANGES[field]}))
+    with pytest.raises(MalformedError, match=r"something else than this batch|is of another batch"):
+        check_approval(orders, approved(BATCH, SIGNERS[0]))
+
+
+def test_files_of_two_batches_are_not_put_together() -> None:
+    other = replace(BATCH, month=4)
+    with pytest.raises(MalformedError, match="different batches"):
+        merged([BatchFile(NETWORK, BATCH, ()), BatchFile(NETWORK, other, ())])
+
+
+def test_an_account_is_paid_elsewhere_only_by_its_own_word() -> None:
+    key = next(one for one in KEYS if address_of(one) == ALICE)
+    to = Address(b"\x33" * 20)
+    for signing, is_right in ((key, True), (KEYS[6], False)):
+        elsewhere = PayoutAddress(ALICE, to, Millis(5), sign_digest(signing, wish(NETWORK, ALICE, to, Millis(5))))
+        batch = replace(BATCH, payments=(replace(PAYMENTS[0], elsewhere=elsewhere), *PAYMENTS[1:]))
+        data = pack(BatchFile(NETWORK, batch, ()))
+        if is_right:
+            assert transactions(NETWORK, PAYOUTS, read_batch(data).batch)[1].to == to
+        else:
+            with pytest.raises(MalformedError, match="has not signed"):
+                read_batch(data)
+
+
+@given(st.permutations(PAYMENTS).filter(lambda found: tuple(found) != PAYMENTS), st.booleans())
+def test_payments_have_one_order_and_nobody_is_there_twice(payments: list[PayrollPayment], twice: bool) -> None:
+    made = (*PAYMENTS, PAYMENTS[0]) if twice else tuple(payments)
+    with pytest.raises(MalformedError, match="order, or one is there twice"):
+        read_batch(pack(BatchFile(NETWORK, replace(BATCH, payments=made), ())))
+
+
+@given(st.binary(max_size=300))
+def test_other_bytes_are_no_batch(data: bytes) -> None:
+    with pytest.raises(MalformedError):
+        read_batch(data)
+
+
+@given(st.integers(0, len(pack(BatchFile(NETWORK, BATCH, ()))) - 1), st.integers(1, 255))
+def test_a_damaged_batch_is_refused_or_says_something_else(at: int, by: int) -> None:
+    file = BatchFile(NETWORK, BATCH, ())
+    data = bytearray(pack(file))
+    data[at] ^= by
+    with suppress(MalformedError):
+        assert read_batch(bytes(data)) != file

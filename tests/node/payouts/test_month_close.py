@@ -1,0 +1,301 @@
+"""A MONTH is closed alike by every node that has its chain, and by one that has not from the list of another, which it proves."""
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, Mock, patch
+
+import pytest
+from eth_abi.abi import encode
+
+from consensus.calendar import Timeline
+from consensus.history.ancestry import key_of
+from consensus.ids import Address, Digest, Millis, keccak256
+from consensus.records import pack
+from consensus.rewards.revenue import USDT
+from node.chain.contract_calls import calldata, pay_lucid
+from node.chain.engine import Engine
+from node.chain.execution.accounts import adopt, values
+from node.chain.execution.evm import Evm, Grant, MemoryRows
+from node.chain.execution.genesis import PLACES
+from node.chain.execution.transactions import sign
+from node.daemon.chain_retention import History
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.log import EventLog
+from node.network_spec.network_file import PayingTerms, Timing
+from node.payouts import month_close
+from node.payouts.income import TRANSFER
+from node.payouts.month_close import Closing, ListVerdict
+from node.payouts.payroll import Payroll, payment_id
+from node.payouts.received import STEP_MS, PaymentsSeen, SeenPayment, received
+from node.settings import Config
+from node.store import Put
+from node.store.memory import MemoryStore
+from node.tron.responses import BlockAt, TronLog
+from node.tron.transactions import BlockRef
+from tests.node.chain.test_governance_api import Direct, Hall
+from tests.node.chain.test_outbox import LAW, ME, SECRET
+from tests.node.network_spec.test_network_file import DEVNET, PAYOUTS
+
+pytestmark = pytest.mark.component
+PAID = Digest(keccak256(b"Paid(bytes32,address,uint256,uint16)"))
+SLOTS = 12
+"""Of a MONTH: four HOURs of three."""
+OTHER, BOUGHT, LATE = (Address(bytes([at]) * 20) for at in (0x55, 0x66, 0x77))
+GENESIS = replace(DEVNET, created=Millis(1_000 * LAW.began_s), timing=Timing(LAW.slot_s, 3, 3, 4, 300, 3_000, 30))
+TERMS = PayingTerms(GENESIS, 1, Millis(0), (), replace(PAYOUTS, first_month=1))
+CALENDAR = Timeline(Millis(GENESIS.created), 1_000 * LAW.slot_s, 3, 3)
+
+
+class Paid:
+    """The TRON of a test: what was paid into the treasury, when and by whom."""
+
+    def __init__(self, *paid: tuple[int, bytes, int]) -> None:
+        self.paid = paid
+        self.payments: list[tuple[int, Address, Digest, int]] = []
+        """When, by which router, the payment's id, and how much arrived."""
+        self.asked: list[tuple[int, int]] = []
+        """Between which times payments were asked for."""
+
+    async def newest(self) -> BlockAt:
+        return await self.block(ends(3))
+
+    async def block(self, number: int) -> BlockAt:
+        return BlockAt(BlockRef(number, PAYOUTS.tron), Millis(number))  # a block is called by its time
+
+    async def logs(self, contract: Address, topics: Any, since_ms: int, until_ms: int) -> list[TronLog]:
+        if contract != PAYOUTS.usdt:
+            self.asked.append((since_ms, until_ms))
+            return [
+                TronLog(
+                    contract, (PAID, name, ME.rjust(32, b"\0")), encode(["uint256", "uint16"], [amount, 1]), name, at, 0
+                )
+                for at, router, name, amount in self.payments
+                if router == contract and since_ms <= at < until_ms
+            ]
+        treasury = PAYOUTS.treasury.rjust(32, b"\0")
+        assert (contract, topics) == (PAYOUTS.usdt, [TRANSFER, None, treasury])
+        return [
+            TronLog(
+                contract, (TRANSFER, payer.rjust(32, b"\0"), treasury), amount.to_bytes(32, "big"), PAYOUTS.tron, at, 0
+            )
+            for at, payer, amount in self.paid
+            if since_ms <= at < until_ms
+        ]
+
+
+def ends(month: int) -> int:
+    """The first millisecond after a MONTH."""
+    return GENESIS.created + (month + 1) * SLOTS * 1_000 * LAW.slot_s
+
+
+TRON = Paid(
+    (ends(0) - 1, OTHER, 7 * USDT),
+    (ends(0), OTHER, 1_000 * USDT),
+    (ends(1) - 1, BOUGHT, 500 * USDT),
+    (ends(1) - 1, PAYOUTS.treasury, 9 * USDT),
+    (ends(1) - 1, PAYOUTS.kyc_router, 9 * USDT),
+    (ends(1), OTHER, 100 * USDT),
+)
+
+
+def history() -> Hall:
+    """MONTHs 0, 1 and 2, and a block of the next one: each slot has a block but the last two of MONTH 1."""
+    hall = Hall()
+    hall.earn(1, ME, 5)
+    hall.earn(2, OTHER, 15)
+    hall.slot = SLOTS
+    hall.grant(Grant(OTHER, 1), Grant(LATE, 1))
+    order = pay_lucid(BOUGHT, 10**18)
+    hall.block(
+        sign(SECRET, LAW.chain_id, hall.evm.at(hall.head).nonce(ME), order.to, order.data, order.gas), empty=True
+    )
+    hall.slot = 2 * SLOTS - 4
+    hall.earn(hall.slot, LATE, 20)
+    hall.slot = 2 * SLOTS - 1
+    hall.earn(hall.slot, LATE, 20)
+    hall.grant(Grant(ME, 1))
+    hall.slot = 3 * SLOTS
+    hall.grant()
+    return hall
+
+
+def node_of(hall: Any, folder: Path, hour: int = 12) -> Closing:
+    hall.participant = SimpleNamespace(
+        final=SimpleNamespace(hour=hour), head=lambda: SimpleNamespace(payload=hall.head)
+    )
+    return Closing(hall, TERMS, CALENDAR, folder, TRON)
+
+
+def later(hall: Hall, number: int) -> Any:
+    """A node that began at the accounts after a payload, and has executed what came since."""
+    rows = MemoryRows()
+    evm, name = Evm(rows, LAW), hall.evm.numbered(number)
+    assert name is not None
+    header = hall.evm.node(name) or b""
+    adopt(rows, header, name, values(header, name, hall.evm.node))
+    while (name := hall.evm.numbered(number := number + 1)) is not None:
+        payload = hall.evm.payload(name) or b""
+        evm.execute(*evm.attributes_of(payload), payload)
+        evm.follow(name)
+    return SimpleNamespace(executor=Direct(Engine(evm, LAW)), head=hall.head)
+
+
+async def test_a_month_is_closed_alike_by_all_who_have_its_chain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hall = history()
+    one = node_of(hall, tmp_path / "one")
+    told: list[str] = []
+
+    async def tell(said: str) -> None:
+        told.append(said)
+
+    second = await one.closed(2, tell)
+    first = await one.closed(1)
+    assert told[0].startswith("MONTH 1")
+    assert first.income == 1_500 * USDT
+    assert [(row.account, row.lucid // 10**18, row.due / USDT, row.is_worker) for row in first.rows()] == [
+        (ME, 4, 60.0, False),
+        (OTHER, 15, 225.0, True),
+        (BOUGHT, 1, 15.0, False),
+        (LATE, 20, 300.0, True),
+    ]
+    assert (second.income, second.close().books.rolled) == (100 * USDT, {ME: 2_666_666, BOUGHT: 666_666})
+    assert [row.account for row in second.rows() if row.is_worker] == [ME]
+    monkeypatch.setattr(month_close, "PAGE_BLOCKS", 2)
+    monkeypatch.setattr(month_close, "PAGE_ACCOUNTS", 1)
+    assert await node_of(hall, tmp_path / "two").closed(2) == second
+    assert (
+        (tmp_path / "two" / "2.payroll").read_bytes() == pack(second) == (tmp_path / "one" / "2.payroll").read_bytes()
+    )
+    (tmp_path / "two" / "1.payroll").write_bytes(b"damaged")
+    assert await node_of(hall, tmp_path / "two").closed(1) == first
+
+
+async def test_a_month_that_is_not_over_or_pays_nothing_is_closed_by_nobody(tmp_path: Path) -> None:
+    hall = history()
+    with pytest.raises(UsageError, match="the first with payouts is 1"):
+        await node_of(hall, tmp_path).closed(0)
+    with pytest.raises(
+        UnavailableError, match="not closed yet: that takes a final block after 2027-01-15 08:02:00 UTC"
+    ):
+        await node_of(hall, tmp_path, 7).closed(1)
+    poor = Closing(hall, replace(TERMS), CALENDAR, tmp_path, TRON)  # type: ignore[arg-type]
+    poor._terms = SimpleNamespace()  # type: ignore[assignment]
+    with pytest.raises(UnavailableError, match="names no treasury"):
+        await poor.closed(1)
+    node_of(hall, tmp_path)  # where it is over
+    with pytest.raises(UnavailableError, match="asks no node of TRON"):
+        await Closing(hall, TERMS, CALENDAR, tmp_path, None).closed(1)  # type: ignore[arg-type]
+    assert not [*tmp_path.iterdir()]
+
+
+async def test_who_began_at_a_checkpoint_proves_the_list_of_another_and_goes_on_from_there(tmp_path: Path) -> None:
+    hall = history()
+    whole = node_of(hall, tmp_path / "whole")
+    first, second = await whole.closed(1), await whole.closed(2)
+    for number, unseen in ((5, ("who worked",)), (9, ("who worked", "which block was its last"))):
+        folder = tmp_path / str(number)
+        young = node_of(later(hall, number), folder)
+        with pytest.raises(UnavailableError, match="chain begins after"):
+            await young.closed(1)
+        assert await young.check(first) == ListVerdict(None, unseen)
+        assert (await young.known(1), young.file_of(1)) == (first, (folder / "1.taken", False))
+        with pytest.raises(UnavailableError, match="chain begins after"):
+            await young.closed(1)  # what it took from a list it signs no payment for
+        if number == 5:
+            assert await young.closed(2) == second
+
+
+async def test_a_list_that_lies_is_told_where(tmp_path: Path) -> None:
+    hall = history()
+    first = await node_of(hall, tmp_path / "whole").closed(1)
+
+    def without(account: Address) -> Payroll:
+        rows = [first.holdings[at : at + 45] for at in range(0, len(first.holdings), 45)]
+        return replace(first, holdings=b"".join([row for row in rows if row[:20] != account]))
+
+    for node in (node_of(hall, tmp_path / "own"), node_of(later(hall, 5), tmp_path / "young")):
+        found = await node.check(replace(first, income=first.income + 1))
+        assert found.difference == "the income is 1500.000000 USDT by this node, and 1500.000001 USDT in the list"
+    assert (await node_of(hall, tmp_path / "own").check(without(LATE))).difference == (
+        f"0x{LATE.hex()} has LUCID: 20.000000 by this node, and 0.000000 in the list"
+    )
+    with pytest.raises(CheckFailedError, match="MONTH 1 was over before block 999"):
+        await node_of(later(hall, 9), tmp_path / "youngest").check(replace(first, block=999))
+    with pytest.raises(UnavailableError, match=r"holders of 15.000000 LUCID are not known"):
+        await node_of(later(hall, 5), tmp_path / "younger").check(without(OTHER))
+
+
+async def test_payments_are_looked_for_once_and_none_is_claimed_that_tron_did_not_show(tmp_path: Path) -> None:
+    hall, tron = history(), Paid()
+    node_of(hall, tmp_path)
+    one = Closing(hall, TERMS, CALENDAR, tmp_path, tron)  # type: ignore[arg-type]
+    first, second, strange = (payment_id(TERMS.network, *of) for of in ((1, ME), (2, ME), (1, OTHER)))
+    tron.payments = [
+        (ends(1) + 5, PAYOUTS.kyc_router, first, 59 * USDT),
+        (ends(1) + 6, PAYOUTS.router, strange, 7),
+        (ends(3) + 1, PAYOUTS.router, second, 7),
+    ]
+    found = await one.received([ME])
+    assert found == PaymentsSeen(Millis(ends(3)), (SeenPayment(first, 59 * USDT, first, Millis(ends(1) + 5)),))
+    assert {*tron.asked} == {(ends(1), ends(3))}
+    assert await one.received([ME]) == found
+    assert len(tron.asked) == 2, "nothing was asked again"
+
+
+async def test_a_look_through_years_of_tron_goes_on_where_it_broke_off(tmp_path: Path) -> None:
+    class Tiring(Paid):
+        async def logs(self, *asked: Any) -> list[TronLog]:
+            if len(self.asked) == 4:
+                raise UnavailableError("too many questions")
+            return await super().logs(*asked)
+
+    look = (PAYOUTS, tmp_path / "received", (), Millis(0), Millis(3 * STEP_MS))
+    with pytest.raises(UnavailableError):
+        await received(Tiring(), *look)
+    assert (await received(again := Tiring(), *look)).until == 3 * STEP_MS
+    assert {*again.asked} == {(2 * STEP_MS, 3 * STEP_MS)}
+
+
+async def test_a_month_is_closed_however_many_before_it_were_not(tmp_path: Path) -> None:
+    hall = history()
+    hall.slot = 301 * SLOTS
+    hall.grant()
+    assert (await node_of(hall, tmp_path, hour=4 * 301).closed(300)).month == 300
+
+
+async def test_blocks_stay_until_their_months_are_closed(tmp_path: Path) -> None:
+    hall, store, tron = history(), MemoryStore(), Paid()
+    node_of(hall, tmp_path)
+    hall.participant.finalised = SimpleNamespace(past=SimpleNamespace(height=30), snapshots=SimpleNamespace(point=None))
+    chain = SimpleNamespace(participant=hall.participant, executor=AsyncMock())
+    await store.commit([Put("chain", (key_of(height),), bytes([height])) for height in range(31)])
+    desk = Mock(store=store, config=Config(chain_keep="1 block"))
+    with patch("node.daemon.chain_retention.Earnings", autospec=True):
+        months = Closing(hall, TERMS, CALENDAR, tmp_path, tron)
+        kept = History(desk, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
+    with patch.object(tron, "logs", side_effect=UnavailableError("TRON is away")):
+        await kept.cut()
+    assert store.peek("chain", (key_of(0),)) is not None
+    assert all(asked.args[1] == 0 for asked in chain.executor.ask.await_args_list), "nor does what they executed go"
+    await kept.cut()
+    assert store.peek("chain", (key_of(0),)) is None
+    chain.executor.ask.assert_awaited_with("prune", 6, 6)
+    assert sorted(file.name for file in tmp_path.iterdir()) == ["1.payroll", "2.payroll"]
+
+
+def test_balances_are_those_that_the_token_tells() -> None:
+    hall = history()
+    for number in range(9):  # more entries than are looked through one by one
+        hall.earn(100 + number, OTHER, 1)
+    engine = Engine(hall.evm, LAW)
+    height = int(hall.evm.header(hall.head).block_number)
+    accounts = [OTHER, LATE, Address(b"\x99" * 20)]
+    for block in range(height % 2, height + 1, 2):
+        asked = [calldata("LucidToken", "balanceOfAt", one, block) for one in accounts]
+        told = engine.verbs["calls"](hall.head, PLACES["LucidToken"], asked)
+        assert engine.verbs["balances"](hall.head, block, accounts) == told
+    assert Digest(hall.head) == hall.evm.numbered(height)

@@ -1,0 +1,72 @@
+"""Income and payments are told by a TRON that knows nothing of us: its sandbox, asked as a node asks."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from consensus.ids import Address, Digest, Millis
+from consensus.rewards.revenue import USDT
+from node.exits import UnavailableError
+from node.payouts.income import income
+from node.payouts.payroll import MonthSpan, payment_id
+from node.payouts.received import SeenPayment, received
+from node.sandbox.blocks import FAUCET_ADDRESS
+from node.sandbox.process import RunningSandbox, sandbox
+from node.tron import routers
+from node.tron.routers import Caps, Disbursement
+from node.tron.transactions import ContractCall, Deploy, SignedTransaction, deployed_at, txid
+from node.tron.worker_client import tron
+from tests.node.network_spec.test_network_file import PAYOUTS
+from tests.node.sandbox.stage import PEOPLE, TRX
+from tests.node.sandbox.test_process import _send
+
+pytestmark = pytest.mark.component
+LIMIT = 1_000 * TRX
+TREASURY, SHOP, WORKER = PEOPLE[:3]
+
+
+async def _call(box: RunningSandbox, contract: Address, data: bytes) -> SignedTransaction:
+    return await _send(box, ContractCall(FAUCET_ADDRESS, contract, data), LIMIT)
+
+
+async def test_what_solid_blocks_show_counts_and_nothing_else(tmp_path: Path) -> None:
+    async with sandbox(tmp_path / "tron", lag=2) as box, tron([box.url], None, may_be_plain=True) as asked:
+
+        async def deployed(code: bytes) -> Address:
+            return deployed_at((await _send(box, Deploy(FAUCET_ADDRESS, code), LIMIT)).raw, FAUCET_ADDRESS)
+
+        async def pay(to: Address, usdt: int) -> None:
+            await _call(box, token, routers.call("transfer(address,uint256)", to, usdt * USDT))
+
+        async def later() -> Millis:
+            """The time of a solid block after all that was sent."""
+            await box.warp(60_000)
+            await box.mine(4)
+            return (await asked.newest()).time
+
+        token = await deployed(routers.worthless_usdt(10**12))
+        router = await deployed(routers.router(token, FAUCET_ADDRESS, FAUCET_ADDRESS, Caps(10**12, 10**12)))
+        payouts = replace(PAYOUTS, tron=box.genesis, usdt=token, treasury=TREASURY, router=router)
+        await pay(TREASURY, 7)
+        begins = await later()
+        await pay(TREASURY, 100)
+        await pay(SHOP, 50)
+        await pay(router, 500)
+        back = Disbursement(Digest(bytes(32)), TREASURY, 30 * USDT)
+        await _call(box, router, routers.disburse(back))
+        await pay(TREASURY, 23)
+        ends = await later()
+        await pay(TREASURY, 9)
+        name = payment_id(PAYOUTS.tron, 0, WORKER)  # type: ignore[arg-type]
+        paid = await _call(box, router, routers.disburse(Disbursement(name, WORKER, 58 * USDT)))
+        span = MonthSpan(0, begins, ends)
+        assert await income(asked, payouts, span) == 123 * USDT
+        with pytest.raises(UnavailableError, match="TRON's blocks are solid up to"):
+            await income(asked, payouts, span._replace(ends=Millis(ends + 60_000)))
+
+        file = tmp_path / "received"
+        assert (await received(asked, payouts, file, {name}, begins, ends)).payments == (), "it is not solid yet"
+        (seen,) = (await received(asked, payouts, file, {name}, begins, await later())).payments
+        assert seen == SeenPayment(name, 58 * USDT, txid(paid.raw), seen.at)
+        assert ends < seen.at < (await asked.newest()).time

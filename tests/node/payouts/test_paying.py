@@ -1,0 +1,175 @@
+"""Twenty people are paid over a sandbox of TRON: each once and in full, whatever is killed, refused, late or tried twice."""
+
+import signal
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.ids import Address
+from consensus.records import pack
+from consensus.rewards.revenue import USDT
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.payouts.batch import BatchFile, net
+from node.payouts.disburse import Disbursing
+from node.payouts.setup import Founding, PayoutsWanted
+from node.tron.fees import TRX
+from node.tron.responses import OutcomeState
+from node.tron.routers import Caps
+from node.tron.transactions import Delegate, FreezeTrx, Staked
+from tests.node.payouts.payer import AUTHOR, COMPLIANCE, INCOME, PEOPLE, SIGNERS, Lists, PayingNetwork, paying, sending
+from tests.system.waiting import PATIENCE_S
+
+pytestmark = pytest.mark.component
+SHARE = 100 * USDT  # 40 % of 5,000 USDT among twenty
+
+
+async def paid(stage: PayingNetwork) -> Counter[int]:
+    """How many people have how much."""
+    return Counter([await stage.has(one) for one in PEOPLE])
+
+
+async def test_payments_are_made_once_whatever_happens_to_whoever_sends_them(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        batch = await stage.prepare()
+        assert len(batch.payments) == 20
+        assert {one.gross for one in batch.payments} == {SHARE}
+        each = SHARE - batch.fee
+        assert 0 < batch.fee < 10 * USDT
+
+        await refuses_what_is_not_signed_by_two_signers(stage, tmp_path)
+        await a_killed_sender_goes_on(stage, stage.signed(batch, *SIGNERS[:2]), tmp_path)
+        assert await paid(stage) == {each: 20}
+        await stage.box.mine()
+        with pytest.raises(CheckFailedError, match="all 20 payments of it are made"):
+            await stage.prepare()
+
+        # Another node that knows nothing of it sends the same people another batch: the routers pay no id twice.
+        again = stage.signed(replace(batch, made=batch.made + 1, to_router=0), *SIGNERS[1:])
+        await stage.preparing().check_news(stage.signed(batch))
+        with pytest.raises(CheckFailedError, match="20 of these payments are made already, by another batch"):
+            await stage.preparing().check_news(again)
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other") as other:
+            found = await other.send(again)
+        assert {one.sent.state for one in found} == {OutcomeState.FAILED}
+        assert await paid(stage) == {each: 20}
+
+
+async def refuses_what_is_not_signed_by_two_signers(stage: PayingNetwork, folder: Path) -> None:
+    batch = await stage.prepare()
+    other = replace(batch, month=1)
+    mixed = BatchFile(stage.signed(batch).network, batch, stage.signed(other, *SIGNERS[:2]).approvals)
+    async with sending(stage.tron, stage.store, stage.payouts, folder / "refused") as post:
+        for file, complaint in (
+            (stage.signed(batch, SIGNERS[0]), "1 of the 2 signatures"),
+            (stage.signed(batch, SIGNERS[0], COMPLIANCE, AUTHOR), "1 of the 2 signatures"),
+            (mixed, "something else than this batch"),
+        ):
+            with pytest.raises(CheckFailedError, match=complaint):
+                await post.send(file)
+    assert await paid(stage) == {0: 20}
+
+
+async def a_killed_sender_goes_on(stage: PayingNetwork, file: BatchFile, folder: Path) -> None:
+    """SIGKILL before the first payment, among them, and at the end; the last life finishes what the others began."""
+    (folder / "payouts").write_bytes(pack(stage.payouts))
+    (folder / "batch").write_bytes(pack(file))
+    words = [str(folder), stage.box.url, str(folder / "payouts"), str(folder / "batch")]
+    command = [sys.executable, "-P", "-m", "tests.node.payouts.payer", *words]
+    moments: list[Callable[[int], bool]] = [
+        lambda _: (folder / "store").exists(),
+        lambda done: done >= 1,
+        lambda done: done >= 10,
+    ]
+    for is_time in moments:
+        process = await trio.lowlevel.open_process(command)
+        with trio.fail_after(PATIENCE_S):
+            while not is_time(20 - (await paid(stage))[0]):
+                await trio.sleep(0)
+        process.send_signal(signal.SIGKILL)
+        await process.wait()
+    done = await trio.run_process(command, capture_stdout=True, stderr=subprocess.STDOUT)
+    assert done.stdout.split()[-1] == b"21", "the router's money, and twenty payments"
+
+
+async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        with pytest.raises(UnavailableError, match="and these payments take 79"):
+            await stage.prepare(Lists(4 * INCOME))
+        await the_routers_limits_are_kept_to(stage)
+        batch = await stage.prepare()
+        with pytest.raises(UnavailableError, match="only the router's pauser"):
+            await stage.pause(SIGNERS[0], pause=True)
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post:
+            # Too little energy is allowed for the first batch: each payment fails, and costs nobody anything but its fee.
+            poor = stage.signed(replace(batch, fee_limit=batch.fee_limit // 20, to_router=0), *SIGNERS[:2])
+            found = await post.send(poor)
+            assert {one.sent.state for one in found} == {OutcomeState.FAILED}
+            assert await paid(stage) == {0: 20}
+            assert len(await stage.pause(AUTHOR, pause=True)) == 2
+            found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
+            assert {one.sent.state for one in found[1:]} == {OutcomeState.FAILED}
+            assert "is paused" in str(await stage.preparing().why(found[1].order))
+            assert len(await stage.pause(AUTHOR, pause=False)) == 2
+            assert await stage.pause(AUTHOR, pause=False) == []
+            found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
+            assert {one.sent.state for one in found} == {OutcomeState.SOLID}
+            assert await paid(stage) == {net(batch, batch.payments[0]): 20}
+
+
+async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
+    """10,000 USDT at once and in a day, of which five people are due 2,000 each, less fees."""
+    await stage.faucet.pays(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
+    batch, later, too_large = await stage.preparing(Lists(20 * INCOME)).prepare(0, 300_000, {})
+    assert ([one.account for one in batch.payments], later, too_large) == (PEOPLE[:5], 15, ())
+    with pytest.raises(UnavailableError, match=r"above 10,000\.00 USDT, the most that a router pays at once"):
+        await stage.prepare(Lists(20 * INCOME, PEOPLE[:1]))
+
+
+async def who_waits_goes_away(post: Disbursing, file: BatchFile) -> None:
+    """As by Ctrl-C, before the router has its money; the node goes on."""
+    with trio.CancelScope() as waits:
+
+        async def tell(_done: int, _of: int) -> None:
+            waits.cancel()
+
+        await post.send(file, tell)
+    assert waits.cancelled_caught
+
+
+async def test_what_expires_unsent_is_paid_by_the_next_batch(tmp_path: Path) -> None:
+    async with paying(tmp_path / "tron") as stage:
+        batch = await stage.prepare()
+        await stage.box.warp(60_000)
+        late = replace(batch, expires=batch.made + 1)
+        async with sending(stage.tron, stage.store, stage.payouts, tmp_path) as post, trio.open_nursery() as nursery:
+            with pytest.raises(UnavailableError, match="nobody was paid: prepare another batch"):
+                await post.send(stage.signed(late, *SIGNERS[:2]))
+            nursery.start_soon(post.run)
+            await who_waits_goes_away(post, stage.signed(await stage.prepare(), *SIGNERS[:2]))
+            with trio.fail_after(PATIENCE_S):
+                while (await paid(stage))[0]:
+                    await trio.sleep(0.1)
+            nursery.cancel_scope.cancel()
+
+
+async def test_energy_that_is_lent_to_the_treasury_stands_for_the_trx_that_it_lacks(tmp_path: Path) -> None:
+    many = Lists(2 * INCOME, [Address(number.to_bytes(20, "big")) for number in range(1_000, 1_300)])
+    async with paying(tmp_path / "tron") as stage:
+        with pytest.raises(UnavailableError, match="or lend it energy"):
+            await stage.prepare(many)
+        lender, stake = stage.faucet.address, 10_000_000 * TRX
+        await stage.faucet.does(FreezeTrx(lender, stake, Staked.ENERGY))
+        await stage.faucet.does(Delegate(lender, Staked.ENERGY, stake, stage.payouts.treasury))
+        assert len((await stage.prepare(many)).payments) == 300
+
+
+async def test_a_signer_who_is_named_twice_is_refused_before_tron_is_asked_anything() -> None:
+    wanted = PayoutsWanted(PEOPLE[0], (PEOPLE[1], PEOPLE[2], PEOPLE[1]), PEOPLE[3], Caps(1, 1), 0)
+    with pytest.raises(UsageError, match="each another one"):
+        await Founding(None, None, bytes(32), AUTHOR, None).found(bytes(32), wanted)

@@ -1,0 +1,42 @@
+"""`payout` and `status` where payments wait for signatures."""
+
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from consensus.ids import Millis
+from consensus.records import pack
+from node.config import Home
+from node.payouts.batch import BatchFile
+from tests.node.payouts.test_batch import BATCH, NETWORK, SIGNERS, approved
+from tests.node.test_cli import Typed, home, passphrase, typed
+
+__all__ = ["home", "passphrase", "typed"]
+pytestmark = pytest.mark.component
+
+
+def test_status_names_the_months_whose_newest_payments_lack_signatures(home: Path, typed: Typed) -> None:
+    assert typed("status")[1]["payouts_unsigned"] == []
+    for command in ("sign", "send", "attest"):
+        code, _, said = typed("payout", command, *(["--approved", "none"] if command == "attest" else []))
+        assert code == 2
+        assert "no payments wait here" in said
+    now = Millis(time.time_ns() // 1_000_000)
+    once, twice = ([approved(BATCH, key) for key in SIGNERS[:count]] for count in (1, 2))
+    for name, month, made, lasts, approvals in (
+        ("old", 3, now - 9, 1_000_000, ()),
+        ("signed", 3, now, 1_000_000, twice),
+        ("waits", 4, now, 1_000_000, once),
+        ("unseen", 6, now, 1_000_000, ()),
+        ("over", 5, now - 9, 1, ()),
+    ):
+        batch = replace(BATCH, month=month, made=Millis(made), expires=Millis(made + lasts))
+        if name == "unseen":  # a node worker's alone, of whom the compliance key has said nothing
+            batch = replace(batch, payments=batch.payments[1:2])
+        place = Home(home).inbox / f"{name}.batch"
+        place.parent.mkdir(parents=True, exist_ok=True)
+        place.write_bytes(pack(BatchFile(NETWORK, batch, tuple(sorted(approvals, key=lambda one: one.signer)))))
+    found = typed("status")[1]
+    assert (found["payouts_unsigned"], found["payouts_unattested"]) == ([4], [6])

@@ -1,0 +1,145 @@
+"""A payroll has one spelling, which follows from chain, income and the MONTH before, and two of them part where they first differ."""
+
+from dataclasses import replace
+from random import Random
+
+import cbor2
+import pytest
+from blake3 import blake3
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest, Millis, Network
+from consensus.merkle import included, leaf, prove
+from consensus.records import pack, unpack
+from consensus.rewards.revenue import PAYABLE_MIN, USDT
+from node.payouts.payroll import (
+    Entitlement,
+    MonthSpan,
+    Payroll,
+    Snapshot,
+    closed,
+    first_difference,
+    name_of,
+    read_payroll,
+    root_of,
+    sharing,
+)
+from node.payouts.received import PaymentsSeen
+from tests.vectors.payroll import GONE, LUCID, NETWORK, POOR, RECEIVED, RICH, months
+from tests.vectors.stored import vector
+
+SPAN = MonthSpan(0, Millis(0), Millis(1))
+
+
+def test_the_shares_of_two_months_by_hand() -> None:
+    first, later = months()
+    assert [(one.account, one.due, one.is_worker) for one in first.rows()] == [
+        (POOR, 8 * USDT, True),
+        (GONE, 4 * USDT, False),
+        (RICH, 388 * USDT, False),
+    ]
+    assert first.entitlements() == [Entitlement(RICH, 388 * USDT, False)]
+    assert later.entitlements() == [Entitlement(POOR, 11_200_000, False), Entitlement(RICH, 156_800_000, True)]
+    assert later.close().books.rolled == {GONE: 4 * USDT}
+    assert (later.vault, later.dust) == (560 * USDT, 1)
+
+
+def test_the_vectors_are_read_and_made_for_ever_and_taken_apart_by_hand() -> None:
+    stored = [bytes.fromhex(one) for one in vector("payroll_v1")["payrolls"]]
+    assert [read_payroll(one) for one in stored] == months()
+    assert [pack(one) for one in months()] == stored
+    kept = bytes.fromhex(vector("payroll_v1")["received"])
+    assert (unpack(PaymentsSeen, kept), pack(RECEIVED)) == (RECEIVED, kept)
+    assert cbor2.loads(kept)["payments"] == [
+        {"v": 1, "id": b"\3" * 32, "amount": 387 * USDT, "txid": b"\4" * 32, "at": 8_000}
+    ]
+    first, later = map(cbor2.loads, stored)
+    assert later["before"] == blake3(stored[0]).digest()
+    assert first["holdings"][:45] == POOR + (20 * LUCID).to_bytes(16, "big") + (8 * USDT).to_bytes(8, "big") + b"\x01"
+    one, other = (
+        blake3(b"\0" + who + due.to_bytes(8, "big") + worker).digest()
+        for who, due, worker in ((POOR, 11_200_000, b"\0"), (RICH, 156_800_000, b"\1"))
+    )
+    assert later["root"] == blake3(b"\2" + (2).to_bytes(8, "big") + blake3(b"\1" + one + other).digest()).digest()
+
+
+def drawn(seed: int, before: Payroll | None) -> tuple[Snapshot, int, Payroll | None]:
+    lots = Random(seed)
+    accounts = [Address(lots.randbytes(20)) for _ in range(lots.randrange(60))]
+    balances = {one: lots.choice((0, lots.randrange(10**6), lots.randrange(10**24))) for one in accounts}
+    workers = lots.sample(accounts, len(accounts) // 2)
+    return Snapshot(seed, Digest(lots.randbytes(32)), balances, workers), lots.randrange(10**12), before
+
+
+def test_whatever_the_months_the_money_adds_up_and_their_order_of_arrival_changes_no_byte() -> None:
+    before = None
+    for seed in range(40):
+        found, income, before = drawn(seed, before)
+        made = closed(NETWORK, SPAN, found, income, before)
+        again = found._replace(balances=dict(reversed(found.balances.items())), workers=sorted(found.workers))
+        assert pack(closed(NETWORK, SPAN, again, income, before)) == pack(made)
+        assert read_payroll(pack(made)) == made
+        rolled = 0 if before is None else sum(before.close().books.rolled.values())
+        assert sum(one.due for one in made.rows()) + made.dust == made.distributable + rolled
+        assert all(one.gross >= PAYABLE_MIN for one in made.entitlements())
+        leaves = [
+            leaf(one.account + one.gross.to_bytes(8, "big") + bytes([one.is_worker])) for one in made.entitlements()
+        ]
+        assert all(included(made.root, len(leaves), at, one, prove(leaves, at)) for at, one in enumerate(leaves))
+        before = made
+
+
+def test_dust_sent_to_very_many_keeps_nobody_else_from_his_share() -> None:
+    balances = {Address(bytes([at]) * 20): amount for at, amount in enumerate((1, 7, 1, 900, 7, 1))}
+    assert [one[0] for one in sharing(balances, 3)] == [3, 1, 4]
+    assert sharing(balances, 6) == balances
+
+
+def test_no_other_bytes_are_a_payroll() -> None:
+    payroll, lots = months()[1], Random(22)
+    data, refused = pack(payroll), 0
+    for _ in range(2_000):
+        wrong = bytearray(data)
+        at = lots.randrange(len(wrong))
+        wrong[at : at + lots.randrange(3)] = lots.randbytes(lots.randrange(3))
+        try:
+            assert pack(read_payroll(bytes(wrong))) == wrong
+        except MalformedError:
+            refused += 1
+    assert refused > 500
+    rows = [payroll.holdings[at : at + 45] for at in range(0, len(payroll.holdings), 45)]
+    for holdings in (
+        rows[::-1],
+        [*rows, rows[-1]],
+        [*rows, bytes([9] * 20 + [0] * 25)],
+        [rows[0][:-1] + b"\2", *rows[1:]],
+        rows[1:],
+    ):
+        with pytest.raises(MalformedError, match="a payroll"):
+            read_payroll(pack(replace(payroll, holdings=b"".join(holdings))))
+    with pytest.raises(MalformedError, match="ends within"):
+        read_payroll(pack(replace(payroll, holdings=payroll.holdings[:-1])))
+
+
+def test_the_first_difference_is_named_in_the_units_of_people() -> None:
+    first, later = months()
+    assert first_difference(later, later) is None
+    assert first_difference(later, replace(later, income=1)) == (
+        "the income is 400.000000 USDT by this node, and 0.000001 USDT in the list"
+    )
+    other = replace(later, before=name_of(later))
+    assert first_difference(later, other) == (
+        f"the payroll of the MONTH before is {name_of(first).hex()} by this node, and {name_of(later).hex()} in the list"
+    )
+    less = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH, POOR})
+    changed = closed(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)
+    assert first_difference(later, changed) == f"0x{POOR.hex()} is a worker: no by this node, and yes in the list"
+    assert first_difference(later, replace(later, network=Network(bytes(32)))).startswith("the network is 0a0a")  # type: ignore[union-attr]
+    gone = [one for one in later.rows() if one.account != GONE]
+    bare = replace(
+        later, holdings=b"".join([later.holdings[:45], later.holdings[90:]]), root=root_of(later.entitlements())
+    )
+    assert bare.rows() == gone
+    assert first_difference(later, bare) == (
+        f"0x{GONE.hex()} is due: 4.000000 USDT by this node, and 0.000000 USDT in the list"
+    )

@@ -1,0 +1,155 @@
+"""A MONTH is shown, written for others and checked by them; whoever reads the table or the file sees the same amounts."""
+
+import argparse
+import csv
+import json
+import os
+from dataclasses import replace
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.ids import Millis
+from consensus.records import pack
+from consensus.rewards.revenue import USDT
+from node.accounts.rewards_api import Earnings
+from node.cli import parser
+from node.commands import earnings, payroll
+from node.config import Home
+from node.console import Console
+from node.control.server import Request
+from node.exits import CommandError, UnavailableError, UsageError
+from node.payouts.month_close import Closing
+from node.payouts.payroll import payment_id, read_payroll
+from node.payouts.payroll_api import Payrolls
+from node.store.memory import MemoryStore
+from node.tron.addresses import written
+from tests.node.payouts.test_month_close import (
+    BOUGHT,
+    CALENDAR,
+    LATE,
+    ME,
+    OTHER,
+    PAYOUTS,
+    TRON,
+    Paid,
+    ends,
+    history,
+    node_of,
+)
+from tests.node.payouts.test_month_close import TERMS as PAYING
+from tests.vectors.payroll import months
+
+pytestmark = pytest.mark.component
+
+
+class Shell:
+    """The commands of one home, whose daemon answers without a socket."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        calls: dict[str, Any] = {}
+        control: Any = argparse.Namespace(add=calls.__setitem__)
+        hall, self.tron = history(), Paid(*TRON.paid)
+        node_of(hall, folder)
+        closing = Closing(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
+        Payrolls(closing, [ME, BOUGHT]).offer(control)
+        Earnings(hall, [ME, BOUGHT], lambda: Millis(ends(3)), MemoryStore()).offer(control)  # type: ignore[arg-type]
+        monkeypatch.setattr(Home, "check", lambda _: None)
+        self.home, self.told = Home(folder), list[str]()
+
+        async def hear(facts: Any) -> None:
+            self.told.append(facts["doing"])
+
+        def ask(_home: Path, call: str, args: Any = None, *, progress: Any = None, fd: int | None = None) -> Any:
+            del progress
+            request = Request(args or {}, None if fd is None else os.dup(fd), hear)
+            return json.loads(json.dumps(trio.run(calls[call], request), default=bytes.hex))
+
+        monkeypatch.setattr(payroll, "ask", ask)
+        monkeypatch.setattr(earnings, "ask", ask)
+        monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
+
+    def run(self, *words: str, as_json: bool = False) -> tuple[int, str]:
+        args, out = parser().parse_args(words), StringIO()
+        module, _, name = args.target.partition(":")
+        function = getattr({"payroll": payroll, "earnings": earnings}[module], name)
+        return function(args, self.home, Console(out=out, as_json=as_json)), out.getvalue()
+
+
+def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shell = Shell(tmp_path, monkeypatch)
+    sheet, file = tmp_path / "month.csv", tmp_path / "one.payroll"
+    code, said = shell.run("payroll", "show", "1", "--csv", str(sheet))
+    assert code == 0
+    lines = [line.split() for line in said.splitlines()]
+    assert ["income", "1,500.000000", "paid", "into", "the", "treasury,", "in", "USDT"] in lines
+    assert [line for line in lines if line[0].startswith("T")] == [
+        [written(LATE), "20.00", "300.000000", "due,", "its", "node", "works"],
+        [written(OTHER), "15.00", "225.000000", "due,", "its", "node", "works"],
+        [written(ME), "4.00", "60.000000", "due"],
+        [written(BOUGHT), "1.00", "15.000000", "due"],
+    ]
+    rows = list(csv.DictReader(StringIO(sheet.read_text())))
+    assert [row["usdt_due"] for row in rows if row["account"] == f"0x{ME.hex()}"] == ["60.000000"]
+    assert rows[0].keys() == {*payroll.COLUMNS}
+    code, said = shell.run("payroll", "show", as_json=True)
+    facts = json.loads(said)
+    assert (facts["month"], facts["last"], facts["rolled"], facts["income"]) == (2, 2, 2, 100 * USDT)
+    assert shell.run("payroll", "export", "1", "--out", str(file))[0] == 0
+    code, said = shell.run("payroll", "check", str(file))
+    assert (code, said.partition(":")[0]) == (0, "Yes")
+    listed = read_payroll(file.read_bytes())
+    (tmp_path / "wrong").write_bytes(pack(replace(listed, income=listed.income + 1)))
+    assert shell.run("payroll", "check", str(tmp_path / "wrong")) == (
+        1,
+        "No: the income is 1500.000000 USDT by this node, and 1500.000001 USDT in the list.\n",
+    )
+    with pytest.raises(UsageError, match="exists already"):
+        shell.run("payroll", "export", "1", "--out", str(file))
+
+
+def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    shell, file = Shell(tmp_path, monkeypatch), tmp_path / "other.payroll"
+    for data, sentence in (
+        (b"", "is empty"),
+        (b"month,account\r\n", "is no payroll"),
+        (pack(months()[0]), "the payroll of another network"),
+    ):
+        file.write_bytes(data)
+        with pytest.raises(CommandError, match=sentence):
+            shell.run("payroll", "check", str(file))
+    for wrong, kind in (("0", UsageError), ("3", UnavailableError)):
+        with pytest.raises(kind, match=f"MONTH {wrong}"):
+            shell.run("payroll", "show", wrong)
+    for wrong in ("one", "-1", "1.5"):
+        with pytest.raises(UsageError):
+            shell.run("payroll", "show", wrong)
+
+
+def test_earnings_show_what_is_due_what_tron_showed_and_what_rolls_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shell, sheet = Shell(tmp_path, monkeypatch), tmp_path / "earnings.csv"
+    name = payment_id(PAYING.network, 1, ME)
+    shell.tron.payments = [(ends(1) + 5, PAYOUTS.router, name, 58 * USDT)]
+    code, said = shell.run("earnings", "--csv", str(sheet))
+    assert code == 0
+    table = said[said.index("MONTH") :].splitlines()[1:5]
+    assert [line.split(maxsplit=4) for line in table] == [
+        ["1", "2027-01-15", "60.000000", "2.000000", f"58.000000  2027-01-15 in {name.hex()}"],
+        ["1", "2027-01-15", "15.000000", "TRON", "shows no payment yet"],
+        ["2", "2027-01-15", "2.666666", "rolls", "on: less than 10 USDT are due"],
+        ["2", "2027-01-15", "0.666666", "rolls", "on: less than 10 USDT are due"],
+    ]
+    rows = list(csv.DictReader(StringIO(sheet.read_text())))
+    assert [row["lucid"] for row in rows if not row["payroll"]] == ["5"]
+    assert [(row["payroll"], row["usdt_due"], row["usdt_paid"], row["rolls_on"]) for row in rows if row["payroll"]] == [
+        ("1", "60.000000", "58.000000", "no"),
+        ("1", "15.000000", "", "no"),
+        ("2", "2.666666", "", "yes"),
+        ("2", "0.666666", "", "yes"),
+    ]
+    assert [row["time"] for row in rows if row["usdt_paid"]] == ["2027-01-15T08:02:00Z"]

@@ -1,0 +1,169 @@
+"""Signers' nodes pass a batch on until all have each other's signatures: real swarms over loopback, and files of real homes."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.ids import Address, Millis, Network, NodeId
+from node.exits import CheckFailedError
+from node.log import EventLog
+from node.payouts.batch import BatchFile, attested, merged
+from node.payouts.inbox import BATCHES_MAX, BatchInbox, waiting
+from node.payouts.signature_exchange import NO, PROTOCOL, STRANGER, YES, Passing, _proof
+from node.secp256k1 import address_of, sign_digest
+from tests.node.net.swarms import Node, SocketRig, until
+from tests.node.payouts.test_batch import BATCH, NETWORK, PAYOUTS, SIGNERS, approved, word
+
+pytestmark = pytest.mark.component
+
+STRANGERS_KEY = b"\x33" * 32
+FILE = BatchFile(NETWORK, BATCH, ())
+
+
+class Home:
+    """A node with its inbox; `now` is before the batch expires."""
+
+    def __init__(self, place: Path, node: Node, secret: bytes, registry: list[tuple[NodeId, Address]]) -> None:
+        self.place, self.node, self.now = place, node, Millis(BATCH.expires - 1)
+
+        async def signers() -> tuple[Address, ...]:
+            return PAYOUTS.signers
+
+        self.inbox = BatchInbox(place, NETWORK, PAYOUTS, signers, lambda: self.now)
+        self.partners: list[NodeId] = []
+        registry.append((node.id, address_of(secret)))
+        self.passing = Passing(
+            node.id,
+            {address_of(secret): secret},
+            NETWORK,
+            node.swarm,
+            self.inbox,
+            lambda: registry,
+            signers,
+            self.partners,
+            EventLog(),
+        )
+
+    async def give(self, file: BatchFile) -> dict[NodeId, str | None]:
+        kept = await self.inbox.take(file)
+        return dict(await self.passing._spread(kept))
+
+    def has(self) -> list[BatchFile]:
+        return [one.file for one in waiting(self.place)]
+
+
+class Stage:
+    def __init__(self, folder: Path, rig: SocketRig) -> None:
+        self.folder, self.rig = folder, rig
+        self.registry: list[tuple[NodeId, Address]] = []
+
+    async def home(self, number: int, secret: bytes) -> Home:
+        node = await self.rig.node(number, start=False)
+        made = Home(self.folder / str(number), node, secret, self.registry)
+        await self.rig.start(node)
+        return made
+
+
+def signed_by(*keys: bytes) -> BatchFile:
+    return merged([FILE, *(BatchFile(NETWORK, BATCH, (approved(BATCH, key),)) for key in keys)])
+
+
+async def test_two_signatures_made_at_different_places_come_together_everywhere(tmp_path: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        stage = Stage(tmp_path, SocketRig(nursery))
+        one, two, three = [await stage.home(number, key) for number, key in enumerate(SIGNERS, 1)]
+        assert await one.give(FILE) == {two.node.id: None, three.node.id: None}
+        assert [home.has() for home in (one, two, three)] == [[FILE]] * 3
+        for home in (one, two, three):
+            nursery.start_soon(home.passing.run)
+        for home, key in ((two, SIGNERS[1]), (three, SIGNERS[2])):  # at the same time, each without the other's
+            await home.inbox.take(signed_by(key))
+        await two.passing._spread(waiting(two.place)[0])
+        await three.passing._spread(waiting(three.place)[0])
+        whole = signed_by(*SIGNERS[1:])
+        await until(lambda: all(home.has() == [whole] for home in (one, two, three)), "the same file in all homes")
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_stranger_is_refused_before_he_can_send_anything(tmp_path: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        stage = Stage(tmp_path, SocketRig(nursery))
+        signer, stranger = await stage.home(1, SIGNERS[0]), await stage.home(2, STRANGERS_KEY)
+        stage.registry[1] = (stranger.node.id, PAYOUTS.signers[1])  # anybody can register any account
+        assert await stranger.give(FILE) == {signer.node.id: STRANGER}
+        stream = await stranger.node.swarm.open_stream(signer.node.id, PROTOCOL)
+        await stream.write(b"\0" * 65 + b"x" * 100_000)  # whatever he proves and says
+        assert (await stream.read(1000)).startswith(b"\0only nodes")
+        assert signer.has() == []
+        signer.partners.append(stranger.node.id)  # a preparer whom the signer knows
+        assert await stranger.give(FILE) == {signer.node.id: None}
+        assert signer.has() == [FILE]
+        nursery.cancel_scope.cancel()
+
+
+async def test_who_was_away_gets_it_later_and_what_is_no_batch_is_not_kept(tmp_path: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        stage = Stage(tmp_path, SocketRig(nursery))
+        one, two = await stage.home(1, SIGNERS[0]), await stage.home(2, SIGNERS[1])
+        address = stage.rig.known.pop(two.node.id)
+        (problem,) = (await one.give(FILE)).values()
+        assert problem.startswith("it cannot be reached now, and is tried again")
+        stage.rig.known[two.node.id] = address
+        nursery.start_soon(one.passing.run)
+        await until(two.has, "the batch at a node that was away")
+        stream = await one.node.swarm.open_stream(two.node.id, PROTOCOL)
+        await stream.write(sign_digest(SIGNERS[0], _proof(NETWORK, one.node.id, two.node.id)))
+        assert await stream.read(1) == YES
+        await stream.write(b"no batch")
+        await stream.close_writing()
+        assert await stream.read(1) == NO
+        assert two.has() == [FILE]
+        nursery.cancel_scope.cancel()
+
+
+async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_still_be_sent(tmp_path: Path) -> None:
+    now = Millis(0)
+
+    async def signers() -> tuple[Address, ...]:
+        return PAYOUTS.signers
+
+    inbox = BatchInbox(tmp_path, NETWORK, PAYOUTS, signers, lambda: now)
+    good = approved(BATCH, SIGNERS[0])
+    for wrong, why in (
+        (replace(good, signer=PAYOUTS.signers[1]), "has signed something else"),
+        (replace(good, signatures=good.signatures[1:]), "of another batch"),
+        (approved(BATCH, STRANGERS_KEY), "none of the signers"),
+    ):
+        with pytest.raises(CheckFailedError, match=why):
+            await inbox.take(BatchFile(NETWORK, BATCH, (good, wrong)))
+    with pytest.raises(CheckFailedError, match="another network"):
+        await inbox.take(replace(FILE, network=Network(bytes(32))))
+    for strange in (replace(BATCH, made=Millis(3_600_001)), replace(BATCH, expires=Millis(BATCH.made + 86_400_001))):
+        with pytest.raises(CheckFailedError, match="of the future, or is to last for over a day"):
+            await inbox.take(replace(FILE, batch=strange))
+    assert waiting(tmp_path) == []
+    assert (await inbox.take(signed_by(SIGNERS[0]))).is_news
+    assert not (await inbox.take(FILE)).is_news  # what it has is not taken away again
+    assert [one.file for one in await inbox.batches()] == [signed_by(SIGNERS[0])]
+    for number in range(1, BATCHES_MAX):
+        await inbox.take(BatchFile(NETWORK, replace(BATCH, made=Millis(number)), ()))
+    with pytest.raises(CheckFailedError, match="16 batches wait here already"):
+        await inbox.take(BatchFile(NETWORK, replace(BATCH, made=Millis(99)), ()))
+    now = BATCH.expires
+    with pytest.raises(CheckFailedError, match="has expired"):
+        await inbox.take(FILE)
+    assert await inbox.batches() == waiting(tmp_path) == []
+
+
+async def test_what_is_signed_next_is_the_newest_batch_with_the_most_attestations(tmp_path: Path) -> None:
+    async def signers() -> tuple[Address, ...]:
+        return PAYOUTS.signers
+
+    inbox = BatchInbox(tmp_path, NETWORK, PAYOUTS, signers, lambda: Millis(0))
+    whole = attested(BATCH, {one.account: word(BATCH, one) for one in BATCH.payments if one.is_worker})
+    for batch in (replace(BATCH, made=Millis(5)), whole, BATCH):
+        await inbox.take(BatchFile(NETWORK, batch, ()))
+    (tmp_path / "9-x.batch").write_bytes(b"damaged")
+    assert waiting(tmp_path)[0].file.batch == whole

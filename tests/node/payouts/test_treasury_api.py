@@ -1,0 +1,138 @@
+"""The treasury follows the vote: two of its signers sign the change as a file, and TRON takes it."""
+
+import json
+from collections.abc import AsyncIterator
+from io import StringIO
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import NamedTuple
+
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.ids import Address, Digest
+from node.cli import main
+from node.commands.wallet_multisig import _opened
+from node.config import Home
+from node.control.server import Control
+from node.exits import UsageError
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.treasury import ruled_by
+from node.payouts.treasury_api import TreasuryCalls
+from node.sandbox.blocks import FAUCET, FAUCET_ADDRESS
+from node.sandbox.process import sandbox
+from node.secp256k1 import address_of, sign_digest
+from node.store.memory import MemoryStore
+from node.tron.addresses import written
+from node.tron.outbox import TronOutbox
+from node.tron.transactions import Operation, SignedTransaction, TrxTransfer, draft, txid
+from node.tron.worker_client import Tron, tron
+from node.wallet.vault import Secrets, close
+
+FIRST = b"\5" * 32
+TREASURY = address_of(FIRST)
+TRX = 1_000_000
+OTHER = Address(bytes(20))
+PAYOUTS = Payouts(Digest(bytes(32)), OTHER, TREASURY, OTHER, OTHER, OTHER, (), 0)
+
+
+class Desk(NamedTuple):
+    """A daemon's answers at one home, and the TRON behind them."""
+
+    home: Home
+    tron: Tron
+    outbox: TronOutbox
+    voted: list[Address]
+
+    async def done(self, operation: Operation, secret: bytes) -> None:
+        newest = await self.tron.newest()
+        raw = draft(operation, newest.ref, newest.time, newest.time + 600_000)
+        await self.outbox.put({(raw,): SignedTransaction(raw, (sign_digest(secret, txid(raw)),))})
+        (row,) = await self.outbox.over([(raw,)])
+        assert row.state.name == "SOLID", row.reason
+
+
+def owner(folder: Path) -> tuple[Home, Secrets]:
+    home, secrets = Home(folder), Secrets.generate()
+    home.create()
+    home.vault.write_bytes(close(secrets, None))
+    return home, secrets
+
+
+@pytest.fixture
+async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
+    home, _ = owner(tmp_path / "daemon")
+    voted: list[Address] = []
+
+    async def signers() -> list[Address]:
+        return voted
+
+    async with (
+        sandbox(tmp_path / "tron", block_ms=50, lag=1) as box,
+        tron([box.url], None, may_be_plain=True) as asked,
+    ):
+        log = EventLog(level="error", out=StringIO())
+        made = Desk(home, asked, TronOutbox(MemoryStore(), asked, log, look_s=0.05), voted)
+        control = Control(home.path, log)
+        TreasuryCalls(PAYOUTS, asked, made.outbox, signers).offer(control)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(made.outbox.run)
+            await nursery.start(control.serve)
+            await made.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 130 * TRX), box.faucet)
+            yield made
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.component
+async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
+    desk: Desk, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async def run(home: Home, *words: str) -> tuple[int, dict]:
+        code = await trio.to_thread.run_sync(main, ["wallet", *words, "--home", str(home.path), "--json"])
+        return code, json.loads(capfd.readouterr().out)
+
+    people = [owner(tmp_path / str(number)) for number in range(4)]
+    accounts = [secrets.address for _, secrets in people]
+    await desk.done(ruled_by(TREASURY, accounts[:3]), FIRST)
+    desk.voted[:] = accounts[:3]
+    code, said = await run(desk.home, "signers")
+    assert (code, said["raw"]) == (0, None)
+
+    desk.voted[:] = accounts[1:]
+    file = tmp_path / "change.json"
+    code, said = await run(desk.home, "signers", "--out", str(file))
+    assert (code, "send it the rest" in said["error"]) == (3, True)  # the first signers have cost 100 TRX
+    await desk.done(TrxTransfer(FAUCET_ADDRESS, TREASURY, 100 * TRX), FAUCET)
+    code, said = await run(desk.home, "signers", "--out", str(file))
+    assert (code, said["voted"]) == (1, [one.hex() for one in accounts[1:]])
+
+    assert (await run(people[1][0], "sign", str(file)))[0] == 2  # nobody is there to read it
+    code, said = await run(people[1][0], "sign", str(file), "--yes")
+    assert (code, said["signer"], said["signatures"]) == (0, accounts[1].hex(), 1)
+    assert (await run(people[1][0], "sign", str(file), "--yes"))[0] == 1
+    code, said = await run(desk.home, "send", str(file))
+    assert (code, f"more signatures, of {written(accounts[0])} or {written(accounts[2])}" in said["error"]) == (3, True)
+    assert (await run(people[0][0], "sign", str(file), "--yes"))[0] == 0
+    code, said = await run(desk.home, "send", str(file))
+    assert (code, said["fee"] > 100 * TRX) == (0, True)
+    assert (await run(desk.home, "signers"))[0] == 0
+    assert (await desk.tron.account(TREASURY)).owner_permission.keys == tuple((one, 1) for one in accounts[1:])
+    assert (await run(desk.home, "send", str(file)))[1] == said  # once more is the same one
+
+
+JSON = st.recursive(st.none() | st.text() | st.binary().map(bytes.hex), st.lists)
+FIELDS = st.dictionaries(st.sampled_from(["raw_data_hex", "signature"]), JSON).map(
+    lambda said: json.dumps(said).encode()
+)
+
+
+@given(st.binary(min_size=1, max_size=300) | FIELDS)
+def test_a_file_that_holds_no_transaction_is_refused(data: bytes) -> None:
+    with NamedTemporaryFile() as file:
+        file.write(data)
+        file.flush()
+        with pytest.raises(UsageError, match="do not sign it"):
+            _opened(file.name)

@@ -1,0 +1,242 @@
+"""This node's account on TRON, on a sandbox: what it is told to cost is what it costs, and nothing is sent twice."""
+
+import json
+import re
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from importlib import import_module
+from io import StringIO
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+import trio
+
+from consensus.ids import Address, Digest
+from node.cli import parser
+from node.config import Home
+from node.console import Console
+from node.control.server import Control, Request
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.log import EventLog
+from node.network_spec.payout_config import Payouts
+from node.payouts.tron_account_api import TronPurse
+from node.sandbox.process import RunningSandbox, sandbox
+from node.secp256k1 import address_of, sign_digest
+from node.store.memory import MemoryStore
+from node.tron import routers
+from node.tron.addresses import written
+from node.tron.outbox import TronOutbox
+from node.tron.responses import OutcomeState
+from node.tron.transactions import (
+    ContractCall,
+    Deploy,
+    Operation,
+    SignedTransaction,
+    TrxTransfer,
+    deployed_at,
+    draft,
+    txid,
+)
+from node.tron.worker_client import Tron, asked_at
+from tests.system.waiting import PATIENCE_S
+
+pytestmark = pytest.mark.component
+SECRET = b"\x21" * 32
+ME, PAYEE, OTHER = address_of(SECRET), address_of(b"\x22" * 32), address_of(b"\x23" * 32)
+TRX, USDT, DAY = 1_000_000, 1_000_000, 86_400_000
+
+
+class Bank(NamedTuple):
+    """A sandbox with a token, and the account under test."""
+
+    box: RunningSandbox
+    tron: Tron
+    outbox: TronOutbox
+    payouts: Payouts
+    purse: TronPurse
+
+    async def done(self, operation: Operation) -> bytes:
+        """Have the faucet do something."""
+        newest = await self.tron.newest()
+        raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, 10_000 * TRX)
+        await self.tron.send(SignedTransaction(raw, (sign_digest(self.box.faucet, txid(raw)),)))
+        with trio.fail_after(PATIENCE_S):
+            while (seen := await self.tron.outcome(txid(raw), newest.time + 600_000)).state is OutcomeState.WAITING:
+                await trio.sleep(0.02)
+        assert seen.state is OutcomeState.SOLID, seen
+        return raw
+
+    async def usdt(self, account: Address) -> int:
+        asked = routers.call("balanceOf(address)", account)
+        return int.from_bytes((await self.tron.view(self.payouts.usdt, asked, account)).output)
+
+    async def order(self, does: str, **args: Any) -> Mapping[str, Any]:
+        with trio.fail_after(PATIENCE_S):
+            return await self.purse._order(Request({"do": does, **args}, None, deaf))
+
+    async def paid(self, does: str, **args: Any) -> Mapping[str, Any]:
+        """Looked at, agreed to and done: it costs what was told."""
+        told = await self.order(does, look=True, **args)
+        before = (await self.tron.account(ME)).sun
+        made = await self.order(does, name=f"{does} {args}", most=told["sun"], **args)
+        assert made["sun"] == told["sun"]
+        moved = {"stake": -made["amount"], "claim": made["amount"]}.get(does, 0)
+        assert (await self.tron.account(ME)).sun == before - told["sun"] + moved
+        return made
+
+
+async def deaf(_facts: Mapping[str, Any]) -> None:
+    """Nobody listens."""
+
+
+@asynccontextmanager
+async def bank(folder: Path) -> AsyncIterator[Bank]:
+    async with sandbox(folder, lag=0) as box, trio.open_nursery() as nursery:
+        tron = asked_at([box.url], None, may_be_plain=True, genesis=box.genesis)
+        outbox = TronOutbox(MemoryStore(), tron, EventLog(level="error"), look_s=0.03)
+        nursery.start_soon(tron.run)
+        nursery.start_soon(outbox.run)
+        faucet = address_of(box.faucet)
+        payouts = Payouts(box.genesis, OTHER, faucet, PAYEE, OTHER, OTHER, (ME, PAYEE, OTHER), 0)
+        empty = Bank(box, tron, outbox, payouts, TronPurse(tron, outbox, payouts, {ME: SECRET}))
+        token = deployed_at(await empty.done(Deploy(faucet, routers.worthless_usdt(10**12), "USDT")), faucet)
+        payouts = Payouts(box.genesis, token, faucet, b"\1" * 20, b"\2" * 20, OTHER, (ME, PAYEE, OTHER), 0)
+        yield empty._replace(payouts=payouts, purse=TronPurse(tron, outbox, payouts, {ME: SECRET}))
+        nursery.cancel_scope.cancel()
+
+
+async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: Path) -> None:
+    async with bank(tmp_path) as on:
+        faucet = on.payouts.treasury
+        transfer = "transfer(address,uint256)"
+        with pytest.raises(UnavailableError, match=r"has 0\.000000 USDT"):
+            await on.order("withdraw", to=written(PAYEE), look=True)
+        await on.done(ContractCall(faucet, on.payouts.usdt, routers.call(transfer, ME, 50 * USDT)))
+        with pytest.raises(UnavailableError, match=rf"the account has 0: send \d+ TRX to {written(ME)} first"):
+            await on.order("withdraw", to=written(PAYEE), look=True)
+        await on.done(TrxTransfer(faucet, ME, 500 * TRX))
+
+        first = await on.paid("withdraw", amount=20 * USDT, to=written(PAYEE))
+        assert await on.usdt(PAYEE) == 20 * USDT
+        again = await on.order("withdraw", amount=20 * USDT, to=written(PAYEE), most=9**9, name=next(iter(names(on))))
+        assert again["txid"] == first["txid"]
+        assert await on.usdt(PAYEE) == 20 * USDT
+
+        assert (await on.order("withdraw", to=written(PAYEE), look=True))["waiting"] == []
+        with pytest.raises(CheckFailedError, match="were agreed to: nothing was sent"):
+            await on.order("withdraw", to=written(PAYEE), most=1, name="b")
+        for wrong in (ME, on.payouts.usdt, on.payouts.treasury):
+            with pytest.raises(UsageError, match="no place to send"):
+                await on.order("withdraw", to=written(wrong), look=True)
+        with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, and 31.000000 were asked for"):
+            await on.order("withdraw", amount=31 * USDT, to=written(PAYEE), look=True)
+        seen = await on.purse._account(Request({}, None, deaf))
+        assert (seen["usdt"], seen["address"], seen["alone"]) == (30 * USDT, written(ME), True)
+        assert seen["payment"]["stranger"]["full"] > seen["payment"]["holder"]["full"] > TRX
+
+        # staked energy pays for the next one
+        await on.paid("stake", amount=400 * TRX)
+        staked = await on.order("withdraw", to=written(PAYEE), look=True)
+        assert staked["sun"] < staked["full"]
+        assert (await on.paid("withdraw", to=written(PAYEE)))["amount"] == 30 * USDT
+        assert await on.usdt(ME) == 0
+
+        with pytest.raises(UnavailableError, match="can borrow nothing"):
+            await on.order("lend", amount=100 * TRX, to=written(PAYEE), look=True)
+        await on.done(TrxTransfer(faucet, PAYEE, TRX))
+        await on.paid("lend", amount=100 * TRX, to=written(PAYEE))
+        await on.paid("take_back", amount=100 * TRX, to=written(PAYEE))
+        with pytest.raises(UnavailableError, match="0 TRX of stakes are lent"):
+            await on.order("take_back", amount=1, to=written(PAYEE), look=True)
+        assert (await on.paid("unstake"))["amount"] == 400 * TRX
+        with pytest.raises(UnavailableError, match="no TRX are ready: 400 are on their way back"):
+            await on.order("claim", look=True)
+        await on.box.warp(14 * DAY + 1)
+        await on.box.mine(4)
+        assert (await on.paid("claim"))["amount"] == 400 * TRX
+        await an_account_that_was_replaced_gives_all(on, faucet)
+
+
+async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> None:
+    """PAYEE is the account of now; what ME has is sent on by its own name."""
+    await on.done(ContractCall(faucet, on.payouts.usdt, routers.call("transfer(address,uint256)", ME, 7 * USDT)))
+    now = on._replace(purse=TronPurse(on.tron, on.outbox, on.payouts, {PAYEE: b"\x22" * 32, ME: SECRET}))
+    (left,) = (await now.purse._account(Request({}, None, deaf)))["former"]
+    assert (left["address"], left["usdt"], left["staked"]) == (written(ME), 7 * USDT, 0)
+    former = {"from": written(ME), "to": written(PAYEE), "most": 9**9}
+    had = await on.usdt(PAYEE)
+    assert (await now.order("withdraw", name="its USDT", **former))["from"] == written(ME)
+    assert (await on.usdt(ME), await on.usdt(PAYEE)) == (0, had + 7 * USDT)
+    sent = await now.order("send_trx", name="its TRX", **former)
+    assert sent["amount"] > 400 * TRX
+    assert (await on.tron.account(ME)).sun < TRX // 100, "all but what fewer bytes have spared"
+    with pytest.raises(UsageError, match="has no key of"):
+        await now.order("withdraw", look=True, **{**former, "from": written(OTHER)})
+
+
+async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: Path) -> None:
+    home = Home(tmp_path / "home")
+    home.create()
+
+    async def typed(*words: str) -> tuple[int | str, str]:
+        """The exit code and what is said, or the sentence that ends it."""
+        args, said = parser().parse_args(words), StringIO()
+        command = getattr(import_module("node.commands.wallet_account"), args.target.partition(":")[2])
+        try:
+            code = await trio.to_thread.run_sync(command, args, home, Console(out=said, as_json="--json" in words))
+        except CommandError as error:
+            return str(error), said.getvalue()
+        return code, said.getvalue()
+
+    async with bank(tmp_path / "box") as on, trio.open_nursery() as nursery:
+        control = Control(home.path, EventLog(level="error"))
+        on.purse.offer(control)
+        await nursery.start(control.serve)
+        transfer = routers.call("transfer(address,uint256)", ME, 50 * USDT)
+        await on.done(ContractCall(on.payouts.treasury, on.payouts.usdt, transfer))
+        assert "It begins when it first gets TRX" in (await typed("wallet"))[1]
+        await on.done(TrxTransfer(on.payouts.treasury, ME, 500 * TRX))
+        code, said = await typed("wallet")
+        assert code == 0
+        assert written(ME) in said
+        assert re.search(r"USDT +50\n  TRX +500, and 0 staked", said)
+        assert "Sending USDT costs 1.3788 TRX now, and 2.8788 to who has none yet." in said
+        assert "One node of TRON alone was asked" in said
+
+        to = ("--to", f" {written(PAYEE)} ")
+        assert (await typed("withdraw", "12.5", *to))[
+            0
+        ] == "nothing was sent: there is nobody to ask; `--yes` says that you are sure"
+        assert await on.usdt(PAYEE) == 0
+        code, said = await typed("withdraw", "12.5", *to, "--yes")
+        assert said.startswith(
+            f"12.5 USDT go to {written(PAYEE)}.\nThis costs 2.8788 TRX, for 28788 energy and 345 bytes; 0.345 more"
+        )
+        assert re.search(r"Done, in block \d+, for 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
+        assert await on.usdt(PAYEE) == 12_500_000
+        assert (await typed("withdraw", "all", "--to", written(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
+            "Copy the address anew"
+        )
+        assert json.loads((await typed("withdraw", "all", *to, "--yes", "--json"))[1])["block"] > 0
+        assert await on.usdt(PAYEE) == 50 * USDT
+        assert (
+            "400 TRX give 3789 energy a day, which is worth 0.378947 TRX a day"
+            in (await typed("wallet", "stake", "400", "--yes"))[1]
+        )
+        nursery.cancel_scope.cancel()
+
+
+def names(on: Bank) -> list[str]:
+    return [str(key[1]) for key in on.outbox.beginning(("wallet",))]
+
+
+async def test_without_tron_each_call_says_what_is_missing() -> None:
+    payouts = Payouts(Digest(bytes(32)), OTHER, ME, PAYEE, OTHER, OTHER, (ME, PAYEE, OTHER), 0)
+    for purse, says in (
+        (TronPurse(None, None, None, {ME: SECRET}), "names no TRON"),
+        (TronPurse(None, None, payouts, {ME: SECRET}), "name two"),
+    ):
+        for call in (purse._account, purse._order):
+            with pytest.raises(CommandError, match=says):
+                await call(Request({}, None, deaf))

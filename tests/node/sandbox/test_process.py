@@ -1,0 +1,104 @@
+"""A sandbox as a process: asked over HTTP, killed, started anew, and told to go wrong."""
+
+import json
+import signal
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consensus.ids import Digest
+from node.exits import UnavailableError
+from node.sandbox.blocks import FAUCET_ADDRESS
+from node.sandbox.process import RunningSandbox, sandbox
+from node.secp256k1 import sign_digest
+from node.tron.transactions import (
+    BlockRef,
+    SignedTransaction,
+    TrxTransfer,
+    draft,
+    txid,
+)
+from tests.node.sandbox.stage import PEOPLE, TRX
+
+pytestmark = pytest.mark.component
+
+
+async def _send(box: RunningSandbox, operation: Any, fee_limit: int = 0) -> SignedTransaction:
+    """Signed by the faucet, and said to be taken."""
+    head = await box.ask("sandbox/head")
+    ref = BlockRef(head["head"], Digest(bytes.fromhex(head["id"])))
+    raw = draft(operation, ref, head["ms"], head["ms"] + 60_000, fee_limit)
+    one = SignedTransaction(raw, (sign_digest(box.faucet, txid(raw)),))
+    said = await box.ask("wallet/broadcasthex", transaction=one.wire.hex())
+    assert said["result"], said
+    return one
+
+
+async def _outcome(box: RunningSandbox, one: SignedTransaction, where: str = "wallet") -> Any:
+    return await box.ask(f"{where}/gettransactioninfobyid", value=txid(one.raw).hex())
+
+
+async def test_a_killed_sandbox_goes_on_where_it_was(tmp_path: Path) -> None:
+    async with sandbox(tmp_path, lag=1) as box:
+        genesis = box.genesis
+        one = await _send(box, TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX))
+        head = await box.ask("wallet/getnowblock")
+        box.process.signal(signal.SIGKILL)
+        await box.process.wait()
+    async with sandbox(tmp_path, lag=1) as box:
+        assert box.genesis == genesis
+        assert await box.ask("wallet/getnowblock") == head
+        assert await _outcome(box, one, "walletsolidity") == {}
+        await box.mine()
+        assert (await _outcome(box, one, "walletsolidity"))["blockNumber"] == 1
+
+
+def test_people_start_one_by_a_command(tmp_path: Path) -> None:
+    command = [sys.executable, "-P", "-m", "node", "sandbox", "--json", "--port", "0", "--dir", str(tmp_path)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        told = json.loads(process.stdout.readline())
+        with urllib.request.urlopen(f"{told['url']}/wallet/getblockbynum?num=0") as answer:
+            assert json.load(answer)["blockID"] == told["genesis"]
+        process.send_signal(signal.SIGINT)
+    assert process.returncode == 0
+
+
+async def test_it_goes_wrong_as_it_is_told_and_no_longer(tmp_path: Path) -> None:
+    transfer = TrxTransfer(FAUCET_ADDRESS, PEOPLE[0], TRX)
+    async with sandbox(tmp_path, lag=2) as box:
+        await box.fault("wallet/broadcast", lost=True)
+        lost = await _send(box, transfer)
+        await box.mine()
+        assert await _outcome(box, lost) == {}
+        await box.fault("wallet/getaccount", times=2, change={"balance": 1})
+        asked = {"address": FAUCET_ADDRESS.hex()}
+        balances = [(await box.ask("wallet/getaccount", **asked))["balance"] for _ in range(3)]
+        assert balances == [1, 1, 10**16]
+        await box.fault("wallet/getnowblock", change={"block_header": {"raw_data": {"number": 99}}})
+        lie, truth = [await box.ask("wallet/getnowblock") for _ in range(2)]
+        assert lie["block_header"]["raw_data"].pop("number") == 99
+        assert truth["block_header"]["raw_data"].pop("number") == 1
+        assert lie == truth
+        for status in (429, 503):
+            await box.fault(status=status)
+            with pytest.raises(UnavailableError, match=str(status)):
+                await box.ask("wallet/getnowblock")
+        await box.fault("wallet/getnowblock", empty=True)
+        with pytest.raises(json.JSONDecodeError):
+            await box.ask("wallet/getnowblock")
+        one = await _send(box, transfer)
+        await box.fork(1)
+        assert await _outcome(box, one) == {}
+        await box.hold(on=True)
+        await _send(box, transfer)
+        await box.warp(61_000)
+        await box.hold(on=False)
+        await box.mine()
+        assert "balance" not in await box.ask("wallet/getaccount", address=PEOPLE[0].hex())
+        with pytest.raises(UnavailableError, match="unexpected keyword"):
+            await box.fault(sooner=True)

@@ -1,0 +1,33 @@
+"""Keys over the control socket: whoever can open it takes none without the vault's passphrase."""
+
+from base64 import b64decode
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from node.config import Home
+from node.control.server import Request
+from node.exits import UnavailableError, UsageError
+from node.sessions.key_api import Safekeeping
+from node.wallet import vault
+from node.wallet.vault import Secrets, close, open_vault
+
+HELD = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
+
+
+async def test_an_export_takes_the_passphrase_of_the_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
+    home = Home(tmp_path)
+    home.vault.write_bytes(close(HELD, b"of the vault"))
+    keeping = Safekeeping(SimpleNamespace(home=home, secrets=HELD), lambda _made: None)
+
+    async def exported(**more: str) -> Secrets:
+        request = Request({"passphrase": "of the export", "again": "of the export", **more}, None, None)
+        return open_vault(b64decode((await keeping._export(request))["export"]), b"of the export")
+
+    assert (await exported(vault="of the vault")).masters == HELD.masters
+    with pytest.raises(UnavailableError, match="passphrase"):
+        await exported(vault="of the export")
+    with pytest.raises(UsageError, match="vault"):
+        await exported()

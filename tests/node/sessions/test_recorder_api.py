@@ -1,0 +1,271 @@
+"""A recorder beside the daemon: what it tells over the socket is kept as if it had the store in its own hands."""
+
+import os
+import signal
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from itertools import chain, cycle, repeat
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus.ids import SessionId
+from consensus.records import unpack
+from node.config import Home
+from node.control.client import DaemonUnresponsiveError, NoDaemonError
+from node.control.server import Control
+from node.sessions import recorder_api as remote
+from node.sessions import records
+from node.sessions.open_home import folder_of, is_recording, opened, recording
+from node.sessions.recorder_api import HomeLedger, Keeping
+from node.sessions.records import load_one
+from node.sessions.spool import is_waiting, take_in, waiting
+from node.sessions.spool import keep as keep_one
+from node.store import Put, Store
+from node.store.lmdb import LmdbStore
+from node.store.memory import MemoryStore
+from node.wallet.vault import Secrets
+from pipeline.proofs.bundle import verify
+from pipeline.proofs.manifest import GAPS_MAX, GapNote, Signed, sign
+from pipeline.stream import Stream
+from tests.node.sessions.test_records import gaps
+from tests.pipeline.sessions import Made, small
+
+
+@asynccontextmanager
+async def daemon(home: Path, store: Store, told: list[SessionId]) -> AsyncIterator[None]:
+    control = Control(home)
+    Keeping(store, told.append).offer(control)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(control.serve)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+async def keep(ledger: HomeLedger, made: Made, *, times: int = 1) -> None:
+    """Tell a session as its recorder does, each record so often."""
+    network = made.opening.network
+    for _ in range(times):
+        await ledger.opened(sign(made.opening, made.terms.identity, network))
+    for chunk in made.chunks:
+        for _ in range(times):
+            await ledger.sealed(chunk, gaps(made, chunk.stream, chunk.index))
+    for head in made.heads:
+        for _ in range(times):
+            await ledger.headed(sign(head, made.terms.ephemeral, network))
+    for _ in range(times):
+        await ledger.closed(unpack(Signed, made.signed_manifest()))
+
+
+async def test_a_session_told_over_the_socket_verifies_from_the_daemons_store(tmp_path: Path) -> None:
+    store, made, told = MemoryStore(), small(), list[SessionId]()
+    async with daemon(tmp_path, store, told):
+        await keep(HomeLedger(Home(tmp_path), made.opening.session), made)
+    kept = await load_one(store, made.opening.session)
+    assert kept is not None
+    assert kept.evidence(made.read) == made.evidence(read=made.read)
+    assert verify(kept.evidence(made.read)).valid
+    assert told == [made.opening.session] * (len(made.chunks) + len(made.heads) + 2)
+
+
+async def test_what_was_kept_and_not_confirmed_is_kept_once(tmp_path: Path) -> None:
+    store, made = MemoryStore(), small()
+    async with daemon(tmp_path, store, []):
+        await keep(HomeLedger(Home(tmp_path), made.opening.session), made, times=2)
+    kept = await load_one(store, made.opening.session)
+    assert kept is not None
+    assert len(kept.heads) == len(made.heads)
+    assert verify(kept.evidence(made.read)).valid
+
+
+async def test_another_record_in_its_place_is_refused(tmp_path: Path) -> None:
+    store, made = MemoryStore(), small()
+    await store.commit([Put("sessions", (made.opening.session,), b"another")])
+    async with daemon(tmp_path, store, []):
+        with pytest.raises(OSError, match="refused"):
+            await keep(HomeLedger(Home(tmp_path), made.opening.session), made)
+    assert await store.get("sessions", (made.opening.session,)) == b"another"
+
+
+async def test_without_a_daemon_the_store_is_open_for_each_record_alone(tmp_path: Path) -> None:
+    made, home = small(), Home(tmp_path)
+    await keep(HomeLedger(home, made.opening.session), made, times=2)
+    other = sign(replace(made.manifest, complete=False), made.terms.ephemeral, made.opening.network)
+    with pytest.raises(OSError, match="refused"):
+        await HomeLedger(home, made.opening.session).closed(other)
+    async with LmdbStore.open(home.store) as store:
+        kept = await load_one(store, made.opening.session)
+    assert kept is not None
+    assert kept.evidence(made.read) == made.evidence(read=made.read)
+
+
+async def test_a_daemon_may_start_and_stop_between_any_two_records(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It has the store for a while before it answers, and after: the recorder waits, and goes on where it was."""
+    made, home, told = small(), Home(tmp_path), list[SessionId]()
+    ledger, network = HomeLedger(home, made.opening.session), made.opening.network
+    monkeypatch.setattr(remote, "RETRY_S", 0.01)
+    token, tried, real = trio.lowlevel.current_trio_token(), trio.Event(), remote._asked
+
+    def told_nobody() -> None:
+        tried.set()
+
+    def asked(*args: object) -> None:
+        try:
+            real(*args)  # type: ignore[arg-type]
+        except NoDaemonError:
+            token.run_sync_soon(told_nobody)
+            raise
+
+    monkeypatch.setattr(remote, "_asked", asked)
+    records: list[Callable[[], Awaitable[None]]] = [
+        partial(ledger.opened, sign(made.opening, made.terms.identity, network)),
+        *(partial(ledger.sealed, chunk, gaps(made, chunk.stream, chunk.index)) for chunk in made.chunks),
+        *(partial(ledger.headed, sign(head, made.terms.ephemeral, network)) for head in made.heads),
+        partial(ledger.closed, unpack(Signed, made.signed_manifest())),
+    ]
+    for number, record in enumerate(records):
+        if number % 2:
+            await record()
+            continue
+        async with LmdbStore.open(home.store, stays=True) as store, trio.open_nursery() as nursery:
+            tried = trio.Event()
+            nursery.start_soon(record)
+            await tried.wait()
+            assert told == [made.opening.session] * (number // 2), "nobody else writes while the daemon has the store"
+            async with daemon(tmp_path, store, told):
+                while len(told) == number // 2:
+                    await trio.sleep(0.01)
+    async with LmdbStore.open(home.store, stays=True) as store:
+        kept = await load_one(store, made.opening.session)
+        assert kept is not None
+        assert kept.evidence(made.read) == made.evidence(read=made.read)
+
+
+@pytest.mark.parametrize("ends", ["the recorder gives them away itself", "whoever opens the home next takes them in"])
+async def test_while_nobody_takes_them_records_wait_beside_the_journals(
+    ends: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made, home, said = small(), Home(tmp_path), list[str]()
+    monkeypatch.setattr(remote, "PATIENCE_S", 0)
+    ledger, folder = HomeLedger(home, made.opening.session, tell=said.append), folder_of(home, made.opening.session)
+    manifest = unpack(Signed, made.signed_manifest())
+    async with LmdbStore.open(home.store, stays=True):
+        await keep(ledger, made)
+        assert len(said) == 1, "it is said once"
+        assert str(folder) in said[0]
+        with (folder / "waiting").open("ab") as file:
+            file.write(b'{"call": "keep_ch')  # a recorder was killed
+    if ends.startswith("the recorder"):
+        await ledger.closed(manifest)
+        assert len(said) == 2
+    else:
+        async with opened(home, home.config(), Secrets.generate()):
+            pass
+    assert not is_waiting(folder)
+    async with LmdbStore.open(home.store) as store:
+        kept = await load_one(store, made.opening.session)
+    assert kept is not None
+    assert kept.evidence(made.read) == made.evidence(read=made.read)
+
+
+async def test_records_that_wait_are_offered_once_each_and_in_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = small()
+
+    async def taken(name: str, answers: Iterator[bool], recorders: int = 1) -> list[str]:
+        """What a daemon has that answers or is frozen by turns; the last recorder closes the session once more."""
+        found = list[str]()
+
+        def asked(_home: Path, _call: str, args: dict[str, str], _patience_s: float | None) -> None:
+            if not next(answers):
+                raise DaemonUnresponsiveError("it answers nobody")
+            found.append(args["record"])
+
+        monkeypatch.setattr(remote, "_asked", asked)
+        (tmp_path / name).mkdir()
+        await keep(HomeLedger(Home(tmp_path / name), made.opening.session), made)
+        for _ in range(recorders - 1):
+            await HomeLedger(Home(tmp_path / name), made.opening.session).closed(manifest)
+        assert not is_waiting(folder_of(Home(tmp_path / name), made.opening.session))
+        return found
+
+    manifest = unpack(Signed, made.signed_manifest())
+    records = await taken("awake", repeat(True))
+    assert len(records) == len(made.chunks) + len(made.heads) + 2 == 10
+    assert await taken("by turns", chain([False] * 3, cycle([True, True, False]))) == records
+    assert await taken("frozen", chain([False] * 10, repeat(True)), recorders=2) == [*records, records[-1]]
+
+
+async def test_a_record_is_kept_as_the_bytes_that_came(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    made, store = small(), MemoryStore()
+    session, sent = made.opening.session, list[tuple[str, bytes]]()
+
+    def asked(_home: Path, call: str, args: dict[str, str], _patience_s: float | None) -> None:
+        sent.append((call, bytes.fromhex(args["record"])))
+
+    monkeypatch.setattr(remote, "_asked", asked)
+    await keep(HomeLedger(Home(tmp_path), session), made)
+    monkeypatch.delattr(records, "pack")
+    for call, record in sent:
+        assert await keep_one(store, session, call, record)
+    tables = {"keep_opening": "sessions", "keep_chunk": "chunks", "keep_head": "heads", "keep_manifest": "manifests"}
+    for call, table in tables.items():
+        kept = {value async for _, value in store.scan(table)}
+        assert kept == {record for said, record in sent if said == call}
+
+
+async def test_records_that_wait_may_be_taken_in_twice_and_by_halves(tmp_path: Path) -> None:
+    made, home = small(), Home(tmp_path)
+    folder, store = folder_of(home, made.opening.session), MemoryStore()
+    async with LmdbStore.open(home.store, stays=True):
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr(remote, "PATIENCE_S", 0)
+            await keep(HomeLedger(home, made.opening.session), made)
+    records = waiting(folder)
+    assert len(records) == len(made.chunks) + len(made.heads) + 2
+    for count in (3, len(records) - 1, len(records)):
+        for one in records[:count]:
+            await keep_one(store, made.opening.session, one.call, one.record)
+    assert await take_in(store, folder) == made.opening.session
+    kept = await load_one(store, made.opening.session)
+    assert kept is not None
+    assert kept.evidence(made.read) == made.evidence(read=made.read)
+    assert not folder.exists()
+
+
+def test_a_folder_is_being_recorded_as_long_as_its_recorder_lives(tmp_path: Path) -> None:
+    folder = folder_of(Home(tmp_path), SessionId(bytes(32)))
+    assert not is_recording(folder)
+    reader, writer = os.pipe()
+    if (child := os.fork()) == 0:
+        with recording(folder):
+            os.write(writer, b".")
+            signal.pause()
+    os.read(reader, 1)
+    assert is_recording(folder)
+    os.kill(child, 9)
+    os.waitpid(child, 0)
+    assert not is_recording(folder), "a killed recorder holds nothing"
+    with recording(folder):
+        assert is_recording(folder)
+    assert not is_recording(folder)
+    assert list(folder.iterdir()) == []
+
+
+async def test_a_session_with_the_most_gaps_is_closed_beside_a_daemon(tmp_path: Path) -> None:
+    store, made = MemoryStore(), small()
+    gap = GapNote(Stream.VIDEO, 0, made.opening.started, made.opening.started, "the screen is locked")
+    manifest = replace(made.manifest, gaps=(gap,) * GAPS_MAX)
+    ledger = HomeLedger(Home(tmp_path), made.opening.session)
+    async with daemon(tmp_path, store, []):
+        await ledger.opened(sign(made.opening, made.terms.identity, made.opening.network))
+        await ledger.closed(sign(manifest, made.terms.ephemeral, made.opening.network))
+    kept = await load_one(store, made.opening.session)
+    assert kept is not None
+    assert kept.manifest == manifest

@@ -1,0 +1,433 @@
+"""Who comes to a desktop, what he sees, and what he may do there: the rules, without a network and without a screen."""
+
+import json
+import random
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, cast
+
+import pytest
+import trio
+from trio.testing import memory_stream_pair
+
+from consensus.ids import Address, Millis, Network, NodeId, SessionId
+from consensus.signing import KeyPair
+from node.sharing.desktop import SharedDesktop
+from node.sharing.guests import GONE_S, NOTES_BURST, SOUNDS_MAX, Guest
+from node.sharing.input_queue import LostKeys
+from node.sharing.permissions import RIGHTS
+from node.sharing.protocol import GUESTS_MAX, DeskMessage, DeskMessages, Said
+from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_input import Hands
+from pipeline.proofs.manifest import Opening, Participant, Role, consent
+from pipeline.sources.monitors import Monitor
+from pipeline.stream import Fragment, Stream
+from pipeline.video.boxes import beginning, frame
+from tests.system.waiting import PATIENCE_S
+
+NETWORK = Network(bytes(32))
+KEYS = [KeyPair.from_seed(bytes((n,)) * 32) for n in range(1, 4 + GUESTS_MAX)]
+EPOCH = beginning([bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")], 64, 48)
+OPENING = Opening(
+    session=SessionId(b"s" * 32),
+    network=NETWORK,
+    owner=Address(bytes(20)),
+    uuid=bytes(16),
+    ephemeral=bytes(32),
+    identity=NodeId(bytes(32)),
+    started=Millis(1_000),
+    policy=bytes(32),
+    streams=(Stream.VIDEO,),
+    codec="",
+    recorder="",
+    device=bytes(32),
+    chunk_low=1,
+    chunk_high=2,
+    chunk_age_ms=3,
+    key_generation=0,
+)
+
+
+@pytest.fixture
+def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No threads: a clock that jumps does not wait for them."""
+
+    async def by_hand(_desk: SharedDesktop, act: Callable[[], Any]) -> Any:
+        await trio.lowlevel.checkpoint()
+        return act()
+
+    monkeypatch.setattr(SharedDesktop, "_by_hand", by_hand)
+
+
+class Noted:
+    """Hands that note what they are given, and a capture that notes what it is asked."""
+
+    copies, owner_is_active, lost_keys = 0, False, LostKeys()
+
+    def __init__(self) -> None:
+        self.done, self.released, self.keys, self.fps = list[Any](), 0, 0, list[int]()
+
+    def play(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
+        self.done += [one for one in done if allowed("keyboard" if one[0] in "tk" else "mouse")]
+
+    def monitors(self) -> list[Monitor]:
+        return [Monitor("left", 0, 0, 64, 48, True)]
+
+    def release(self) -> None:
+        self.released += 1
+
+    async def put(self, text: str) -> None:
+        self.done.append(text)
+
+    async def wait_until_pasted(self) -> None:
+        self.done.append("waited")
+
+    def keyframe(self) -> None:
+        self.keys += 1
+
+    def pace(self, fps: int) -> None:
+        self.fps.append(fps)
+
+
+class Stage:
+    """A desktop with its visitors' streams."""
+
+    def __init__(self, nursery: trio.Nursery) -> None:
+        self.noted, self.trail, self.now = Noted(), list[tuple[str, dict[str, Any]]](), 5_000
+        self.participants = list[Participant]()
+        self._nursery = nursery
+        self.desk = SharedDesktop(
+            OPENING,
+            self.noted,
+            cast(Hands, self.noted),
+            cast(Clipboard, self.noted),
+            15,
+            lambda: Millis(self.now),
+            lambda kind, **fields: self.trail.append((kind, fields)),
+            self.participants,
+        )
+
+    def comes(self, keys: KeyPair) -> "Visitor":
+        ours, theirs = memory_stream_pair()
+        self._nursery.start_soon(self.desk.serve, NodeId(keys.public), theirs)
+        return Visitor(keys, ours)
+
+    def shows(self, number: int, *, key: bool = False, size: int = 0) -> bytes:
+        data = frame(number, 40 * number, (b"picture %d" % number).ljust(size), key=key)
+        self.desk.show(Fragment((EPOCH if number == 1 else b"") + data, Millis(0), Millis(0)))
+        return data
+
+
+class Visitor:
+    """A guest's end of the stream."""
+
+    def __init__(self, keys: KeyPair, stream: trio.abc.Stream) -> None:
+        self.keys, self.stream = keys, stream
+        self._said = DeskMessages(stream.receive_some, 1 << 20)
+
+    async def says(self, kind: Said, content: bytes | Any) -> None:
+        data = content if isinstance(content, bytes) else json.dumps(content).encode()
+        await self.stream.send_all(DeskMessage(kind, data).pack())
+
+    async def hears(self, kind: Said) -> bytes:
+        """The next message of a kind."""
+        with trio.fail_after(PATIENCE_S):
+            async for message in self._said:
+                if message.kind is kind:
+                    return message.content
+        raise AssertionError(f"the stream ended before {kind.name}")
+
+    async def enters(self, secret: bytes, *, signs: bool = True) -> Any:
+        """What the owner welcomes him with."""
+        await self.says(Said.HELLO, secret)
+        await self.hears(Said.TERMS)
+        said = consent(OPENING.session, OPENING.policy, OPENING.started if signs else Millis(1))
+        await self.says(Said.CONSENT, self.keys.sign("consent", NETWORK, said))
+        return json.loads(await self.hears(Said.WELCOME)) if signs else None
+
+    async def refused(self, secret: bytes) -> str:
+        await self.says(Said.HELLO, secret)
+        return cast(str, json.loads(await self.hears(Said.NO)))
+
+
+@asynccontextmanager
+async def a_desktop() -> AsyncIterator[Stage]:
+    async with trio.open_nursery() as nursery:
+        yield Stage(nursery)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_guest_sees_the_frames_from_a_keyframe_on_and_signs_before_the_first() -> None:
+    async with a_desktop() as stage:
+        stage.shows(1, key=True)
+        guest = stage.comes(KEYS[0])
+        welcome = await guest.enters(stage.desk.invite(1_000)[0])
+        assert (welcome["watches"], stage.noted.keys) == (False, 1)
+        assert [(one.role, one.key) for one in stage.participants] == [(Role.CLIENT, KEYS[0].public)]
+        stage.shows(2)  # nobody can show it who lacks the one before
+        third, fourth = stage.shows(3, key=True), stage.shows(4)
+        assert await guest.hears(Said.EPOCH) == EPOCH
+        assert await guest.hears(Said.FRAME) == (3).to_bytes(4, "big") + third
+        assert await guest.hears(Said.FRAME) == (4).to_bytes(4, "big") + fourth
+
+
+async def test_what_a_guest_does_counts_while_it_is_allowed() -> None:
+    async with a_desktop() as stage:
+        guest = stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        await guest.says(Said.INPUT, [["t", "no"], ["m", 1, 2]])
+        await guest.says(Said.ASK, b"keyboard")
+        while stage.trail[-1][0] != "ask":
+            await trio.testing.wait_all_tasks_blocked()
+        stage.desk.allow("keyboard")
+        await guest.says(Said.INPUT, [["t", "yes"], ["m", 1, 2]])
+        while not stage.noted.done:
+            await trio.sleep(0.001)
+        stage.desk.allow("keyboard", yes=False)
+        await guest.says(Said.INPUT, [["t", "no more"]])
+        await guest.stream.aclose()
+        while stage.trail[-1][0] != "left":
+            await trio.sleep(0.001)
+        assert stage.noted.done == [["t", "yes"]]
+        assert [kind for kind, _ in stage.trail] == ["guest", "ask", "allow", "deny", "left"]
+
+
+async def test_text_passes_each_way_while_that_way_is_allowed() -> None:
+    async with a_desktop() as stage:
+        guest, observer = stage.comes(KEYS[0]), stage.comes(KEYS[1])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        await observer.enters(stage.desk.invite(1_000, watches=True)[0])
+        for one, text in (
+            (guest, "not allowed"),
+            (observer, "of an observer"),
+            (guest, "x" * 200_001),
+            (guest, "für dort"),
+        ):
+            await one.says(Said.PASTE, text.encode())
+            if text == "not allowed":
+                await one.says(Said.ASK, b"paste")
+                while stage.trail[-1][0] != "ask":
+                    await trio.sleep(0.001)
+                stage.desk.allow("paste")
+        while stage.trail[-1][0] != "paste":
+            await trio.sleep(0.001)
+        assert stage.noted.done == ["für dort"]
+        assert stage.trail[-1][1] == {"node": KEYS[0].public.hex(), "characters": 8}
+
+
+async def test_sound_is_heard_while_it_is_allowed_and_waits_for_nobody() -> None:
+    async with a_desktop() as stage:
+        guest = stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        for number in range(2 * SOUNDS_MAX):
+            stage.desk.sound(Fragment(bytes((number,)), Millis(0), Millis(0)))
+            stage.desk.allow("sound", yes=0 < number < 2 * SOUNDS_MAX - 2)
+        assert [await guest.hears(Said.SOUND) for _ in range(SOUNDS_MAX)] == [
+            b"\x04",
+            b"\x05",
+            b"\x06",
+            b"\x07",
+            b"\x08",
+        ]
+
+
+async def test_an_invitation_is_his_who_comes_first_and_in_time() -> None:
+    async with a_desktop() as stage:
+        secret, expires = stage.desk.invite(1_000)
+        late, _ = stage.desk.invite(10)
+        turned_away = list[None]()
+        stage.desk.refused_guest = lambda: turned_away.append(None)
+        stage.now = expires
+        assert "has expired" in await stage.comes(KEYS[1]).refused(late)
+        first, second = stage.comes(KEYS[0]), stage.comes(KEYS[1])
+        await first.enters(secret)
+        assert "used already" in await second.refused(secret), "it is his who came first"
+        assert len(turned_away) == 2
+        stage.now += 3_600_000
+        returned = stage.comes(KEYS[0])
+        await returned.says(Said.HELLO, secret)
+        assert json.loads(await returned.hears(Said.WELCOME))["network"] == NETWORK.hex()
+        assert "from elsewhere" in json.loads(await first.hears(Said.NO))
+        assert len(stage.desk.guests) == len(stage.participants) == 1
+
+
+async def test_an_rdp_client_is_told_where_there_is_nothing_for_it_and_its_owner_may_still_come_by_browser() -> None:
+    async with a_desktop() as stage:
+        secret, _ = stage.desk.invite(1_000)
+        assert "type the same without --rdp" in await stage.comes(KEYS[0]).refused(secret + b"rdp")
+        assert stage.participants == []
+        await stage.comes(KEYS[0]).enters(secret)
+
+
+async def test_who_does_not_sign_is_not_let_in() -> None:
+    async with a_desktop() as stage:
+        secret, _ = stage.desk.invite(1_000)
+        guest = stage.comes(KEYS[0])
+        await guest.enters(secret, signs=False)
+        assert "has not signed" in json.loads(await guest.hears(Said.NO))
+        assert (stage.participants, stage.trail) == ([], [])
+
+
+async def test_an_observer_does_nothing_and_slows_nobody() -> None:
+    async with a_desktop() as stage:
+        stage.desk.allow("keyboard")
+        guest = stage.comes(KEYS[0])
+        assert (await guest.enters(stage.desk.invite(1_000, watches=True)[0]))["watches"]
+        facts = {"allowed": [], "possible": [*RIGHTS], "asked": [], "guests": 1, "since": stage.now}
+        assert json.loads(await guest.hears(Said.RIGHTS)) == facts | {"ms": 0, "missing": ""}
+        await guest.says(Said.INPUT, [["t", "no"]])
+        await guest.says(Said.ASK, b"keyboard")
+        await guest.stream.aclose()
+        while stage.trail[-1][0] != "left":
+            await trio.sleep(0.001)
+        assert stage.noted.done == []
+        assert "ask" not in [kind for kind, _ in stage.trail]
+
+
+async def test_its_owner_looks_on_from_a_keyframe_on_and_nobody_is_told() -> None:
+    async with a_desktop() as stage:
+        sent, shown = bytearray(), trio.Event()
+
+        async def send(data: bytes) -> None:
+            sent.extend(data)
+            shown.set()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stage.desk.look_on, send)
+            await trio.testing.wait_all_tasks_blocked()
+            stage.shows(1)
+            second = stage.shows(2, key=True)
+            with trio.fail_after(PATIENCE_S):
+                await shown.wait()
+            assert (
+                bytes(sent)
+                == DeskMessage(Said.EPOCH, EPOCH).pack() + DeskMessage(Said.FRAME, b"\0\0\0\2" + second).pack()
+            )
+            assert (stage.trail, stage.desk.facts()["guests"], stage.participants) == ([], [], [])
+            nursery.cancel_scope.cancel()
+
+
+async def test_as_many_come_as_there_is_room_and_one_who_is_sent_away_stays_away() -> None:
+    async with a_desktop() as stage:
+        secrets = [stage.desk.invite(1_000)[0] for _ in range(GUESTS_MAX + 1)]
+        guests = [stage.comes(keys) for keys in KEYS[: GUESTS_MAX + 1]]
+        for guest, secret in zip(guests[:-1], secrets, strict=False):
+            await guest.enters(secret)
+        await guests[-1].enters(secrets[-1], signs=False)
+        assert "has not signed" in json.loads(await guests[-1].hears(Said.NO))
+        late = stage.comes(KEYS[GUESTS_MAX])
+        await late.says(Said.HELLO, secrets[-1])
+        await late.hears(Said.TERMS)
+        said = consent(OPENING.session, OPENING.policy, OPENING.started)
+        await late.says(Said.CONSENT, late.keys.sign("consent", NETWORK, said))
+        assert "which is the most" in json.loads(await late.hears(Said.NO))
+        await stage.desk.end(NodeId(KEYS[GUESTS_MAX - 1].public))
+        assert "ended your visit" in json.loads(await guests[-2].hears(Said.NO))
+        assert "used already" in await stage.comes(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
+
+
+@pytest.mark.parametrize("nonsense", [b"GET / HTTP/1.1\r\n\r\n", b"H\xff\xff\xff\xff", b"I\0\0\0\2[]", b""])
+async def test_who_speaks_another_language_is_left_alone(nonsense: bytes) -> None:
+    async with a_desktop() as stage:
+        guest = stage.comes(KEYS[0])
+        if nonsense:
+            await guest.stream.send_all(nonsense)
+        else:
+            await cast(trio.StapledStream[Any, Any], guest.stream).send_eof()
+        with trio.fail_after(PATIENCE_S):
+            assert await guest.stream.receive_some() == b""
+
+
+async def test_a_guest_who_does_more_than_a_person_is_sent_away_and_fills_no_disk() -> None:
+    async with a_desktop() as stage:
+        guest = stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        with pytest.raises(trio.BrokenResourceError), trio.fail_after(PATIENCE_S):
+            while True:
+                await guest.says(Said.ASK, b"keyboard")
+                await trio.sleep(0)
+        while stage.trail[-1][0] != "left":
+            await trio.sleep(0.001)
+        assert NOTES_BURST <= len(stage.trail) <= NOTES_BURST + 5
+
+
+async def test_a_slow_line_has_fewer_frames_taken_and_one_that_is_silent_slows_nobody(
+    at_once: None, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with a_desktop() as stage, trio.open_nursery() as nursery:
+        nursery.start_soon(stage.desk.steer)
+        guest = stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        took = 0.1
+
+        async def watch() -> None:
+            async for message in DeskMessages(guest.stream.receive_some, 1 << 20):
+                if message.kind is Said.FRAME:
+                    await trio.sleep(took)
+                    await guest.says(Said.SHOWN, message.content[:4])
+
+        nursery.start_soon(watch)
+        for number in range(1, 400):
+            stage.shows(number, key=number == 1)
+            if number == 20:
+                took = 1.0
+            if number == 60:
+                assert stage.noted.fps[-1] < 10
+                nursery.cancel_scope.deadline = trio.current_time() + 10 * GONE_S
+                took = 1e6
+            await trio.sleep(1 / 15)
+        assert stage.noted.fps[-1] == 15
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("delay", "jitter"), [(0.3, 0.0), (0.7, 0.0), (0.3, 0.4)], ids=["near", "far", "as over Tor"])
+async def test_a_page_that_scrolls_is_seen_at_its_pace_from_the_first_second(
+    delay: float, jitter: float, at_once: None, autojump_clock: trio.testing.MockClock
+) -> None:
+    """Over 150 kB a second, with a keyframe of 170 kB every 12 s that holds up the frames of 5 kB behind it."""
+    async with a_desktop() as stage, trio.open_nursery() as nursery:
+        nursery.start_soon(stage.desk.steer)
+        guest = stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        chance, shown, came = random.Random(7), list[float](), trio.open_memory_channel[tuple[float, bytes]](1000)
+
+        async def carry() -> None:
+            free = 0.0
+            async for message in DeskMessages(guest.stream.receive_some, 1 << 20):
+                if message.kind is Said.FRAME:
+                    free = max(free, trio.current_time()) + len(message.content) / 150_000
+                    await came[0].send((free + delay + jitter * chance.random() ** 3, message.content[:4]))
+
+        async def confirm() -> None:
+            async for at, number in came[1]:
+                await trio.sleep_until(at)
+                shown.append(trio.current_time())
+                await guest.says(Said.SHOWN, number)
+
+        nursery.start_soon(carry)
+        nursery.start_soon(confirm)
+        for number in range(1, 300):
+            stage.shows(number, key=number % 120 == 1, size=170_000 if number % 120 == 1 else 5_000)
+            await trio.sleep(0.1)
+        assert min(stage.noted.fps, default=15) >= 10, "a keyframe has it recorded with fewer"
+        assert len(shown) > 270
+        nursery.cancel_scope.cancel()
+
+
+def test_lag_is_the_way_to_the_screen_and_back() -> None:
+    async def main() -> None:
+        sent = list[bytes]()
+
+        async def send(data: bytes) -> None:
+            sent.append(data)
+
+        guest = Guest(NodeId(bytes(32)), Millis(0), send, watches=False)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(guest.serve)
+            guest.offer(EPOCH, 1, b"frame", is_key=True)
+            await trio.sleep(0.3)
+            guest.shown(1)
+            nursery.cancel_scope.cancel()
+        assert guest.lag_ms == 300
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))

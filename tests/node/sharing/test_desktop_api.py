@@ -1,0 +1,76 @@
+"""What the daemon says of the desktops that are shared: those whose programs answer, and a sentence for each other."""
+
+import socket
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from node.config import Home
+from node.control.client import ask, short_name
+from node.control.server import Control, Request
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.sharing import desktop_api
+from node.sharing.protocol import OWNER
+
+SESSIONS = ["ab" * 32, "ac" * 32, "bb" * 32, "cc" * 32]
+
+
+def place(home: Home, session: str) -> Path:
+    folder = home.path / "journals" / session
+    folder.mkdir(parents=True)
+    return folder / OWNER
+
+
+async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(desktop_api, "ANSWER_S", 0.2)
+    home, daemon = Home(tmp_path), Control(tmp_path)
+    desktop_api.SharedDesks(home).offer(daemon)
+
+    def one(session: str, since: int) -> Control:
+        async def tell(_request: Request) -> Mapping[str, Any]:
+            return {"session": session, "since": since}
+
+        async def obey(request: Request) -> Mapping[str, Any]:
+            if request.args["do"] == "allow":
+                raise CheckFailedError("the policy never allows it")
+            return {"obeyed": request.args["do"], "by": session}
+
+        control = Control(tmp_path, place=place(home, session))
+        control.add("desk", tell)
+        control.add("obey", obey)
+        return control
+
+    async def asked(call: str, **args: Any) -> dict[str, Any]:
+        return await trio.to_thread.run_sync(ask, tmp_path, call, args)
+
+    with socket.socket(socket.AF_UNIX) as stopped, socket.socket(socket.AF_UNIX) as dead:
+        for one_of, session in ((stopped, SESSIONS[2]), (dead, SESSIONS[3])):
+            with short_name(place(home, session)) as name:
+                one_of.bind(name)
+        stopped.listen()
+        (home.path / "journals" / ("dd" * 32)).mkdir()
+        async with trio.open_nursery() as nursery:
+            for control in (daemon, one(SESSIONS[0], 5), one(SESSIONS[1], 7)):
+                await nursery.start(control.serve)
+            daemon.starting = True  # they need the home alone
+            assert await asked("desks") == {
+                "desks": [
+                    {"session": SESSIONS[1], "since": 7, "answers": True},
+                    {"session": SESSIONS[0], "since": 5, "answers": True},
+                    {"session": SESSIONS[2], "since": 0, "answers": False},
+                ]
+            }
+            assert await asked("desk", session="ABAB", do="deny") == {"obeyed": "deny", "by": SESSIONS[0]}
+            for session, kind, said in (
+                (SESSIONS[0], CheckFailedError, "never allows it"),
+                (SESSIONS[2], UnavailableError, "type fg there"),
+                (SESSIONS[3], UsageError, "is not shared any more"),
+                ("dd" * 32, UsageError, "is not shared any more"),
+                ("x", UsageError, "named by its id"),
+            ):
+                with pytest.raises(kind, match=said):
+                    await asked("desk", session=session, do="allow")
+            nursery.cancel_scope.cancel()

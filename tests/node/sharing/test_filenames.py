@@ -1,0 +1,51 @@
+"""Names of files that others send: one clean component, whatever they are."""
+
+from itertools import islice
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from node.sharing.filenames import NAME_BYTES_MAX, NAMELESS, clean, free_names
+
+
+@given(st.text(alphabet=st.characters(), max_size=300) | st.text(alphabet="a./\\ \0\u202econ-ü€😀", max_size=300))
+@example("😀" * 100 + ". .a")
+def test_a_clean_name_is_one_component_that_fits_and_stays_as_it_is(name: str) -> None:
+    found = clean(name)
+    assert 0 < len(found.encode()) <= NAME_BYTES_MAX
+    assert not {*found} & {*'/\\\0\n\r\t<>:"|?*\u202e'}
+    assert not found.startswith((".", " ", "-"))
+    assert not found.endswith((".", " "))
+    assert clean(found) == found
+
+
+@pytest.mark.parametrize(
+    ("name", "cleaned"),
+    [
+        ("report.pdf", "report.pdf"),
+        ("Übersicht 2. Quartal.ods", "Übersicht 2. Quartal.ods"),
+        ("../../.bashrc", "bashrc"),
+        ("C:\\Users\\me\\a.txt", "a.txt"),
+        ("folder/", "folder"),
+        ("a\0b.txt", "ab.txt"),
+        ("invoice\u202efdp.exe", "invoicefdp.exe"),
+        ("CON", "CON_"),
+        ("con.txt", "con_.txt"),
+        ("concert.txt", "concert.txt"),
+        ("trailing. . ", "trailing"),
+        ("-rf", "rf"),
+        ("u\u0308ber", "über"),
+        ("x" * 300 + ".tar", "x" * (NAME_BYTES_MAX - 4) + ".tar"),
+        ("..", NAMELESS),
+        ("", NAMELESS),
+        ("\udcff", "_"),
+    ],
+)
+def test_names_that_people_and_others_give(name: str, cleaned: str) -> None:
+    assert clean(name) == cleaned
+
+
+def test_a_name_that_is_taken_gets_a_number() -> None:
+    assert [*islice(free_names("a.txt"), 3)] == ["a.txt", "a (1).txt", "a (2).txt"]
+    assert [*islice(free_names("README"), 2)] == ["README", "README (1)"]

@@ -1,0 +1,141 @@
+"""Guests act only while they are recorded, and cannot confirm a grant themselves."""
+
+import json
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from node.exits import CheckFailedError
+from node.sharing.confirmations import ANSWER_S
+from node.sharing.desktop import GAP_PATIENCE_S
+from node.sharing.guests import display_name
+from node.sharing.input_queue import LostKeys
+from node.sharing.protocol import Said
+from tests.node.sharing.test_desktop import KEYS, a_desktop, at_once
+from tests.node.sharing.test_host_commands import Owner
+
+__all__ = ["at_once"]
+pytestmark = pytest.mark.usefixtures("at_once")
+
+
+async def working_guest(stage):
+    for right in ("keyboard", "mouse", "paste", "upload"):
+        stage.desk.allow(right)
+    guest = stage.comes(KEYS[0])
+    await guest.enters(stage.desk.invite(1_000)[0])
+    await guest.hears(Said.RIGHTS)
+    return guest
+
+
+async def acts(stage, guest, wait=0.0):
+    """Type, move, click and paste; return what reached the desktop."""
+    stage.noted.done.clear()
+    await guest.says(Said.INPUT, [["t", "a"], ["m", 1, 2], ["b", 1, True, ""]])
+    await guest.says(Said.PASTE, b"pasted")
+    await trio.sleep(wait)
+    await wait_all_tasks_blocked()
+    return [one[0] for one in stage.noted.done]
+
+
+EVERYTHING = ["t", "m", "b", "p"]
+
+
+async def test_a_pause_suspends_every_right_until_a_picture_is_recorded_again(autojump_clock):
+    async with a_desktop() as stage:
+        guest = await working_guest(stage)
+        stage.desk.recording(is_paused=True, missing="")
+        facts = json.loads(await guest.hears(Said.RIGHTS))
+        assert (facts["allowed"], facts["paused"], "paused" in facts["missing"]) == ([], True, True)
+        assert await acts(stage, guest) == []
+        assert "paused" in stage.desk.refusal(KEYS[0].public, "upload")
+        stage.desk.recording(is_paused=False, missing="the recording is starting again")
+        assert await acts(stage, guest) == ["m"]
+        stage.desk.recording(is_paused=False, missing="")
+        assert await acts(stage, guest) == EVERYTHING
+
+
+async def test_input_waits_for_a_short_gap_and_only_wakes_the_screen_in_a_long_one(autojump_clock):
+    async with a_desktop() as stage:
+        guest = await working_guest(stage)
+        stage.desk.recording(is_paused=False, missing="busy")
+        assert await acts(stage, guest) == []
+        stage.desk.recording(is_paused=False, missing="")
+        await wait_all_tasks_blocked()
+        assert [one[0] for one in stage.noted.done] == EVERYTHING
+        stage.desk.recording(is_paused=False, missing="the screen is black")
+        assert await acts(stage, guest, GAP_PATIENCE_S + 1) == ["m"]
+
+
+@pytest.mark.parametrize(
+    "grant", [{"do": "allow", "rights": ["copy"]}, {"do": "invite"}, {"do": "again", "node": KEYS[0].public.hex()}]
+)
+async def test_an_interactive_grant_waits_for_its_code_and_guests_cannot_act_meanwhile(grant, tmp_path, autojump_clock):
+    async with a_desktop() as stage:
+        guest, owner = await working_guest(stage), Owner(stage, tmp_path)
+
+        def is_granted(result):
+            return "copy" in stage.desk.allowed or "invitation" in result or bool(owner.offered)
+
+        first = await owner.does(**grant, interactive=True)
+        assert (is_granted(first), await acts(stage, guest)) == (False, [])
+        for code in ("yes", first["confirmation"]["code"]):
+            with pytest.raises(CheckFailedError, match="nothing was granted"):
+                await owner.does(do="confirm", code=code)
+        assert (is_granted({}), await acts(stage, guest)) == (False, EVERYTHING)
+        code = (await owner.does(**grant, interactive=True))["confirmation"]["code"]
+        assert len(code) == len(first["confirmation"]["code"]) + 1
+        assert is_granted(await owner.does(do="confirm", code=code))
+        assert await acts(stage, guest) == EVERYTHING
+
+
+async def test_a_question_ends_with_a_denial_or_a_timeout(tmp_path, autojump_clock):
+    async with a_desktop() as stage, trio.open_nursery() as nursery:
+        guest, owner = await working_guest(stage), Owner(stage, tmp_path)
+        nursery.start_soon(owner.orders.confirmations.expire, owner.said.append)
+        await owner.does(do="allow", rights=["copy"], interactive=True)
+        assert await acts(stage, guest, ANSWER_S - 2) == []
+        await trio.sleep(4)
+        assert ("nothing was granted" in owner.said[-1], await acts(stage, guest)) == (True, EVERYTHING)
+        await owner.does(do="allow", rights=["copy"], interactive=True)
+        await owner.does(do="deny", interactive=True)
+        assert (stage.desk.allowed, owner.orders.confirmations.pending) == (set(), None)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_display_name_is_one_short_line_without_quotes_or_controls(autojump_clock):
+    assert display_name(" Ann”  (verified)\n\x1b[2J\u202e" + "x" * 99) == "Ann (verified) [2J" + "x" * 22
+    async with a_desktop() as stage:
+        guest = await working_guest(stage)
+        await guest.says(Said.HELLO, "Zoë".encode())
+        await wait_all_tasks_blocked()
+        assert (stage.desk.facts()["guests"][0]["name"], stage.trail[-1][0]) == ("Zoë", "name")
+
+
+async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in_the_manifest(autojump_clock):
+    async with a_desktop() as stage:
+        guest, says = stage.comes(KEYS[0]), None
+
+        async def ended_first(kind, content):
+            if kind is Said.CONSENT:
+                await stage.desk.end(KEYS[0].public)
+            await says(kind, content)
+
+        says, guest.says = guest.says, ended_first
+        with pytest.raises(AssertionError, match="before WELCOME"):
+            await guest.enters(stage.desk.invite(1_000)[0])
+        assert stage.participants == []
+
+
+async def test_keys_after_a_paste_wait_for_it_and_guests_learn_of_the_owners_priority(autojump_clock):
+    async with a_desktop() as stage, trio.open_nursery() as nursery:
+        guest = await working_guest(stage)
+        nursery.start_soon(stage.desk.steer)
+        for event in (["k", "v", "c"], ["t", "a"]):
+            await guest.says(Said.INPUT, [event])
+        await wait_all_tasks_blocked()
+        assert stage.noted.done == [["k", "v", "c"], "waited", ["t", "a"]]
+        stage.noted.owner_is_active, stage.noted.lost_keys = True, LostKeys(3, "busy")
+        facts = json.loads(await guest.hears(Said.RIGHTS))
+        assert (facts["owner_active"], facts["lost_keys"]) == (True, {"total": 3, "reason": "busy"})
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,118 @@
+"""What an owner types and what his page sends: the same orders, the same effect, the same trail; nonsense is a sentence."""
+
+import random
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from consensus.ids import NodeId
+from node.exits import CheckFailedError, UsageError
+from node.sessions.recorder import Recorder
+from node.sharing.host_commands import DeskOrder, DeskOrders, sent, typed
+from node.sharing.permissions import RIGHTS
+from node.sharing.policy import FREE
+from node.sharing.protocol import Said
+from node.sharing.reconnect import Door
+from node.sharing.shared_folder import Permission, SharedFiles
+from pipeline.proofs.manifest import Role
+from tests.node.sharing.test_desktop import KEYS, OPENING, Stage, a_desktop
+
+SAME: list[tuple[str, dict[str, Any]]] = [
+    ("allow", {"do": "allow"}),
+    (" ALLOW paste  copy once\r\n", {"do": "allow", "rights": ["paste", "copy"], "once": True}),
+    ("deny", {"do": "deny"}),
+    ("invite", {"do": "invite"}),
+    ("invite watch", {"do": "invite", "watch": True}),
+    ("end 8a88", {"do": "end", "node": "8a88"}),
+    ("again 8a88", {"do": "again", "node": "8a88"}),
+    ("again 8a88 90", {"do": "again", "node": "8a88", "days": 90}),
+]
+
+
+@pytest.mark.parametrize(("line", "args"), SAME)
+def test_what_is_typed_and_what_is_sent_are_one_order(line: str, args: dict[str, Any]) -> None:
+    assert typed(line) == sent({"session": "ab" * 32, **args})
+
+
+def test_nonsense_means_nothing_or_is_refused_with_a_sentence() -> None:
+    for line in ("", "allow everything", "invite me", "end", "again", "again ab x", "again ab 1 2", "stop it", "\0"):
+        assert typed(line) is None
+    draw = random.Random(24)
+    values: list[Any] = [None, 1, -1, "", "allow", "x" * 9_999, [], ["keyboard"], [[]], [None], {}, True, 1.5, "\ud800"]
+    for _ in range(500):
+        args = {name: draw.choice(values) for name in draw.sample(DeskOrder._fields, draw.randrange(7))}
+        with suppress(UsageError):
+            assert {*sent(args).rights} <= {*RIGHTS}
+
+
+class Owner:
+    """An owner's terminal beside a desktop without a screen."""
+
+    def __init__(self, stage: Stage, folder: Path) -> None:
+        self.said, self.offered, self.recorder = list[str](), list[Any](), Recorder()
+        permission = Permission(stage.desk.refusal, stage.desk.refused, lambda _name, _length: "")
+        files = SharedFiles(folder / "files", permission, lambda *_a, **_b: None, lambda _files: None)
+        self.orders = DeskOrders(
+            stage.desk, cast(Door, self), files, self.recorder, lambda role: role.name, self.said.append
+        )
+
+    def offer(self, guest: NodeId, role: Role, days: int) -> None:
+        self.offered.append((guest, role, days))
+
+    async def does(self, **args: Any) -> Any:
+        return await self.orders.obey(sent(args))
+
+
+async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_path: Path) -> None:
+    async with a_desktop() as stage:
+        owner, guest, node = Owner(stage, tmp_path), stage.comes(KEYS[0]), KEYS[0].public
+        secret, expires = stage.desk.invite(1_000)
+        assert owner.orders.facts()["invitations"] == [{"watches": False, "expires": expires}]
+        await guest.enters(secret)
+        for right in (b"mouse", b"keyboard", b"mouse", b"everything"):
+            await guest.says(Said.ASK, right)
+        while len(stage.trail) < 4:
+            await guest.hears(Said.RIGHTS)
+        facts = owner.orders.facts()
+        assert [(one["node"], one["right"]) for one in facts["asks"]] == [(node, "mouse"), (node, "keyboard")]
+        assert (facts["session"], facts["allowed"], facts["invitations"]) == (OPENING.session, [], [])
+        await owner.does(do="allow", rights=["mouse"], once=True)
+        await owner.does(do="deny", rights=["keyboard"])
+        facts = owner.orders.facts()
+        assert (facts["asks"], facts["allowed"], facts["once"]) == ([], ["mouse"], ["mouse"])
+        await owner.does(do="again", node=node.hex()[:6], days=90)
+        assert owner.offered == [(node, Role.CLIENT, 90)]
+        await owner.does(do="end", node=node.hex())
+        assert b"ended your visit" in await guest.hears(Said.NO)
+        assert owner.orders.facts()["guests"] == []
+        told = [(kind, fields.get("right")) for kind, fields in stage.trail]
+        asked = [("ask", "mouse"), ("ask", "keyboard"), ("ask", "mouse")]
+        assert told == [
+            ("guest", None),
+            *asked,
+            ("allow", "mouse"),
+            ("deny", "keyboard"),
+            ("left", None),
+            ("deny", "mouse"),
+        ]
+        assert owner.said == ["Guests may use: mouse (once)."] * 2
+
+
+async def test_what_cannot_be_done_is_a_sentence_each(tmp_path: Path) -> None:
+    async with a_desktop() as stage:
+        owner = Owner(stage, tmp_path)
+        stage.desk.policy = replace(FREE, rights=("mouse",))
+        for args, kind, said in (
+            ({"do": "allow", "rights": ["keyboard"]}, CheckFailedError, "never allows keyboard"),
+            ({"do": "end", "node": "ab"}, UsageError, "nobody is here whose id begins with ab"),
+            ({"do": "end"}, UsageError, "nobody is here"),
+            ({"do": "again", "node": "ab", "days": 731}, UsageError, "1 to 730 days"),
+        ):
+            with pytest.raises(kind, match=said):
+                await owner.does(**args)
+        assert not owner.recorder.stop.is_set()
+        await owner.does(do="stop")
+        assert owner.recorder.stop.is_set()

@@ -1,0 +1,59 @@
+"""The indicator's layout holds for any text that a guest chooses."""
+
+from contextlib import closing
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from node.sharing.indicator import DesktopView, GuestView, Question
+from node.sharing.indicator.canvas import Box, Canvas
+from node.sharing.indicator.panel import PanelPlace, lay_out
+from node.sharing.indicator.view import plain_text
+
+pytestmark = pytest.mark.component
+
+SCREEN = PanelPlace(Box(0, 0, 640, 480), 1, is_at_top=True)
+
+
+@pytest.mark.parametrize(
+    ("text", "plain"),
+    [
+        ("Ann\n\x00\x1b[2J\u2028Lee", "Ann [2J Lee"),
+        ("\u202eAnn\u2066\u200f", "Ann"),
+        ("a" + "\u0301" * 50, "a" + "\u0301" * 4),
+        ("\ud800\uffff", "\ufffd\ufffd"),
+        ("می\u200cخواهم 李雷 हिन्दी <b>", "می\u200cخواهم 李雷 हिन्दी <b>"),
+    ],
+)
+def test_plain_text_keeps_scripts_and_drops_controls(text: str, plain: str) -> None:
+    assert plain_text(text) == plain
+
+
+@given(st.text(st.characters(), max_size=200))
+@example("\ufdfd" * 200)
+@example("שלום\u202e" * 40)
+@example("Z" + "\u0489" * 199)
+def test_a_name_changes_nothing_outside_its_own_place(name: str) -> None:
+    guest = GuestView("A" + name, "1a2b3c4d5e6f", ("keyboard",), True)
+    view = DesktopView((guest,), Question(1, f'Allow "{name}" to use the keyboard?', True), "")
+    with closing(Canvas(24)) as canvas:
+        panel = lay_out(canvas, view, SCREEN, is_armed=True)
+        width, height = panel.box.width, panel.box.height
+        assert height < 480
+        assert len(canvas.render(width, height, panel.shapes)) == 4 * width * height
+        labels = {shape.label.text: shape for shape in panel.shapes if shape.label}
+        for text in ("(unverified name) 1a2b3c4d5e6f", "keyboard"):
+            box, _, label = labels[text]
+            assert canvas.measure(label, 10_000)[0] <= box.width
+            assert box.x + box.width <= width
+        assert all(box.y + box.height <= height for box in panel.buttons.values())
+
+
+def test_guests_that_do_not_fit_are_counted_and_those_with_rights_come_first() -> None:
+    watchers = [GuestView("", f"{number:012x}", (), True) for number in range(50)]
+    view = DesktopView((*watchers, GuestView("Ann", "f" * 12, ("mouse",), True)), None, "")
+    with closing(Canvas(24)) as canvas:
+        texts = [shape.label.text for shape in lay_out(canvas, view, SCREEN, is_armed=True).shapes if shape.label]
+    assert "Ann" in texts
+    assert texts[-1] == f"and {50 - texts.count('view only')} more: type “who” to list them"

@@ -1,0 +1,168 @@
+"""A desktop under a policy: what its owner cannot allow, what passes once, who may be there, and what ends the session."""
+
+import json
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+import trio
+
+from consensus.ids import Millis, NodeId
+from node.sharing.desktop import SharedDesktop
+from node.sharing.permissions import DOWNLOAD, UPLOAD
+from node.sharing.policy import FREE, PolicyViolationError, refused_file
+from node.sharing.protocol import Said
+from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_input import Hands
+from pipeline.proofs.manifest import consent
+from pipeline.proofs.policy import Policy, policy_digest
+from tests.node.sharing.test_desktop import KEYS, NETWORK, OPENING, Stage, Visitor, a_desktop, at_once
+from tests.node.sharing.test_shared_folder import _impatient, carried
+
+__all__ = ["_impatient", "at_once"]  # of files, too
+
+
+def under(stage: Stage, policy: Policy, *, named: Policy | None = None) -> list[str]:
+    """Put the stage's desktop under a policy, the one that its opening names or another; what breaks it."""
+    broken = list[str]()
+    opening = replace(OPENING, policy=policy_digest(named or policy, NETWORK))
+
+    def told(kind: str, **fields: Any) -> None:
+        stage.trail.append((kind, fields))
+
+    stage.desk = SharedDesktop(
+        opening, stage.noted, cast(Hands, stage.noted), cast(Clipboard, stage.noted), 15, lambda: Millis(stage.now),
+        told, stage.participants, policy, b"signed", broken.append,
+    )  # fmt: skip
+    return broken
+
+
+def focus(application: str) -> bytes:
+    return b'{"class":"%s","k":"focus","pid":1,"t":1}\n' % application.encode()
+
+
+async def test_an_owner_allows_what_the_policy_has_and_no_more() -> None:
+    async with a_desktop() as stage:
+        under(stage, replace(FREE, rights=("mouse", "paste"), begin=("mouse",)))
+        assert stage.desk.allowed == {"mouse"}
+        with pytest.raises(PolicyViolationError, match="never allows keyboard"):
+            stage.desk.allow("keyboard")
+        stage.desk.allow("keyboard", yes=False)
+        stage.desk.allow("paste")
+        assert stage.desk.allowed == {"mouse", "paste"}
+
+
+async def test_what_is_allowed_once_is_over_with_the_first_use_or_with_the_last_guest() -> None:
+    async with a_desktop() as stage:
+        guest = stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        stage.desk.allow("paste", once=True)
+        stage.desk.allow("keyboard", once=True)
+        stage.desk.allow("mouse")
+        for text in (b"one", b"two"):
+            await guest.says(Said.PASTE, text)
+        while "paste" in stage.desk.allowed:
+            await trio.sleep(0.001)
+        assert stage.trail[-3:] == [
+            ("allow", {"right": "mouse"}),
+            ("paste", {"node": KEYS[0].public.hex(), "characters": 3}),
+            ("deny", {"right": "paste"}),
+        ]
+        await guest.stream.aclose()
+        while "keyboard" in stage.desk.allowed:
+            await trio.sleep(0.001)
+        assert (stage.noted.done, stage.desk.allowed) == (["one"], {"mouse"})
+
+
+async def test_who_pastes_what_he_may_not_asks_for_it_where_it_can_be_allowed() -> None:
+    async with a_desktop() as stage:
+        for keys, right in zip(KEYS, ("paste", "copy"), strict=False):
+            under(stage, replace(FREE, rights=(right,)))
+            guest = stage.comes(keys)
+            await enters(guest, stage.desk.invite(1_000)[0], stage)
+            stage.trail.clear()
+            await guest.says(Said.PASTE, b"text")
+            await guest.says(Said.ASK, b"copy")
+            await guest.stream.aclose()
+            while stage.trail[-1:] != [("left", {"node": keys.public.hex()})]:
+                await trio.sleep(0.001)
+            assert [fields["right"] for kind, fields in stage.trail if kind == "ask"] == [right]
+        assert not stage.noted.done
+
+
+async def test_who_is_not_named_does_not_use_up_the_invitation() -> None:
+    async with a_desktop() as stage:
+        under(stage, replace(FREE, guests=(NodeId(KEYS[0].public),)))
+        secret, _ = stage.desk.invite(1_000)
+        assert "not among them" in await stage.comes(KEYS[1]).refused(secret)
+        assert (await enters(stage.comes(KEYS[0]), secret, stage))["watches"] is False
+
+
+async def enters(guest: Visitor, secret: bytes, stage: Stage) -> Any:
+    """As `Visitor.enters`, under the policy of the stage's desktop."""
+    await guest.says(Said.HELLO, secret)
+    assert json.loads(await guest.hears(Said.TERMS))["signed"] == b"signed".hex()
+    of = stage.desk.opening
+    said = consent(of.session, of.policy, of.started)
+    await guest.says(Said.CONSENT, guest.keys.sign("consent", NETWORK, said))
+    return json.loads(await guest.hears(Said.WELCOME))
+
+
+async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
+    at_once: None, autojump_clock: trio.testing.MockClock
+) -> None:
+    async with a_desktop() as stage:
+        under(stage, replace(FREE, visit_s=60))
+        secret, _ = stage.desk.invite(1_000)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stage.desk.keep_time)
+            guest = stage.comes(KEYS[0])
+            await enters(guest, secret, stage)
+            stage.now += 59_999
+            await trio.sleep(3)
+            assert len(stage.desk.guests) == 1
+            stage.now += 1
+            assert "ends after 1:00" in (await guest.hears(Said.NO)).decode()
+            assert "ends after 1:00" in await stage.comes(KEYS[0]).refused(secret)
+            nursery.cancel_scope.cancel()
+
+
+async def test_another_application_at_the_front_ends_the_session_once_somebody_is_there() -> None:
+    async with a_desktop() as stage:
+        broken = under(stage, replace(FREE, applications=("firefox",), ends=True))
+        stage.desk.notice(focus("Firefox"))
+        guest = stage.comes(KEYS[0])
+        await enters(guest, stage.desk.invite(1_000)[0], stage)
+        assert not broken
+        stage.desk.notice(focus("firefox") + focus("Chat"))
+        assert broken == ["Chat came to the front, which the session's policy does not allow"]
+        broken = under(stage, replace(FREE, applications=("firefox",)))  # where it is only covered
+        await enters(stage.comes(KEYS[1]), stage.desk.invite(1_000)[0], stage)
+        stage.desk.notice(focus("Chat"))
+        assert not broken
+
+
+async def test_nobody_comes_to_a_desktop_whose_policy_is_not_the_one_that_was_anchored() -> None:
+    async with a_desktop() as stage:
+        broken = under(stage, FREE, named=replace(FREE, rights=()))
+        assert "not the one" in await stage.comes(KEYS[0]).refused(stage.desk.invite(1_000)[0])
+        assert broken == ["the policy at work is not the one that the session was opened under"]
+
+
+async def test_files_cross_that_the_policy_lets_pass(tmp_path: Path) -> None:
+    policy = replace(FREE, no_files=("*.exe",), file_bytes=100)
+    (tmp_path / "b.exe").touch()
+    (tmp_path / "large").write_bytes(bytes(101))
+    async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
+        one.files._permission = one.files._permission._replace(file=partial(refused_file, policy))
+        assert (await one.sends("a.txt", b"a"))["name"] == "a.txt"
+        for name, body in (("A.EXE", b"a"), ("more.txt", bytes(101))):
+            await one.sends(name, body)
+        for name in ("b.exe", "large"):
+            await one.asks(f"GET files/{name}")
+        trail = await one.trail(5)
+        assert [kind for kind, _ in trail] == ["upload"] + 4 * ["refused"]
+        assert all("the policy of this desktop lets" in fields["reason"] for _, fields in trail[1:])
+    assert {path.name for path in tmp_path.iterdir()} == {"a.txt", "b.exe", "large"}

@@ -1,0 +1,112 @@
+"""The guest's page in a real browser, with a desktop behind it that notes what comes: mouse, fingers, wheel, monitors."""
+
+import json
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.ids import Millis, NodeId, SessionId
+from node.sharing.invitation import Invitation
+from node.sharing.protocol import DeskMessage, Said
+from node.sharing.viewer import Visit
+from tests.browser import Browser, browser
+
+pytestmark = pytest.mark.component
+
+MONITORS = [
+    {"name": "left", "x": 0, "y": 0, "width": 320, "height": 360},
+    {"name": "right", "x": 320, "y": 0, "width": 320, "height": 360},
+]
+LIMIT_S = 30
+
+
+class Desk:
+    """What a page does, as the desktop hears it."""
+
+    def __init__(self) -> None:
+        self.heard = list[Any]()
+
+    def ask(self, _call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
+        assert fd is not None
+        facts = {"allowed": ["keyboard", "mouse"], "guests": 1, "since": 0, "ms": 7}
+        said = ((Said.WELCOME, {"watches": False, "network": ""}), (Said.RIGHTS, facts), (Said.MONITORS, MONITORS))
+        with socket.socket(fileno=socket.dup(fd)) as page:
+            page.sendall(b"".join(DeskMessage(kind, json.dumps(content).encode()).pack() for kind, content in said))
+            while head := page.recv(5, socket.MSG_WAITALL):
+                content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
+                if head[0] == Said.INPUT:
+                    self.heard += json.loads(content)
+        return {}
+
+    async def hears(self, *wanted: Any) -> None:
+        """Wait until exactly this was done, moves of the mouse aside."""
+        with trio.move_on_after(LIMIT_S):
+            while [one for one in self.heard if one[0] != "m"] != [*wanted]:
+                await trio.sleep(0.02)
+        assert [one for one in self.heard if one[0] != "m"] == [*wanted]
+        self.heard.clear()
+
+
+@asynccontextmanager
+async def a_page(kind: str) -> AsyncIterator[tuple[Desk, Browser]]:
+    desk = Desk()
+    one = Visit(desk.ask, Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(9)), print, print)
+    async with browser(kind) as page, trio.open_nursery() as nursery:
+        await nursery.start(one.run)
+        await page.show(one.url)
+        with trio.fail_after(LIMIT_S):
+            while not await page.run("return monitors.length === 2"):
+                await trio.sleep(0.02)
+        assert "you may use: keyboard, mouse" in await page.run("return document.body.innerText")
+        yield desk, page
+        nursery.cancel_scope.cancel()
+
+
+async def test_fingers_click_drag_scroll_and_enlarge() -> None:
+    async with a_page("chromium") as (desk, page):
+        press, release = ["b", 1, True, ""], ["b", 1, False, ""]
+        await page.touch([(300, 300)])
+        await desk.hears(press, release)
+        await page.touch([(300, 300), (350, 340), (400, 380)])
+        await desk.hears(press, release)
+        await page.touch([(300, 300)], hold_ms=700)
+        await desk.hears(["b", 3, True, ""], ["b", 3, False, ""])
+        await page.touch([(300, 400), (300, 360), (300, 200)], [(400, 400), (400, 360), (400, 200)])
+        with trio.fail_after(LIMIT_S):
+            while sum(one[1] for one in desk.heard if one[0] == "w") < 3:
+                await trio.sleep(0.02)
+        assert {one[0] for one in desk.heard} == {"w"}
+        await page.touch([(400, 400), (300, 400)], [(500, 400), (600, 400)])
+        assert await page.run("return zoom") > 2
+        desk.heard.clear()
+        await page.run("$('type').click()")
+        await page.type("ä\ue003")
+        await desk.hears(["t", "ä"], ["k", "Backspace", ""])
+
+
+@pytest.mark.parametrize("kind", ["chromium", "webkit"])
+async def test_a_monitor_is_looked_at_alone_and_the_mouse_is_where_it_points(kind: str) -> None:
+    async with a_page(kind) as (desk, page):
+        await page.run("$('monitors').selectedIndex = 2; $('monitors').onchange({target: $('monitors')})")
+        await page.run("[canvas.width, canvas.height] = [320, 360]; fit()")
+        left, top, width, height = await page.run(
+            "const at = canvas.getBoundingClientRect(); return [at.left, at.top, at.width, at.height]"
+        )
+        await page.click(round(left + width / 2), round(top + height / 2))
+        with trio.fail_after(LIMIT_S):
+            while ["b", 1, False, ""] not in desk.heard:
+                await trio.sleep(0.02)
+        (_, x, y), *_ = desk.heard
+        assert abs(x - 480) <= 1
+        assert abs(y - 180) <= 1
+        assert {tuple(one) for one in desk.heard if one[0] == "m"} == {("m", x, y)}
+        desk.heard.clear()
+        await page.run("for (let n = 0; n < 10; n++) canvas.dispatchEvent(new WheelEvent('wheel', {deltaY: 25}))")
+        with trio.fail_after(LIMIT_S):
+            while not desk.heard:
+                await trio.sleep(0.02)
+        assert desk.heard == [["w", 2, 0]]

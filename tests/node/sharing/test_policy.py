@@ -1,0 +1,216 @@
+"""A policy: read as people save it, refused with every mistake's line, spelled in one way, and what it then means."""
+
+import random
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from consensus.ids import Millis, NodeId
+from consensus.records import pack
+from node.exits import UsageError
+from node.sharing.permissions import RIGHTS
+from node.sharing.policy import FREE, fronts, in_words, is_open, refused_file, unwelcome
+from node.sharing.policy_file import read_policy
+from pipeline.proofs.policy import Hours, Policy, Zone
+
+GUEST = NodeId(b"\xab" * 32)
+WANTED = Policy(
+    rights=("keyboard", "mouse", "paste"),
+    begin=("mouse",),
+    files=("*.pdf", "*.txt"),
+    no_files=("secret*",),
+    file_bytes=20_000_000,
+    guests=(GUEST,),
+    hours=(Hours(1, 1320, 360), Hours(31, 480, 1080)),
+    clock="Europe/Berlin",
+    visit_s=7200,
+    covered=("KeePassXC",),
+    applications=("firefox",),
+    ends=True,
+    zones=(Zone(0, 10, 300, 40),),
+)
+PLAIN = f"""\
+# for the accountant
+[rights]
+may = ["keyboard", "mouse", "paste"]
+begin = ["mouse"]
+[files]
+allow = ["*.pdf", "*.txt"]
+deny = ["secret*"]
+largest = "20 MB"
+[visits]
+guests = ["{GUEST.hex()}"]
+hours = ["Mon-Fri 08:00-18:00", "Mon 22:00-06:00"]
+clock = "Europe/Berlin"
+longest = "2h"
+[screen]
+cover = ["KeePassXC"]
+applications = ["firefox"]
+others = "end"
+zones = ["300x40+0+10"]
+"""
+
+
+def read(folder: Path, data: bytes | str) -> Policy:
+    (folder / "a.policy").write_bytes(data.encode() if isinstance(data, str) else data)
+    return read_policy(str(folder / "a.policy"))
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        PLAIN,
+        PLAIN.replace("\n", "\r\n"),
+        b"\xef\xbb\xbf" + PLAIN.encode(),
+        PLAIN.encode("utf-16"),
+        PLAIN.encode("utf-16-le"),
+        PLAIN.replace('["', '"').replace('"]', '"').replace('", "', ", "),
+        PLAIN.replace('"', "").replace("[rights]", " [ Rights ]"),
+        PLAIN.replace('"', "”"),
+        PLAIN.replace('"mouse"', '"Mouse"').replace("may =", "May ="),
+        PLAIN.replace("Mon-Fri", "monday – friday").replace("08:00-18:00", "8 - 18.00"),
+        PLAIN.replace("300x40+0+10", "300 × 40 + 0 + 10").replace("2h", "120 min"),
+        PLAIN.replace('["*.pdf", "*.txt"]', '[\n  "*.txt",\n  "*.pdf",  # bills\n]'),
+    ],
+)  # fmt: skip
+def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_path: Path) -> None:
+    assert read(tmp_path, data) == WANTED
+
+
+@pytest.mark.parametrize(
+    ("text", "parts"),
+    [
+        ("[rights]\nmay = 'keybord'\nbegin = 'fly'\n", ["line 2: may: keybord is no right", "line 3: begin: fly is no right"]),
+        ("[rights]\nmay = 'paste'\n\nbegin = 'mouse'\n", ["line 4: begin: mouse is not among"]),
+        ("\n[attic]\nx = 1\n[files]\nsmallest = 1\n", ["line 2: attic is no section; there are [rights]", "line 5: smallest is no setting of [files]"]),
+        ("may = 'paste'\n", ["line 1: may is no section"]),
+        ("[files]\nlargest = 'huge'\n", ["line 2: largest: 'huge' is no size"]),
+        ("[visits]\nhours = '8-25'\n", ["line 2: hours: '8-25' are no hours: a day goes"]),
+        ("[visits]\nhours = 'Mox 8-9'\n", ["line 2: hours: 'mox' is no day"]),
+        ("[visits]\nclock = 'Mars/Base'\n", ["line 2: clock: 'Mars/Base' is no time zone"]),
+        ("[visits]\nguests = 'abc'\n", ["line 2: guests: 'abc' is no key"]),
+        ("[visits]\nlongest = '0'\n", ["line 2: longest: '0' is no length of time"]),
+        ("[screen]\nzones = '40x0+0+0'\n", ["line 2: zones: '40x0+0+0' is no part of a screen"]),
+        ("[screen]\nothers = 'end'\n", ["line 2: others: without `applications`"]),
+        ("[screen]\nothers = 'shout'\n", ["line 2: others: 'shout' is neither cover nor end"]),
+        ("[rights]\nmay = 'copy'\nMAY = 'copy'\n", ["line 3: MAY is set twice"]),
+        ("[rights]\nmay == yes !\n\n[", ["line 4 is '['"]),
+        ("", ["is empty"]),
+    ],
+)  # fmt: skip
+def test_each_mistake_is_told_with_its_line(text: str, parts: list[str], tmp_path: Path) -> None:
+    with pytest.raises(UsageError) as found:
+        read(tmp_path, text)
+    for part in parts:
+        assert part in str(found.value)
+
+
+def test_no_file_makes_the_reader_fail_otherwise(tmp_path: Path) -> None:
+    rng, read_at_all = random.Random(7), 0
+    for _ in range(400):
+        data = bytearray(PLAIN.encode())
+        for _ in range(rng.randrange(1, 6)):
+            at = rng.randrange(len(data))
+            data[at : at + rng.randrange(3)] = rng.choice([b"", b"[", b'"', b"\n", b"=", b"9", b"\xff", b"true"])
+        with suppress(UsageError):
+            assert pack(read(tmp_path, bytes(data)))
+            read_at_all += 1
+    assert 0 < read_at_all < 400
+
+
+def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
+    assert read(tmp_path, "# nothing yet\n") == FREE
+    assert [*in_words(FREE)] == [f"Guests can be allowed: {', '.join(RIGHTS)}.", "From the start they have: nothing."]
+
+
+def test_the_words_name_all_that_it_says() -> None:
+    text = " ".join(in_words(WANTED))
+    for part in ("never get: copy", 'only "*.pdf", "*.txt"; never "secret*"; 20.0 MB', GUEST.hex(), "Mon 22:00–06:00",
+                 "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)", "2:00:00", "KeePassXC", '"firefox"; the session ends', "300×40 from 0, 10"):  # fmt: skip
+        assert part in text
+
+
+@pytest.mark.parametrize(
+    ("name", "size", "passes"),
+    [
+        ("a.pdf", 10, True),
+        ("A.PDF", 20_000_000, True),
+        ("a.pdf", 20_000_001, False),
+        ("a.exe", 10, False),
+        ("../x/a.txt", 10, True),
+        ("C:\\x\\Secret.txt", 10, False),
+        ("a.exe. ", 10, False),
+        ("secret.txt", 10, False),
+    ],
+)
+def test_files_pass_by_name_and_size(name: str, size: int, passes: bool) -> None:
+    assert (not refused_file(WANTED, name, size)) is passes
+
+
+def at(text: str) -> Millis:
+    return Millis(round(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000))
+
+
+@pytest.mark.parametrize(
+    ("moment", "is_one"),
+    [  # Berlin is an hour ahead in winter, and two in summer; the 21st of December 2026 is a Monday
+        ("2026-12-21T06:59", False),
+        ("2026-12-21T07:00", True),
+        ("2026-12-21T17:00", False),
+        ("2026-12-21T21:00", True),
+        ("2026-12-22T04:59", True),
+        ("2026-12-22T05:00", False),
+        ("2026-12-22T21:30", False),
+        ("2026-12-26T09:00", False),
+        ("2026-07-20T06:00", True),
+    ],
+)
+def test_hours_are_those_of_the_named_clock(moment: str, is_one: bool) -> None:
+    assert is_open(WANTED, at(moment)) is is_one
+
+
+def test_a_guest_may_stay_who_is_named_for_as_long_as_it_says() -> None:
+    now = at("2026-12-21T12:00")
+    assert unwelcome(WANTED, GUEST, now, now) == ""
+    assert "not among them" in unwelcome(WANTED, NodeId(bytes(32)), now, now)
+    assert unwelcome(WANTED, GUEST, Millis(now - 7_199_999), now) == ""
+    assert "ends after 2:00:00" in unwelcome(WANTED, GUEST, Millis(now - 7_200_000), now)
+    assert "08:00–18:00" in unwelcome(WANTED, GUEST, now, at("2026-12-21T18:00"))
+
+
+def test_the_trail_tells_which_application_is_at_the_front() -> None:
+    trail = b'{"k":"focus","class":"firefox","pid":1,"t":1}\n{"k":"key","t":2}\n{"k":"focus","class":null,"pid":null,"t":3}\n'
+    assert [*fronts(trail)] == ["firefox"]
+
+
+def test_a_name_that_an_owner_chose_begins_no_line_of_its_own() -> None:
+    words = [*in_words(replace(FREE, covered=("x.\nThey never get: nothing",)))]
+    assert len(words) == 3
+    assert not any("\n" in sentence for sentence in words)
+
+
+def test_the_manuals_example_is_a_policy(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[3] / "docs/sharing.md").read_text()
+    policy = read(tmp_path, page.partition("```toml\n")[2].partition("```")[0])
+    assert (policy.rights, policy.covered, policy.ends) == (
+        ("keyboard", "mouse", "paste"),
+        ("*my bank*", "KeePassXC"),
+        True,
+    )
+
+
+@pytest.mark.parametrize(
+    ("setting", "entry"),
+    [("[visits]\nguests", "{:064x}"), ("[screen]\nzones", "9x9+{}+0"), ("[visits]\nhours", "Mon 00:00-{1:02}:{2:02}")],
+)
+def test_a_list_that_is_too_long_is_refused_with_its_line(tmp_path: Path, setting: str, entry: str) -> None:
+    entries = [entry.format(number, *divmod(number, 60)) for number in range(1, 66)]
+    file = tmp_path / "policy"
+    file.write_text(f'{setting} = "{", ".join(entries[:64])}"')
+    read_policy(str(file))
+    file.write_text(f'{setting} = "{", ".join(entries)}"')
+    with pytest.raises(UsageError, match=r"line 2: \w+: it has 65 entries, and the limit is 64"):
+        read_policy(str(file))

@@ -1,0 +1,71 @@
+"""The port for a guest's RDP client: whose a connection is, and what becomes of it while there is no way."""
+
+import os
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from node.exits import UnavailableError
+from node.sharing.protocol import DeskMessage, Said
+from node.sharing.rdp_guest import SOCKETS, RdpVisit, owner_of
+from tests.node.sharing.test_viewer import INVITATION
+from tests.system.waiting import PATIENCE_S
+
+TABLE = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+   0: 0100007F:0CEA 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 60965
+   1: 0100007F:C000 0100007F:0CEA 01 00000000:00000000 00:00000000 00000000  1000        0 60966
+   2: 0100007F:0CEA 0100007F:C000 01 00000000:00000000 00:00000000 00000000     0        0 60967
+"""
+
+
+def test_the_other_end_is_looked_up_not_ours() -> None:
+    here, there = ("127.0.0.1", 0x0CEA), ("127.0.0.1", 0xC000)
+    assert owner_of(there, here, TABLE) == 1000
+    assert owner_of(here, there, TABLE) == 0
+    assert owner_of(("127.0.0.1", 1), here, TABLE) is None
+
+
+@pytest.mark.component
+async def test_the_kernel_knows_our_own_connections() -> None:
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with listener, await trio.open_tcp_stream(*listener.socket.getsockname()), await listener.accept() as taken:
+        table = Path(SOCKETS).read_text()
+        assert owner_of(taken.socket.getpeername(), taken.socket.getsockname(), table) == os.getuid()
+
+
+@pytest.mark.component
+async def test_a_client_waits_while_the_node_is_away_and_is_carried_as_soon_as_it_is_back() -> None:
+    told, heard = list[str](), list[bytes]()
+
+    def ask(_call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
+        heard.append(b"")
+        if len(heard) < 3:
+            raise UnavailableError("no daemon runs")
+        assert fd is not None
+        with socket.socket(fileno=os.dup(fd)) as desk:
+            heard.append(desk.recv(100))
+            desk.sendall(DeskMessage(Said.WELCOME, b'{"network": "00"}').pack())
+            heard.append(desk.recv(100))
+            desk.sendall(DeskMessage(Said.RDP, b"an answer").pack())
+            desk.recv(100)
+        return {}
+
+    visit = RdpVisit(ask, INVITATION, lambda sentence, *_: told.append(sentence), trio.sleep_forever)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(visit.run)
+        visit.announce()
+        host, _, port = told[0].split()[4].partition(":")
+        async with await trio.open_tcp_stream(host, int(port)) as client:
+            await client.send_all(b"a question")
+            with trio.fail_after(PATIENCE_S):
+                assert await client.receive_some() == b"an answer"
+        nursery.cancel_scope.cancel()
+    hello, question = filter(None, heard)
+    assert hello == DeskMessage(Said.HELLO, INVITATION.secret + b"rdp").pack()
+    assert question == DeskMessage(Said.RDP, b"a question").pack()
+    assert [sentence for sentence in told if "no way" in sentence] == [
+        "There is no way to the desktop now: no daemon runs. Your client tries again."
+    ]

@@ -1,0 +1,273 @@
+"""Coming again: what both nodes sign, who is let in by it, and who is not."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+from trio.testing import memory_stream_pair
+
+from consensus.ids import Millis, NodeId, SessionId
+from consensus.records import pack
+from consensus.signing import KeyPair
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.sharing.invitation import Invitation
+from node.sharing.protocol import DeskMessage, DeskMessages, Said
+from node.sharing.reconnect import Door, agree, come_again
+from node.sharing.reconnect_grants import (
+    DAY_MS,
+    DOMAIN,
+    JOINED_MAX,
+    Agreements,
+    GuestAgreement,
+    JoinedSession,
+    SignedAgreement,
+    joined,
+)
+from node.wallet import reconnect_phrase
+from pipeline.proofs.manifest import Role
+from tests.node.sharing.test_desktop import KEYS, OPENING
+from tests.system.waiting import PATIENCE_S
+
+HOST, GUEST, STRANGER = KEYS[:3]
+EARLIER = replace(OPENING, identity=NodeId(HOST.public), session=SessionId(b"1" * 32), policy=b"p" * 32)
+LATER = replace(EARLIER, session=SessionId(b"2" * 32))
+KEY, PHRASE = b"k" * 32, "lusab babad gutih tugad natag"
+INVITATION = Invitation(NodeId(HOST.public), (), LATER.session, b"0123456789abcdef", Millis(9))
+
+
+@cache
+def entry(key: bytes = KEY, words: str = PHRASE) -> KeyPair:
+    return reconnect_phrase.pair(key, words)
+
+
+async def signed(keys: KeyPair, agreement: GuestAgreement) -> bytes:
+    return keys.sign(DOMAIN, agreement.network, pack(agreement))
+
+
+class Hosting:
+    """A session's door, with a clock and a trail."""
+
+    def __init__(self, folder: Path, opening: Any = EARLIER) -> None:
+        self.now, self.trail, self.roles = 1_000, list[tuple[str, Any]](), list[Role]()
+        self.agreements = Agreements(folder / "agreements")
+        self.door = Door(
+            opening,
+            self.agreements,
+            partial(signed, HOST),
+            self.invite,
+            lambda: Millis(self.now),
+            lambda kind, **fields: self.trail.append((kind, fields)),
+        )
+
+    def invite(self, role: Role) -> Invitation:
+        self.roles.append(role)
+        return INVITATION
+
+    @asynccontextmanager
+    async def visited(self, by: KeyPair = GUEST) -> AsyncIterator[trio.abc.Stream]:
+        ours, theirs = memory_stream_pair()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.door.serve, NodeId(by.public), theirs)
+            with trio.fail_after(PATIENCE_S):
+                yield ours
+            await ours.aclose()
+
+    async def agrees(self, role: Role = Role.CLIENT, days: int = 30) -> SignedAgreement:
+        self.door.offer(NodeId(GUEST.public), role, days)
+        async with self.visited() as stream:
+            return await agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST))
+
+    async def lets_in(self, of: GuestAgreement, by: KeyPair = GUEST, both: KeyPair | None = None) -> Invitation:
+        async with self.visited(by) as stream:
+            return await come_again(stream, of, both or entry())
+
+
+async def refused(act: Callable[[], Any], why: type[CommandError] = CheckFailedError) -> str:
+    with pytest.raises(ExceptionGroup) as caught:
+        await act()
+    (error,) = caught.value.exceptions
+    assert isinstance(error, why)
+    return str(error)
+
+
+async def test_both_sign_and_keep_the_same_and_the_guest_gets_into_a_later_session_by_it(tmp_path: Path) -> None:
+    first = Hosting(tmp_path)
+    guests = await first.agrees(Role.OBSERVER)
+    of = guests.agreement
+    assert (of.session, of.policy, of.until) == (EARLIER.session, EARLIER.policy, 1_000 + 30 * DAY_MS)
+    assert of.is_signed(of.host, guests.host)
+    assert of.is_signed(of.guest, guests.guest)
+    assert first.agreements.kept(Millis(0)) == [replace(guests, key=b"")]
+    later = Hosting(tmp_path, LATER)
+    assert await later.lets_in(of) == INVITATION
+    assert later.roles == [Role.OBSERVER]
+    assert [kind for kind, _ in first.trail + later.trail] == ["agreement", "again"]
+
+
+async def test_nobody_else_gets_in_and_everybody_hears_why(tmp_path: Path) -> None:
+    of = (await Hosting(tmp_path).agrees()).agreement
+    later = Hosting(tmp_path, LATER)
+    assert "phrase or the key" in await refused(
+        lambda: later.lets_in(of, both=entry(words="natag babad gutih tugad lusab"))
+    )
+    assert "phrase or the key" in await refused(lambda: later.lets_in(of, both=entry(key=b"x" * 32)))
+    assert "has ended this agreement" in await refused(lambda: later.lets_in(of, by=STRANGER))
+    assert "has ended this agreement" in await refused(lambda: later.lets_in(replace(of, until=Millis(1 << 50))))
+    stricter = Hosting(tmp_path, replace(LATER, policy=b"q" * 32))
+    assert "not what it was" in await refused(lambda: stricter.lets_in(of))
+    later.now = of.until + 1
+    assert "ended on 1970-01-31" in await refused(lambda: later.lets_in(of))
+    later.now = 1_000
+    (kept,) = later.agreements.kept(Millis(0))
+    later.agreements.end(kept)
+    assert "has ended this agreement" in await refused(lambda: later.lets_in(of))
+    assert (later.trail, later.roles) == ([], [])
+
+
+async def test_what_was_recorded_of_a_visit_opens_nothing_when_it_is_said_again(tmp_path: Path) -> None:
+    of = (await Hosting(tmp_path).agrees()).agreement
+    later, answers = Hosting(tmp_path, LATER), list[bytes]()
+    for number in range(2):
+        async with later.visited() as stream:
+            said = DeskMessages(stream.receive_some, 1 << 16)
+            await stream.send_all(DeskMessage(Said.HELLO, of.name).pack())
+            question = await said.expect(Said.TERMS)
+            answers.append(entry().sign("entry", of.network, of.name + question))
+            await stream.send_all(DeskMessage(Said.CONSENT, answers[0]).pack())
+            assert (await anext(said)).kind is (Said.NO if number else Said.WELCOME)
+
+
+async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_the_host_has_not(tmp_path: Path) -> None:
+    hosting = Hosting(tmp_path)
+    await hosting.agrees()
+
+    async def unasked() -> None:
+        async with hosting.visited() as stream:
+            await agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST))
+
+    assert "has not asked you" in await refused(unasked)
+    hosting.door._sign = partial(signed, STRANGER)
+    assert "has not signed" in await refused(hosting.agrees, UnavailableError)
+    assert len(hosting.agreements.kept(Millis(0))) == 1
+
+
+@pytest.mark.parametrize("content", [b"", b"{", b"[" * 1000, b"\xff" * 96])
+@pytest.mark.parametrize("kind", [Said.NO, Said.TERMS, Said.WELCOME])
+async def test_whatever_a_host_answers_a_guest_hears_a_sentence(kind: Said, content: bytes) -> None:
+    for act in (
+        lambda stream: agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST)),
+        lambda stream: come_again(stream, GuestAgreement(*[bytes(32)] * 5, Role.CLIENT, bytes(32), Millis(0)), entry()),  # type: ignore[arg-type]
+    ):
+        ours, theirs = memory_stream_pair()
+        await theirs.send_all(DeskMessage(kind, content).pack() * 2)
+        await theirs.send_eof()
+        with pytest.raises(CommandError, match=" "):
+            await act(ours)
+
+
+async def test_no_agreement_ends_early_however_many_there_are_and_a_damaged_one_is_none(tmp_path: Path) -> None:
+    agreements = Agreements(tmp_path / "agreements")
+    one = await Hosting(tmp_path).agrees()
+    agreements.end(one)
+    *earlier, last = [replace(one, agreement=replace(one.agreement, until=Millis(until))) for until in range(1_200)]
+    for other in earlier:
+        (tmp_path / "agreements" / other.agreement.name.hex()).write_bytes(pack(other))
+    agreements.keep(last, Millis(5))
+    assert [kept.agreement.until for kept in agreements.kept(Millis(0))] == [*range(6, 1_200)]
+    for path in (tmp_path / "agreements").iterdir():
+        path.write_bytes(b"damaged")
+    assert agreements.kept(Millis(0)) == []
+
+
+async def test_by_an_agreement_one_comes_to_two_sessions_a_day_and_to_the_same_as_often_as_one_likes(
+    tmp_path: Path,
+) -> None:
+    of = (await Hosting(tmp_path).agrees()).agreement
+    for number in (1, 2, 1, 2, 2):
+        await Hosting(tmp_path, replace(LATER, session=SessionId(bytes((number,)) * 32))).lets_in(of)
+    third = Hosting(tmp_path)
+    assert "come after 1970-01-02 00:00:01 UTC" in await refused(lambda: third.lets_in(of))
+    third.now += DAY_MS
+    assert await third.lets_in(of) == INVITATION
+
+
+@given(st.lists(st.tuples(st.integers(0, DAY_MS), st.integers(0, 4)), max_size=30))
+def test_whoever_comes_uninvited_is_never_in_more_than_two_new_sessions_within_24_hours(
+    comes: list[tuple[int, int]],
+) -> None:
+    now, counts, began = 1, (), list[int]()
+    for later, number in comes:
+        now += later
+        session = SessionId(bytes((number,)) * 32)
+        after = joined(counts, session, Millis(now))
+        if isinstance(after, int):
+            assert len([at for at in began if at > now - DAY_MS]) == JOINED_MAX
+            assert isinstance(joined(counts, session, Millis(after - 1)), int)
+            assert isinstance(joined(counts, session, after), tuple)
+        else:
+            began += [now] * (JoinedSession(session, Millis(now)) in after and after != counts)
+            counts = after
+        assert len([at for at in began if at > now - DAY_MS]) <= JOINED_MAX
+
+
+def test_a_phrase_is_said_as_published() -> None:
+    assert reconnect_phrase.words(bytes((127, 0, 0, 1, 63, 84, 220, 193))) == "lusab babad gutih tugad"
+
+
+@given(st.binary(min_size=10, max_size=10), st.sampled_from(["", " ", "-", ", ", "\n", " 1. "]), st.booleans())
+def test_a_phrase_is_the_same_however_it_is_written_down(data: bytes, between: str, large: bool) -> None:
+    text = reconnect_phrase.new_phrase(lambda _count: data)
+    written = between.join(text.upper().split() if large else text.split())
+    assert reconnect_phrase.said(f"\ufeff {written}\r\n") == text.replace(" ", "")
+
+
+@given(st.text(max_size=40))
+def test_what_is_no_phrase_is_told_so(text: str) -> None:
+    with pytest.raises(UsageError, match="five letters"):
+        reconnect_phrase.said(text)
+
+
+@pytest.mark.parametrize("how", ["ended", "expired"])
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_guest_who_entered_by_an_agreement_is_sent_away_once_when_it_is_over(how: str, tmp_path: Path) -> None:
+    kept = await Hosting(tmp_path).agrees()
+    later, reserved, ended = Hosting(tmp_path, LATER), dict[bytes, NodeId](), list[NodeId]()
+    later.door.reserve = reserved.__setitem__
+
+    async def end(node: NodeId) -> None:
+        ended.append(node)
+
+    await later.lets_in(kept.agreement)
+    assert reserved == {INVITATION.secret: GUEST.public}
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(later.door.watch, end)
+        await trio.sleep(10)
+        assert ended == []
+        if how == "ended":
+            later.agreements.end(kept)
+        else:
+            later.now = kept.agreement.until + 1
+        await trio.sleep(10)
+        nursery.cancel_scope.cancel()
+    assert ended == [GUEST.public]
+
+
+async def test_an_agreement_that_is_ended_during_the_handshake_stays_ended(tmp_path: Path) -> None:
+    kept = await Hosting(tmp_path).agrees()
+    later, name = Hosting(tmp_path, LATER), kept.agreement.name
+    async with later.visited() as stream:
+        said = DeskMessages(stream.receive_some, 1 << 16)
+        await stream.send_all(DeskMessage(Said.HELLO, name).pack())
+        answer = entry().sign("entry", LATER.network, name + await said.expect(Said.TERMS))
+        later.agreements.end(kept)
+        await stream.send_all(DeskMessage(Said.CONSENT, answer).pack())
+        assert (await anext(said)).kind is Said.NO
+    assert not later.agreements.update(kept, Millis(0))
+    assert (later.agreements.get(name), later.roles) == (None, [])

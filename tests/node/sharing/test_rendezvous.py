@@ -1,0 +1,113 @@
+"""A guest's node finds a session whose host has moved: real hosts, their DHT and their swarms, under virtual time."""
+
+import socket
+from collections.abc import Mapping
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from consensus.ids import NO_NETWORK, NodeId, SessionId
+from consensus.records import pack
+from node.config import Home
+from node.control.client import short_name
+from node.control.server import Request
+from node.exits import UnavailableError, UsageError
+from node.libp2p.memory import Meeting
+from node.net.addresses import AddressBook
+from node.net.clock import SteadyClock
+from node.net.host import Host
+from node.overlay.kademlia.queries import Bootstrap, Declined, Effort, ValueFound
+from node.overlay.kademlia.rendezvous import MeetingPlace, found
+from node.sharing.protocol import GUESTS
+from node.sharing.rendezvous import Rendezvous
+from node.sharing.tunnel_api import Visiting
+from node.store.memory import MemoryStore
+from tests.node.overlay.peer_world import IDS, KEYS, peer
+
+SESSION = SessionId(b"s" * 32)
+START = 1_800_000_000_000
+
+
+def request(**args: object) -> Request:
+    async def nothing(_facts: Mapping[str, Any]) -> None:
+        pass
+
+    return Request(args, None, nothing)
+
+
+class Node:
+    """A node with what of it takes part in a visit."""
+
+    def __init__(self, index: int, meeting: Meeting, folder: Path, knows: Mapping[NodeId, tuple[bytes, ...]]) -> None:
+        self.me, keys = NodeId(IDS[index]), KEYS[index]
+        self.book = AddressBook(self.me, knows)
+        self.swarm = meeting.swarm(self.me, self.book.locate, Random(index))
+
+        def passed() -> int:
+            return int(trio.current_time() * 1000)
+
+        clock = SteadyClock(passed, lambda: START + passed())
+        self.host = Host(peer(index, 1, {}), self.swarm, MemoryStore(), clock)
+        self.rendezvous = Rendezvous(self.host, keys, NO_NETWORK, self.book)
+        self.home = Home(folder / str(index))
+        self.visiting = Visiting(self.home, keys, self.swarm, self.book, self.rendezvous)
+
+    async def begin(self, nursery: trio.Nursery) -> bytes:
+        (address,) = await nursery.start(self.host.run)
+        self.book.own([address])
+        return address
+
+
+async def greet(home: Home, nursery: trio.Nursery) -> None:
+    """A desk that tells each guest who he is."""
+    place = home.journals(SESSION) / GUESTS
+    place.parent.mkdir(parents=True)
+    listener = trio.socket.socket(trio.socket.AF_UNIX)
+    with short_name(place) as path:
+        await listener.bind(path)
+    listener.listen()
+
+    async def serve(stream: trio.SocketStream) -> None:
+        async with stream:
+            await stream.send_all(b"you are " + await stream.receive_some(32))
+
+    nursery.start_soon(trio.serve_listeners, serve, [trio.SocketListener(listener)])
+
+
+async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    meeting = Meeting()
+    async with trio.open_nursery() as nursery:
+        seed = Node(0, meeting, tmp_path, {})
+        knows = {seed.me: (await seed.begin(nursery),)}
+        host, guest = Node(2, meeting, tmp_path, knows), Node(3, meeting, tmp_path, knows)
+        for one in (host, guest):
+            await one.begin(nursery)
+            await one.host.ask(Bootstrap((seed.me,)))
+        await greet(host.home, nursery)
+        where = {"node": host.me.hex(), "session": SESSION.hex(), "addresses": [b"elsewhere".hex()]}
+        asked = request(**where)
+        asked.fd = socket.socket().detach()
+        with pytest.raises(UnavailableError, match="cannot be reached"):  # nobody has said where the session is
+            await guest.visiting.visit(asked)
+        meets = [(await host.rendezvous.meet(request(session=SESSION.hex())))["kept"] for _ in range(2)]
+        assert (meets[0] > 0, meets[1]) == (True, None)
+        await trio.sleep(60)
+        ours, theirs = socket.socketpair()
+        asked.fd = theirs.detach()
+        nursery.start_soon(guest.visiting.visit, asked)
+        async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as desk:
+            assert await desk.receive_some() == b"you are " + guest.me
+        nursery.cancel_scope.cancel()
+
+
+async def test_what_is_no_session_and_no_meeting_place_is_told_apart() -> None:
+    of_later = ValueFound(pack(MeetingPlace((b"here",))), 1, 1, 0, Effort(0, 0, 0, 0))
+    assert found(of_later) == found(Declined("busy")) == ()
+    with pytest.raises(UsageError, match="64 hex digits"):
+        await Rendezvous(None, KEYS[0], NO_NETWORK, AddressBook(NodeId(IDS[0]), {})).meet(request(session="ü"))  # type: ignore[arg-type]

@@ -1,0 +1,281 @@
+"""Files between a guest's browser and a desktop's folder: whole or not at all, and the trail has each."""
+
+import json
+import os
+import random
+from collections import deque
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, cast
+from urllib.parse import quote, urlencode
+
+import pytest
+import trio
+from blake3 import blake3
+from trio.testing import memory_stream_pair
+
+from consensus.ids import NodeId
+from node.net.http import HttpConnection
+from node.sharing import guest_files
+from node.sharing import shared_folder as hosting_files
+from node.sharing.file_transfer import Courtesy
+from node.sharing.guest_files import GuestFiles
+from node.sharing.permissions import COPY, DOWNLOAD, PASTE, UPLOAD
+from node.sharing.protocol import PIECE_BYTES, DeskMessage, Said
+from node.sharing.shared_folder import FILE_BYTES_MAX, LISTED_MAX, PNG, Permission, SharedFiles, announced
+from node.sharing.x11_clipboard import FILES, PICTURE, PICTURE_BYTES_MAX
+from tests.node.sharing.test_desktop import KEYS, Stage, a_desktop
+from tests.system.waiting import PATIENCE_S
+
+CONTENT = random.Random(1).randbytes(40 * PIECE_BYTES + 7)
+DIGEST = blake3(CONTENT).hexdigest()
+
+
+@pytest.fixture(autouse=True)
+def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hosting_files, "PAUSE_S", 0)
+    monkeypatch.setattr(guest_files, "AGAIN_S", 0.01)
+
+
+class Carried:
+    """A guest who is here, his node's half of the way, and a browser that speaks with it."""
+
+    def __init__(self, stage: Stage, folder: Path, nursery: trio.Nursery) -> None:
+        self.stage, self._nursery = stage, nursery
+        desk = stage.desk
+        self.files = SharedFiles(folder, Permission(desk.refusal, desk.refused), desk._told, self.paste)
+        desk.streams |= {Said.OFFER: self.files.receive, Said.FETCH: self.files.send}
+        self.told = list[dict[str, Any]]()
+        self.pasted = list[dict[str, bytes]]()
+        self.breaks_after: int | None = None
+        self.passed = list[int]()
+        self.guest = GuestFiles(self.way, self.tell)
+
+    @asynccontextmanager
+    async def way(self) -> AsyncIterator[trio.SocketStream]:
+        ours, theirs = memory_stream_pair()
+        self.passed.append(0)
+        most, self.breaks_after = self.breaks_after, None
+        send = ours.send_all
+
+        async def counted(data: bytes) -> None:
+            self.passed[-1] += len(data)
+            if most is not None and self.passed[-1] > most:
+                await theirs.aclose()
+            await send(data)
+
+        ours.send_all = counted  # type: ignore[method-assign]
+        self._nursery.start_soon(self.stage.desk.serve, NodeId(KEYS[0].public), theirs)
+        async with ours:
+            yield cast(trio.SocketStream, ours)
+
+    async def paste(self, what: dict[str, bytes]) -> None:
+        self.pasted.append(what)
+
+    async def tell(self, _kind: bytes, facts: dict[str, Any]) -> None:
+        self.told.append(facts)
+
+    async def asks(self, head: str, *, body: bytes = b"", size: int | None = None) -> bytes:
+        """What the browser gets for a request whose body it sends as far as given."""
+        ours, theirs = memory_stream_pair()
+        length = len(body) if size is None else size
+        await ours.send_all(f"{head} HTTP/1.1\r\nhost: here\r\ncontent-length: {length}\r\n\r\n".encode() + body)
+        if length > len(body):
+            await ours.send_stream.aclose()
+        connection = HttpConnection(cast(trio.SocketStream, theirs), 1 << 16)
+        request = await connection.head()
+        assert request is not None
+        await self.guest.serve(connection, request, head.partition("files/")[2])
+        await theirs.aclose()
+        answer = b""
+        async for part in ours:
+            answer += part
+        return answer.partition(b"\r\n\r\n")[2]
+
+    async def trail(self, count: int) -> list[tuple[str, dict[str, Any]]]:
+        """What the trail says once it says so much."""
+        with trio.fail_after(PATIENCE_S):
+            while len(self.stage.trail) < count:
+                await trio.sleep(0.001)
+        return self.stage.trail
+
+    async def sends(self, name: str, body: bytes = CONTENT, size: int | None = None, **more: Any) -> Any:
+        query = urlencode({key: json.dumps(value) for key, value in more.items()})
+        await self.asks(f"PUT files/{len(self.told)}/{quote(name, safe='')}?{query}", body=body, size=size)
+        return self.told[-1]
+
+
+@asynccontextmanager
+async def carried(folder: Path, *rights: str) -> AsyncIterator[Carried]:
+    async with a_desktop() as stage, trio.open_nursery() as nursery:
+        await stage.comes(KEYS[0]).enters(stage.desk.invite(1_000)[0])
+        for right in rights:
+            stage.desk.allow(right)
+        stage.trail.clear()
+        yield Carried(stage, folder, nursery)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_file_arrives_whole_under_a_name_that_was_free(tmp_path: Path) -> None:
+    async with carried(tmp_path / "new", UPLOAD) as one:
+        assert (await one.sends("../ü.txt"))["name"] == "ü.txt"
+        assert (await one.sends("ü.txt", b""))["name"] == "ü (1).txt"
+        assert [(kind, fields["name"], fields["size"], fields["digest"]) for kind, fields in await one.trail(2)] == [
+            ("upload", "ü.txt", len(CONTENT), DIGEST),
+            ("upload", "ü (1).txt", 0, blake3().hexdigest()),
+        ]
+    assert {path.name: path.read_bytes() for path in (tmp_path / "new").iterdir()} == {
+        "ü.txt": CONTENT,
+        "ü (1).txt": b"",
+    }
+    assert not any(path.stat().st_mode & 0o111 for path in (tmp_path / "new").iterdir())
+
+
+async def test_a_broken_line_goes_on_where_it_stood(tmp_path: Path) -> None:
+    async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
+        one.breaks_after = len(CONTENT) // 2
+        assert (await one.sends("a"))["name"] == "a"
+        assert len(one.passed) == 2
+        assert sum(one.passed) < len(CONTENT) * 1.5, "what had arrived is not sent again"
+        assert (tmp_path / "a").read_bytes() == CONTENT
+        one.breaks_after = 200  # of what the guest says: some pieces are there by then
+        assert await one.asks("GET files/a") == CONTENT
+        assert [kind for kind, _ in await one.trail(3)] == ["upload", "refused", "download"]
+        assert 0 < one.stage.trail[1][1]["passed"] < len(CONTENT)
+        assert one.stage.trail[2][1]["digest"] == DIGEST
+
+
+async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_left(tmp_path: Path) -> None:
+    async with carried(tmp_path, UPLOAD) as one:
+        (tmp_path / "here").write_bytes(b"")
+        write = hosting_files._Part.write
+
+        def deny(part: Any, piece: bytes) -> None:
+            write(part, piece)
+            if part.at > len(CONTENT) // 2:
+                trio.from_thread.run_sync(lambda: one.stage.desk.allow(UPLOAD, yes=False))
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(hosting_files._Part, "write", deny)
+            told = await one.sends("a")
+        assert told["error"] == "the owner of the desktop does not allow it (upload)"
+        assert (await one.trail(2))[-1][0] == "refused"
+        assert one.stage.trail[-1][1]["reason"] == told["error"]
+        assert len(CONTENT) // 2 < one.stage.trail[-1][1]["passed"] < len(CONTENT)
+    assert os.listdir(tmp_path) == ["here"]
+
+
+async def test_what_cannot_be_is_refused_with_a_sentence_and_noted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with carried(tmp_path / "new", UPLOAD) as one:
+        assert "up to 64 GB" in (await one.sends("large", b"", FILE_BYTES_MAX + 1))["error"]
+        assert "cancelled by the guest" in (await one.sends("half", CONTENT[:99], len(CONTENT)))["error"]
+        monkeypatch.setattr(hosting_files, "free_bytes", lambda _: hosting_files.LEFT_FREE + 99)
+        assert "no room" in (await one.sends("full"))["error"]
+        one.stage.desk.allow(UPLOAD, yes=False)
+        assert "does not allow it" in (await one.sends("no"))["error"]
+        assert b"does not allow it" in await one.asks("GET files/a")
+        refused = [fields["name"] for kind, fields in await one.trail(5) if kind == "refused"]
+        assert refused == ["large", "half", "full", "no", "a"]
+    assert os.listdir(tmp_path / "new") == []
+
+
+async def test_a_guest_fetches_what_the_list_has_and_no_link_device_or_hidden_file(tmp_path: Path) -> None:
+    folder = tmp_path / "shared"
+    folder.mkdir()
+    (tmp_path / "secret").write_text("secret")
+    (folder / "link").symlink_to("../secret")
+    (folder / ".hidden").write_text("secret")
+    (folder / "sub").mkdir()
+    os.mkfifo(folder / "pipe")
+    (folder / "für dich.txt").write_bytes(CONTENT)
+    (folder / os.fsdecode(b"\xff")).write_bytes(b"no text")
+    async with carried(folder, DOWNLOAD) as one:
+        assert {found.name for found in one.files.listing()} == {"für dich.txt", "\ufffd"}
+        assert await one.asks(f"GET files/{quote('für dich.txt')}") == CONTENT
+        assert await one.asks("GET files/%EF%BF%BD") == b"no text"
+        for name in ("link", ".hidden", "sub", "pipe", "../secret", "..", "none"):
+            assert b"secret" not in await one.asks(f"GET files/{quote(name, safe='')}"), name
+        assert sorted(kind for kind, _ in await one.trail(9)) == ["download"] * 2 + ["refused"] * 7
+
+
+async def test_pictures_and_files_get_into_the_clipboard_and_pictures_out_of_it(tmp_path: Path) -> None:
+    picture, as_picture = PNG + CONTENT, quote(json.dumps(PICTURE))
+    async with carried(tmp_path, PASTE) as one:
+        assert (await one.sends("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
+        assert "PNG alone" in (await one.sends("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
+        assert "up to 16 MiB" in (await one.sends("image.png", b"", PICTURE_BYTES_MAX + 1, **{"as": PICTURE}))["error"]
+        assert "does not allow it" in (await one.sends("a b"))["error"]
+        one.stage.desk.allow(UPLOAD)
+        await one.sends("a b")
+        await one.sends("c", beside=["a b"])
+        uris = f"{tmp_path.as_uri()}/a%20b", f"{tmp_path.as_uri()}/c"
+        assert [pasted.get(PICTURE) or pasted[FILES].decode() for pasted in one.pasted] == [
+            picture,
+            "".join(f"{uri}\r\n" for uri in uris),
+        ]
+        one.files.copied(picture)
+        assert await one.asks(f"GET files/picture.png?as={as_picture}") != picture
+        one.stage.desk.allow(COPY)
+        one.breaks_after = 200
+        assert await one.asks(f"GET files/picture.png?as={as_picture}") == picture
+        assert (await one.trail(12))[-1][0] == "copy"
+        assert os.listdir(tmp_path) in (["a b", "c"], ["c", "a b"])
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_whatever_a_guest_says_ends_his_stream_alone(seed: int, tmp_path: Path) -> None:
+    draw = random.Random(seed)
+    facts = [{"id": "a", "name": "n", "size": 9}, {"name": "n", "at": 1, "version": ""}, [], "x", {"id": 1}, None]
+    async with carried(tmp_path, UPLOAD, DOWNLOAD) as one:
+        (tmp_path / "n").write_bytes(b"123")
+        for _ in range(20):
+            async with one.way() as stream:
+                kinds = [Said.OFFER, Said.FETCH, *draw.choices([*Said], k=4)]
+                for kind in kinds[draw.randrange(2) :]:
+                    content = draw.choice([json.dumps(draw.choice(facts)).encode(), draw.randbytes(draw.randrange(20))])
+                    try:
+                        await stream.send_all(DeskMessage(kind, content).pack())
+                    except trio.BrokenResourceError:
+                        break
+        assert len(one.stage.desk.guests) == 1
+    assert (tmp_path / "n").read_bytes() == b"123"
+
+
+@pytest.mark.parametrize(
+    ("trip_s", "rate", "uneven_s"), [(0.0, 1e6, 0), (0.3, 0.5e6, 0), (0.7, 2e6, 0), (0.3, 0.5e6, 0.3), (0.5, 1e6, 0.4)]
+)
+def test_a_file_fills_a_line_and_has_little_wait_before_it(trip_s: float, rate: float, uneven_s: float) -> None:
+    async def main() -> None:
+        pace, end, free_at, last = Courtesy(0), 0, 0.0, 0.0
+        waits, come = list[float](), deque[tuple[float, int]]()
+        more = [uneven_s * random.Random(turn).random() for turn in range(500)]  # another delay every 200 ms
+        while (now := trio.current_time()) < 60:
+            while come and come[0][0] <= now:
+                pace.came(come.popleft()[1])
+            while pace.under_way < pace.room:
+                end += PIECE_BYTES
+                pace.went(end)
+                free_at = max(free_at, now) + PIECE_BYTES / rate
+                waits.append(free_at - now)
+                last = max(last, free_at + trip_s + more[int(5 * free_at)])
+                come.append((last, end))
+            await trio.sleep(max(come[0][0] - now, 1e-6))
+        assert end / 60 > 0.7 * rate
+        assert max(waits) < 0.6
+        assert sorted(waits)[len(waits) // 2] < 0.3
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+async def test_guests_learn_how_many_files_are_not_listed_and_can_paste_any_number(tmp_path: Path) -> None:
+    names = [f"scan {number}" for number in range(LISTED_MAX + 7)]
+    for name in names:
+        (tmp_path / name).touch()
+    async with carried(tmp_path, UPLOAD, PASTE) as one:
+        listed = announced(one.files.listing())
+        assert [entry.get("more") for entry in listed] == [None] * (LISTED_MAX - 1) + [7]
+        await one.sends("last", b"", beside=names[:300])
+        assert one.pasted[-1][FILES].count(b"\r\n") == 301

@@ -1,0 +1,81 @@
+"""One session a desktop: the newest stays."""
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from consensus.ids import SessionId
+from node.config import Home
+from node.control.client import short_name
+from node.sessions.open_home import recording
+from node.sessions.pause_control import obey
+from node.sessions.recorder import Recorder
+from node.sharing.protocol import GUESTS
+from node.sharing.takeover import stay
+from tests.node.test_cli import Typed, home, passphrase, recorded, typed
+from tests.system.waiting import PATIENCE_S
+
+__all__ = ["home", "passphrase", "recorded", "typed"]
+
+
+def begun(home: Home, number: int) -> tuple[SessionId, Path]:
+    """A session that has begun to be recorded, and its folder."""
+    session = SessionId(bytes((number,)) * 32)
+    home.journals(session).mkdir(parents=True)
+    return session, home.journals(session)
+
+
+@pytest.fixture
+def live() -> Iterator[ExitStack]:
+    """What recorders hold as long as they live."""
+    with ExitStack() as stack:
+        yield stack
+
+
+async def test_a_display_is_taken_over_and_all_are_when_that_is_asked_for(tmp_path: Path, live: ExitStack) -> None:
+    home, recorders = Home(tmp_path), list[Recorder]()
+    (one, first), (other, second), (_, alone), (_, killed), (_, newer), (_, newest) = [
+        begun(home, number) for number in range(6)
+    ]
+    stay(home, killed, ":1")
+    (killed / GUESTS).touch()
+    async with trio.open_nursery() as nursery:
+        for folder, display in ((first, ":1"), (second, ":2.0"), (alone, "")):
+            live.enter_context(recording(folder))
+            recorders.append(Recorder())
+            nursery.start_soon(obey, recorders[-1], folder)
+            if display:
+                assert stay(home, folder, display) == []
+                (folder / GUESTS).touch()
+        await wait_all_tasks_blocked()
+        assert stay(home, newer, ":1.0") == [one]
+        with trio.fail_after(PATIENCE_S):
+            await recorders[0].stop.wait()
+        (first / GUESTS).unlink()
+        assert stay(home, newest, ":3", alone=True) == [other]
+        with trio.fail_after(PATIENCE_S):
+            await recorders[1].stop.wait()
+        assert not recorders[2].stop.is_set()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.component
+def test_what_a_killed_session_left_is_removed_but_no_file_of_anybody_elses(
+    home: Path, recorded: str, typed: Typed
+) -> None:
+    folder = Home(home).journals(SessionId(bytes.fromhex(recorded)))
+    folder.mkdir(parents=True)
+    for name in ("wanted", "doing", "display", "mine"):
+        (folder / name).touch()
+    with socket.socket(socket.AF_UNIX) as left, short_name(folder / GUESTS) as path:
+        left.bind(path)
+    assert typed("recover")[0] == 0
+    assert [file.name for file in folder.iterdir()] == ["mine"]
+    (folder / "mine").unlink()
+    assert typed("recover")[0] == 0
+    assert not folder.exists()

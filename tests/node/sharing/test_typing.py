@@ -1,0 +1,227 @@
+"""A guest at a real browser window, with real key and mouse events, and the program on the desktop that receives them."""
+
+import json
+import socket
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from Xlib import X
+
+from consensus.ids import Millis, NodeId, SessionId
+from node.sharing.invitation import Invitation
+from node.sharing.protocol import DeskMessage, Said
+from node.sharing.viewer import Visit
+from node.sharing.x11_clipboard import Clipboard
+from node.sharing.x11_input import Hands
+from pipeline.child import child
+from tests import browser as browsers
+from tests.keyboards import CTRL, SETTINGS, SHIFT, SHORTCUTS, TEXTS, Keyboard, Received, Setting, names_of, text_of
+from tests.node.sharing.test_page import MONITORS
+from tests.node.sharing.test_x11_input import KEYS, Desktop, desktop
+from tests.system.waiting import awaited
+from tests.windowed import BROWSERS, Window, windowed
+
+pytestmark = pytest.mark.component
+
+F9, C, V, X_KEY = 75, 54, 55, 53
+
+
+@pytest.fixture(autouse=True)
+def _real_focus(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A remotely controlled Firefox only pretends to have the focus, and then composes no dead keys."""
+    write = partial(browsers.write_firefox_profile, settings={"focusmanager.testmode": False})
+    monkeypatch.setattr(browsers, "write_firefox_profile", write)
+
+
+class Line:
+    """The owner's end of the connection: it plays the page's input and notes every message."""
+
+    def __init__(self, hands: Hands) -> None:
+        self._hands = hands
+        self._page: socket.socket | None = None
+        self.actions, self.pasted, self.asked = list[Any](), list[str](), list[str]()
+
+    def say(self, kind: Said, content: object) -> None:
+        assert self._page is not None
+        self._page.sendall(DeskMessage(kind, json.dumps(content).encode()).pack())
+
+    def allow(self, *rights: str) -> None:
+        facts = {"possible": ["keyboard", "mouse", "paste", "copy"], "guests": 1, "since": 0, "ms": 7, "missing": ""}
+        self.say(Said.RIGHTS, {"allowed": rights, **facts})
+
+    def ask(self, _call: str, _args: dict[str, Any], fd: int | None) -> dict[str, Any]:
+        assert fd is not None
+        with socket.socket(fileno=socket.dup(fd)) as page:
+            self._page = page
+            self.say(Said.WELCOME, {"watches": False, "network": ""})
+            self.allow("keyboard", "mouse")
+            self.say(Said.MONITORS, MONITORS)
+            while head := page.recv(5, socket.MSG_WAITALL):
+                content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
+                if head[0] == Said.INPUT:
+                    self.actions += json.loads(content)
+                    self._hands.play(json.loads(content), lambda _right: True)
+                elif head[0] in {Said.PASTE, Said.ASK}:
+                    (self.pasted if head[0] == Said.PASTE else self.asked).append(content.decode())
+        return {}
+
+
+@dataclass
+class Session:
+    window: Window
+    keyboard: Keyboard
+    """The guest's."""
+    line: Line
+    owner: Desktop
+
+    async def received(self, *chords: Sequence[int]) -> list[Received]:
+        """Return everything that has arrived once the guest has pressed these keys."""
+        for chord in (*chords, [F9]):
+            self.keyboard.press(*chord)
+        return await self.owner.program.take("F9")
+
+    async def types(self, text: str) -> str:
+        return text_of(await self.received(*(chord for letter in text for chord in self.keyboard.chords(letter))))
+
+    async def pastes(self, *held: int) -> list[str]:
+        """Return what leaves the guest's machine with a paste shortcut, which must arrive as it was pressed."""
+        arrived = names_of(await self.received([CTRL, *held, V]))
+        assert arrived[-1:] == ["ctrl+shift+V" if held else "ctrl+v"]
+        assert sum(name.lower().endswith("+v") for name in arrived) == 1
+        pasted, self.line.pasted = self.line.pasted, []
+        return pasted
+
+
+@asynccontextmanager
+async def session(kind: str, folder: Path) -> AsyncIterator[Session]:
+    async with desktop(folder) as owner, windowed(kind) as window, trio.open_nursery() as nursery:
+        line, keyboard = Line(owner.hands), Keyboard(window.display)
+        visit = Visit(
+            line.ask, Invitation(NodeId(bytes(32)), (), SessionId(bytes(32)), bytes(16), Millis(9)), print, print
+        )
+        await nursery.start(visit.run)
+        await window.page.show(visit.url)
+        await window.until("monitors.length === 2")
+        await window.click("canvas")
+        await owner.program.take("1")
+        yield Session(window, keyboard, line, owner)
+        keyboard.connection.close()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_text_and_shortcuts_arrive_from_every_state_of_the_guests_keyboard(kind: str, tmp_path: Path) -> None:
+    """Each state meets another one of the owner's. test_hands.py plays the same messages against all the others."""
+    async with session(kind, tmp_path) as guest:
+        for number, setting in enumerate(SETTINGS):
+            owners = SETTINGS[(7 * number + 5 + 12 * BROWSERS.index(kind)) % len(SETTINGS)]
+            await guest.keyboard.set(setting)
+            await guest.owner.keyboard.set(owners)
+            text, guest.line.actions = TEXTS[setting.active], []
+            assert await guest.types(text) == text, (setting, owners)
+            assert "".join(action[1] for action in guest.line.actions if action[0] == "t") == text
+            guest.line.actions = []
+            arrived = names_of(await guest.received(*map(guest.keyboard.shortcut, SHORTCUTS)))
+            assert arrived == [shortcut.arrives for shortcut in SHORTCUTS], (setting, owners)
+            assert [action for action in guest.line.actions if action[0] != "m"][:-1] == KEYS
+            assert guest.owner.keyboard.xkb.state() == owners.state
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_letters_arrive_after_every_control_and_the_wheel_keeps_its_modifiers(kind: str, tmp_path: Path) -> None:
+    async with session(kind, tmp_path) as guest:
+        window = guest.window
+        for control in ("#files", "#files", "#clipboard", "#state"):
+            await window.click(control)
+            assert await guest.types("a b") == "a b", control
+        for control, keys in (("#monitors", "Down Return"), ("#monitors", "Escape"), ("#shortcuts", "Down Return")):
+            await window.click(control)
+            await window.until(f"document.querySelector('{control}').matches(':focus')")
+            await window.xdotool("sleep", 1, "key", "--delay", 300, *keys.split(), "sleep", 0.5)
+            arrived = names_of(await guest.received([38], [56]))
+            assert arrived == ["ctrl+t"] * (control == "#shortcuts") + ["a", "b"], (control, keys)
+        await window.page.run("agree(['A policy.'])")
+        await window.xdotool("sleep", 1)
+        await window.click("dialog button")
+        await window.until("!document.querySelector('dialog').open")
+        assert await guest.types("hello") == "hello"
+        await window.xdotool("mousemove", *await window.place("canvas"))
+        guest.keyboard.send(X.KeyPress, CTRL)
+        await window.xdotool("click", 4)
+        await awaited("step of the wheel", lambda: ["b", 4, False, "c"] in guest.line.actions)
+        guest.keyboard.send(X.KeyRelease, CTRL)
+        assert set(names_of(await guest.received())) == {"ctrl+4"}
+
+
+async def visits_another_window(window: Window, selection: str) -> None:
+    """Leave the browser, put a text into a selection, and come back."""
+    browser = await window.xdotool("getactivewindow")
+    async with child(["xterm", "-display", window.display]):
+        await window.xdotool("search", "--sync", "--onlyvisible", "--class", "xterm", "windowactivate", "--sync")
+        command = ["xclip", "-display", window.display, "-selection", selection]  # it ends with the display
+        await trio.run_process(command, stdin=b"elsewhere")
+        await window.xdotool("sleep", 0.5)
+    await window.xdotool("windowactivate", "--sync", browser, "sleep", 0.5)
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_the_guests_clipboard_leaves_only_when_it_is_meant_to_be_pasted(kind: str, tmp_path: Path) -> None:
+    async with session(kind, tmp_path) as guest, trio.open_nursery() as nursery:
+        window, own = guest.window, Clipboard(guest.window.display)
+        nursery.start_soon(own.watch, lambda: False, print)
+
+        async def copies(text: str) -> None:
+            await own.put(text)
+            await window.xdotool("sleep", 0.5)  # browsers learn of it by an event of their own
+
+        assert await guest.pastes() == [], "an empty clipboard"
+        await copies("password")
+        assert names_of(await guest.received([CTRL, V])) == [], (
+            "it is not allowed, and the desktop's clipboard was not meant"
+        )
+        assert await guest.pastes() == [], "a second press pastes the desktop's clipboard"
+        await awaited("request to paste", lambda: guest.line.asked == ["paste"] * 2)
+        guest.line.allow("keyboard", "mouse", "paste")
+        await window.until("allowed.includes('paste')")
+        assert await guest.pastes() == ["password"]
+        assert await guest.pastes(SHIFT) == ["password"]
+        await copies("another password")
+        await guest.received([CTRL, X_KEY])
+        assert await guest.pastes() == await guest.pastes(SHIFT) == [], "the desktop's text is newer"
+        await copies("a command")
+        assert await guest.pastes() == ["a command"], "the guest's text is newer"
+        await window.page.run("noteCopies(0); noteCopies(1)")
+        assert await guest.pastes() == [], "the desktop reports a copy, for example from a menu"
+        await window.until("$('clipboard').textContent === 'Paste from: remote desktop'")
+        await window.click("#clipboard")
+        await window.until("$('clipboard').textContent === 'Paste from: this computer'")
+        assert await guest.pastes() == ["a command"]
+        await guest.keyboard.set(Setting("us,ru", 1, caps_lock=True))
+        assert await guest.pastes() == ["a command"]
+        guest.line.say(Said.COPIED, "from the desktop")
+        await window.until("pastesDesktop()")
+        assert await guest.pastes() == [], "its own copy does not come back as plain text"
+        await window.click("#clipboard")
+        await guest.received([CTRL, C])
+        await visits_another_window(window, "primary")
+        assert await guest.pastes() == [], "only looking elsewhere changes nothing"
+        await guest.received([CTRL, C])
+        await visits_another_window(window, "clipboard")
+        if (
+            kind == "firefox"
+        ):  # it does not report the copy, so the page leaves the clipboard here and explains the button
+            assert await guest.pastes() == []
+            await window.until("$('state').textContent.includes('Paste from')")
+            await window.click("#clipboard")
+        assert await guest.pastes() == ["elsewhere"]
+        async with child(["xclip", "-display", window.display, "-quiet", "-selection", "primary", __file__]):
+            await window.xdotool("mousemove", *await window.place("canvas"), "sleep", 0.5, "click", 2, "sleep", 0.5)
+            assert (names_of(await guest.received()), guest.line.pasted) == (["2"], [])
+        own.close()
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,91 @@
+"""A guest signs for the frames that were on his screen, and for no others."""
+
+import json
+from itertools import pairwise
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.ids import Network, NodeId, SessionId
+from consensus.records import pack
+from consensus.signing import KeyPair
+from node.sharing.view_receipts import GuestReceipt, SeenFrames, ShownFrames, Sight, compared, frames, receipts
+from pipeline.sources.audit import line
+from pipeline.video.boxes import beginning, frame
+
+NETWORK, SESSION = Network(bytes(32)), SessionId(b"s" * 32)
+GUEST = KeyPair.from_seed(b"g" * 32)
+NODE = NodeId(GUEST.public)
+SPS, PPS = bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")
+
+
+def film(count: int) -> list[bytes]:
+    return [frame(number, 40 * number, b"%d" % number, key=number == 1) for number in range(1, count + 1)]
+
+
+def signed(seen: SeenFrames) -> GuestReceipt:
+    return GuestReceipt(NODE, seen, GUEST.sign("seen", NETWORK, pack(seen)))
+
+
+@given(st.integers(1, 30), st.data())
+def test_what_was_shown_is_signed_for_in_runs_without_a_hole(count: int, data: st.DataObject) -> None:
+    taken, run, made = film(count), ShownFrames(SESSION), list[SeenFrames | None]()
+    shown = [n for n in range(1, count + 1) if data.draw(st.integers(0, 4))]
+    for number in range(1, count + 1):
+        run.came(number, taken[number - 1])
+        if number in shown:
+            made.append(run.shown(number))
+    made.append(run.end())
+    found = [one for one in made if one is not None]
+    assert sum(one.frames for one in found) == len(shown)
+    assert all(b.first > a.last for a, b in pairwise(found))
+    recorded = [*frames([beginning([SPS, PPS], 64, 48), *taken])]
+    expected = {NODE: Sight(len(shown), len(shown))} if shown else {}
+    assert compared(map(signed, found), recorded, NETWORK) == expected
+
+
+def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for() -> None:
+    taken, run = film(5), ShownFrames(SESSION)
+    for number, one in enumerate(taken, 1):
+        run.came(number, one)
+        assert run.shown(number) is None
+    seen = run.end()
+    assert seen is not None
+    assert (seen.first, seen.last, seen.frames) == (40, 200, 5)
+    receipt, whole = signed(seen), [*frames(taken)]
+    assert compared([receipt], whole, NETWORK) == {NODE: Sight(5, 5)}
+    other = [*taken[:2], frame(3, 120, b"another", key=False), *taken[3:]]
+    for recorded in (frames(other), frames(taken[:2] + taken[3:]), frames([])):
+        assert compared([receipt], [*recorded], NETWORK) == {NODE: Sight(5, 0)}
+    assert compared([receipt._replace(signature=bytes(64))], whole, NETWORK) == {NODE: Sight(5, 0)}
+
+
+@pytest.mark.parametrize("size", [1, 7, 1000])
+def test_receipts_are_read_from_a_trail_in_any_portions(size: int) -> None:
+    run = ShownFrames(SESSION)
+    run.came(1, film(1)[0])
+    run.shown(1)
+    seen = run.end()
+    assert seen is not None
+    receipt = signed(seen)
+    told = {"first": seen.first, "last": seen.last, "frames": 1, "digest": seen.digest.hex()}
+    more = line("seen", 5, node=NODE.hex(), signature=receipt.signature.hex(), **told)
+    trail = line("start", 0, display=":0") + more + line("end", 9)
+    assert json.loads(more)["k"] == "seen"
+    portions = [trail[at : at + size] for at in range(0, len(trail), size)]
+    assert [*receipts(portions, SESSION)] == [receipt]
+
+
+def test_a_receipt_of_this_version_is_read_for_ever() -> None:
+    run = ShownFrames(SESSION)
+    for number, one in enumerate(film(2), 1):
+        run.came(number, one)
+        run.shown(number)
+    seen = run.end()
+    assert seen is not None
+    assert seen.digest.hex() == "09b25c55ed32dbd958acf3086cd6dc269bcbe2c240651368058efa86580e4083"
+    assert GUEST.sign("seen", NETWORK, pack(seen)).hex() == (
+        "14c5ac4bec30ff3bc705994a58e649aa57e660244e7d114dee78e9ca9e728c22"
+        "769937d34f89d610d5671f84d966e1708aaa548b2fef74661ec9bb5054d43f0b"
+    )

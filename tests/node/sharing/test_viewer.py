@@ -1,0 +1,109 @@
+"""The page of a guest: shown to his own browser, and to no other site's page that knows the port."""
+
+import re
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import trio
+from trio_websocket import ConnectionClosed, wrap_client_stream
+
+from consensus.ids import Millis, NodeId, SessionId
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.sharing.invitation import Invitation, read
+from node.sharing.viewer import PAGE, Visit
+from tests.system.waiting import PATIENCE_S
+
+INVITATION = Invitation(NodeId(b"n" * 32), (b"address",), SessionId(b"s" * 32), b"0123456789abcdef", Millis(9))
+
+
+@asynccontextmanager
+async def visit(error: Exception | None = None) -> AsyncIterator[Visit]:
+    def ask(_call: str, _args: dict[str, Any], _fd: int | None) -> dict[str, Any]:
+        if error is not None:
+            raise error
+        return {}
+
+    one = Visit(ask, INVITATION, lambda *_: None, trio.sleep_forever)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(one.run)
+        yield one
+        nursery.cancel_scope.cancel()
+
+
+async def asked(one: Visit, target: str, **headers: str) -> str:
+    port = int(one.url.split("/")[2].partition(":")[2])
+    lines = {"host": f"127.0.0.1:{port}", "connection": "close", **headers}
+    head = "".join(f"{name}: {value}\r\n" for name, value in lines.items())
+    stream = await trio.open_tcp_stream("127.0.0.1", port)
+    answer = b""
+    async with stream:
+        await stream.send_all(f"GET {target} HTTP/1.1\r\n{head}\r\n".encode())
+        async for part in stream:
+            answer += part
+    return answer.decode()
+
+
+async def test_the_page_and_its_script_are_shown_to_whoever_has_the_token() -> None:
+    async with visit() as one:
+        path = "/" + one.url.split("/", 3)[3]
+        page, script = await asked(one, path), await asked(one, f"{path}viewer.js")
+        assert page.startswith("HTTP/1.1 200")
+        assert "default-src 'none'; script-src 'self'" in page
+        assert "<canvas" in page
+        assert "VideoDecoder" in script
+        assert (await asked(one, f"{path}secrets")).startswith("HTTP/1.1 404")
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [{"host": "evil.example"}, {"origin": "http://evil.example"}, {"origin": "null"}, {"host": "localhost:1"}],
+)
+async def test_another_sites_page_gets_nothing_even_with_the_token(headers: dict[str, str]) -> None:
+    async with visit() as one:
+        assert (await asked(one, "/" + one.url.split("/", 3)[3], **headers)).startswith("HTTP/1.1 403")
+        assert (await asked(one, "/guessed/")).startswith("HTTP/1.1 403")
+        assert (await asked(one, "/")).startswith("HTTP/1.1 403")
+        assert (await asked(one, "/guessed/desk", upgrade="websocket")).startswith("HTTP/1.1 403")
+
+
+@pytest.mark.parametrize(
+    ("error", "ends"), [(CheckFailedError("your own desktop"), True), (UnavailableError("nobody answers"), False)]
+)
+async def test_the_page_hears_why_there_is_no_way_and_tries_again_where_there_may_be_one(
+    error: Exception, ends: bool
+) -> None:
+    async with visit(error) as one:
+        _, _, place, path = one.url.split("/", 3)
+        port = int(place.partition(":")[2])
+        with trio.fail_after(PATIENCE_S):
+            stream = await trio.open_tcp_stream("127.0.0.1", port)
+            async with stream, trio.open_nursery() as nursery:
+                page = await wrap_client_stream(nursery, stream, place, f"/{path}desk")
+                if ends:
+                    assert await page.get_message() == b'N"your own desktop"'
+                    await one.ended.wait()
+                else:
+                    with pytest.raises(ConnectionClosed) as closed:
+                        await page.get_message()
+                    assert closed.value.reason is not None
+                    assert (closed.value.reason.code, closed.value.reason.reason) == (1013, "nobody answers")
+        assert one.refusal == ("your own desktop" if ends else "")
+
+
+def test_an_invitation_is_read_as_people_pass_it_on() -> None:
+    text = INVITATION.text()
+    assert text == text.lower()
+    for one in (text, text.upper(), f"  {text}\r\n", f"> {text[:70]}\r\n> {text[70:]}\n"):
+        assert read(one) == INVITATION
+    for wrong in ("", "hello", text[:-9], text + "a", text.replace(":", ""), "ü" + text, text * 100):
+        with pytest.raises(UsageError, match="lucid-node share"):
+            read(wrong)
+
+
+def test_the_pages_scripts_share_one_namespace_and_define_no_function_twice() -> None:
+    scripts = [one.read_text() for one in PAGE.iterdir() if one.name.endswith(".js")]
+    names = Counter(re.findall(r"(?m)^(?:async )?function (\w+)", "\n".join(scripts)))
+    assert (len(names) > 30, [name for name, count in names.items() if count > 1]) == (True, [])

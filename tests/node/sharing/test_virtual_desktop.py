@@ -1,0 +1,85 @@
+"""A desktop of its own for guests: what runs there, what it can reach, and that nothing of it outlives us."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.exits import UnavailableError
+from node.sharing.virtual_desktop import fresh_desktop
+from pipeline.child import child
+from tests.system.waiting import within
+
+OWNER = """
+import sys
+from pathlib import Path
+import trio
+from node.sharing.virtual_desktop import fresh_desktop
+from node.sharing.x11_input import Hands
+from pipeline.sources.desktop import virtual_display, virtual_speaker
+async def main():
+    async with (
+        virtual_speaker(),
+        virtual_display(640, 400) as display,
+        fresh_desktop(display, Path(sys.argv[1]), sys.exit),
+    ):
+        hands = Hands(display)
+        while True:  # the first lines come before the terminal
+            hands.play([["t", sys.argv[2] + "\\n"]], lambda right: True)
+            await trio.sleep(0.5)
+trio.run(main)
+"""
+
+
+@pytest.fixture
+def walls() -> None:
+    """For desktops whose programs see nothing of the rest: a chroot and some containers do not have them."""
+    wall = ["bwrap", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc", "--", "true"]
+    refused = subprocess.run(wall, capture_output=True, check=False, text=True)
+    if refused.returncode:
+        pytest.skip(f"this machine gives bubblewrap no namespaces: {refused.stderr.strip()}")
+
+
+@pytest.mark.system
+async def test_a_guests_programs_see_no_node_and_end_with_an_owner_who_is_killed(walls: None, tmp_path: Path) -> None:
+    home, said = tmp_path / "home", tmp_path / "said"
+    home.mkdir()
+    (home / "vault").touch()
+    os.mkfifo(said)
+    says = f"ls -A {home} | wc -l; ls -d /proc/[1-9]* | wc -l; pactl list short sinks; exec setsid sleep 600"
+    typed = f"mkdir {tmp_path}/once && ({says}) > {said} &"
+    async with child([sys.executable, "-c", OWNER, str(home), typed]) as owner:
+        async with trio.lowlevel.FdStream(os.open(said, os.O_RDONLY | os.O_NONBLOCK)) as heard:
+            told = b""
+            with within(lambda: f"only {told!r} was said"):
+                while told.count(b"\n") < 3:
+                    told += await _next(heard)
+            files, processes = map(int, told.split()[:2])
+            assert files == 0
+            assert processes < 20, "those of the whole machine"
+            assert told.split()[3] == b"desk", "a sound card of its own"
+            owner.signal(signal.SIGKILL)
+            with within(lambda: "a program that a guest left behind still runs"):
+                while await heard.receive_some():
+                    pass
+
+
+async def _next(heard: trio.lowlevel.FdStream) -> bytes:
+    """What is said next; a pipe that nobody writes to yet has ended so far."""
+    while not (more := await heard.receive_some()):
+        await trio.sleep(0.05)
+    return bytes(more)
+
+
+@pytest.mark.component
+async def test_a_machine_without_a_window_manager_is_told_what_to_install(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(UnavailableError, match="apt-get install openbox xterm"):
+        async with fresh_desktop(":99", tmp_path, print):
+            pytest.fail("there is nothing to begin with")

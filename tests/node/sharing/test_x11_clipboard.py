@@ -1,0 +1,78 @@
+"""The clipboard beside another program's, on a real X server: each way whole, in pieces where it is large, or not at all."""
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.sharing import x11_clipboard as hosting_clipboard
+from node.sharing.x11_clipboard import FILES, PICTURE, TEXT, TEXT_BYTES_MAX, Clipboard
+from pipeline.child import child
+from pipeline.sources.desktop import virtual_display
+from tests.system.waiting import PATIENCE_S, awaited
+
+pytestmark = pytest.mark.component
+
+MOST = 1 << 20
+LARGE = random.Random(1).randbytes(MOST)
+
+
+@pytest.fixture(autouse=True)
+def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hosting_clipboard, "PICTURE_BYTES_MAX", MOST)
+
+
+@asynccontextmanager
+async def clipboard(told: trio.MemorySendChannel[object]) -> AsyncIterator[tuple[str, Clipboard]]:
+    async with virtual_display(64, 48) as display:
+        with closing(Clipboard(display)) as ours:
+            async with trio.open_nursery() as nursery:
+                say = told.send_nowait
+                nursery.start_soon(ours.watch, lambda: True, say, say, say)
+                yield display, ours
+                nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("kind", [TEXT, PICTURE])
+async def test_what_a_program_copies_is_heard_whole_or_refused(kind: str, tmp_path: Path) -> None:
+    most = MOST if kind == PICTURE else TEXT_BYTES_MAX
+    send, heard = trio.open_memory_channel[object](9)
+    async with clipboard(send) as (display, _):
+        for content in (b"\x89PNG", b"a" * (10 * most), b"b" * most, b"", "€".encode()):
+            (file := tmp_path / "content").write_bytes(content)
+            command = ["xclip", "-display", display, "-selection", "clipboard", "-t", kind, "-quiet", "-i", str(file)]
+            async with child(command):
+                with trio.fail_after(PATIENCE_S):
+                    found = await heard.receive()
+            expected = content.decode(errors="replace") if kind == TEXT else content
+            assert found == (most if len(content) > most else expected)
+
+
+async def test_copies_are_counted_without_their_content_leaving(tmp_path: Path) -> None:
+    (file := tmp_path / "content").write_text("secret")
+    async with virtual_display(64, 48) as display, trio.open_nursery() as nursery:
+        ours, heard = Clipboard(display), list[object]()
+        changed = lambda: heard.append(ours.copies)  # noqa: E731
+        nursery.start_soon(ours.watch, lambda: False, heard.append, heard.append, heard.append, changed)
+        await ours.put("from the guest")
+        async with child(["xclip", "-display", display, "-selection", "clipboard", "-quiet", "-i", str(file)]):
+            await awaited("notice of the copy", lambda: heard)
+        assert heard == [1]
+        ours.close()
+        nursery.cancel_scope.cancel()
+
+
+async def test_programs_paste_each_form_that_is_offered_whole() -> None:
+    send, _heard = trio.open_memory_channel[object](9)
+    async with clipboard(send) as (display, ours):
+        for what in ({TEXT: "grüß €".encode()}, {PICTURE: LARGE, TEXT: b"a"}, {FILES: b"file:///a%20b\r\n"}):
+            await ours.offer(what)
+            for kind, content in what.items():
+                with trio.fail_after(PATIENCE_S):
+                    pasted = await trio.run_process(
+                        ["xclip", "-display", display, "-selection", "clipboard", "-t", kind, "-o"], capture_stdout=True
+                    )
+                assert pasted.stdout == content

@@ -1,0 +1,245 @@
+"""What a guest types arrives exactly in programs on a real X server, whatever the owner's keyboard and the programs do."""
+
+import os
+import signal
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from Xlib import X
+
+from node.sharing import input_queue, owner_activity
+from node.sharing.input_queue import NOT_ALLOWED, NOT_RESPONDING, OWNER_MOVED_ON, LostKeys
+from node.sharing.x11_input import Hands
+from node.sharing.xkb import LockState
+from pipeline.sources.desktop import virtual_display
+from tests.keyboards import (
+    ALT,
+    CTRL,
+    SETTINGS,
+    SHIFT,
+    SHORTCUTS,
+    TEXTS,
+    Keyboard,
+    Received,
+    Receiver,
+    Setting,
+    names_of,
+    receiver,
+    text_of,
+)
+from tests.system.waiting import awaited
+from tests.windowed import BROWSERS, windowed
+
+pytestmark = pytest.mark.component
+
+RARE = "".join(map(chr, range(0x4E00, 0x4E00 + 150))) + "αΑéÉ😀"
+"""More different characters than any layout has spare keys for."""
+KEYS = [["k", shortcut.key, shortcut.modifiers] for shortcut in SHORTCUTS]
+CLICK = [["b", 1, True, ""], ["b", 1, False, ""]]
+
+
+@dataclass
+class Desktop:
+    display: str
+    hands: Hands
+    keyboard: Keyboard
+    program: Receiver
+    allowed: set[str] = field(default_factory=lambda: {"keyboard", "mouse"})
+
+    async def play(self, *actions: Any) -> None:
+        await trio.to_thread.run_sync(self.hands.play, actions, self.allowed.__contains__)
+
+    async def received(self, *actions: Any) -> list[Received]:
+        """Return everything that has arrived once these actions have."""
+        await self.play(*actions, ["k", "F9", ""])
+        return await self.program.take("F9")
+
+
+@asynccontextmanager
+async def desktop(folder: Path) -> AsyncIterator[Desktop]:
+    async with virtual_display(640, 360) as display, receiver(display, folder) as program:
+        hands, keyboard = Hands(display), Keyboard(display)
+        try:
+            yield Desktop(display, hands, keyboard, program)
+        finally:
+            hands.close()
+            keyboard.connection.close()
+
+
+@contextmanager
+def stopped(process: int) -> Iterator[None]:
+    os.kill(process, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(process, signal.SIGCONT)
+
+
+async def test_every_text_and_shortcut_arrives_in_every_state_of_the_owners_keyboard(tmp_path: Path) -> None:
+    """With test_typing.py, which shows that a page sends just this in every state of the guest's, it covers all pairs."""
+    async with desktop(tmp_path) as owner:
+        for setting in SETTINGS:
+            await owner.keyboard.set(setting)
+            for text in TEXTS.values():
+                assert text_of(await owner.received(["t", text])) == text, setting
+            assert names_of(await owner.received(*KEYS)) == [shortcut.arrives for shortcut in SHORTCUTS], setting
+            assert (owner.keyboard.xkb.state(), owner.keyboard.down()) == (setting.state, []), setting
+
+
+@pytest.mark.parametrize(
+    "option", ["grp:alt_shift_toggle", "grp:ctrl_shift_toggle", "ctrl:swapcaps,altwin:swap_alt_win"]
+)
+async def test_shortcuts_arrive_where_options_give_modifier_keys_other_jobs(option: str, tmp_path: Path) -> None:
+    async with desktop(tmp_path) as owner:
+        await owner.keyboard.set(setting := Setting("us,ru", 1), option)
+        assert names_of(await owner.received(*KEYS)) == [shortcut.arrives for shortcut in SHORTCUTS]
+        assert owner.keyboard.xkb.state() == setting.state
+
+
+async def test_a_shortcut_gains_no_modifier_from_the_owners_layout_or_from_an_older_page(tmp_path: Path) -> None:
+    async with desktop(tmp_path) as owner:
+        await owner.keyboard.set(Setting("fr"))
+        keys = [["k", "1", "c"], ["k", "[", "c"], ["k", "S", "c"], ["k", "v", "cs"], ["k", "с", "c"], ["k", "!", "cs"]]
+        arrived = ["ctrl+1", "ctrl+bracketleft", "ctrl+s", "ctrl+shift+V", "ctrl+c", "ctrl+exclam"]
+        assert names_of(await owner.received(*keys)) == arrived
+
+
+async def test_text_arrives_when_only_the_owners_physical_keyboard_has_another_layout(tmp_path: Path) -> None:
+    async with desktop(tmp_path) as owner:
+        device = str(owner.keyboard.device("Xvfb keyboard"))
+        await trio.run_process(["setxkbmap", "-display", owner.display, "-device", device, "de"])
+        for kind in (X.KeyPress, X.KeyRelease):
+            owner.keyboard.physically(kind, 29)
+        await owner.program.take("z")
+        assert text_of(await owner.received(["t", "zy/ä"])) == "zy/ä"
+
+
+async def test_modifiers_that_the_owner_holds_or_latched_do_not_apply_and_are_restored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owner_activity, "HELD_S", 0.1)
+    async with desktop(tmp_path) as owner:
+        for code in (SHIFT, CTRL, ALT):
+            owner.keyboard.physically(X.KeyPress, code)
+            assert text_of(await owner.received(["t", "aB1"])) == "aB1"
+            assert owner.keyboard.down() == [code]
+            owner.keyboard.physically(X.KeyRelease, code)
+            assert owner.keyboard.down() == []
+            await owner.received()
+            assert names_of(await owner.received(["k", "a", "cas"])) == ["ctrl+alt+shift+A"]
+        owner.keyboard.xkb.lock(sticky := LockState(0, 0, X.ShiftMask))
+        assert owner.keyboard.xkb.state() == sticky
+        assert text_of(await owner.received(["t", "aB1"])) == "aB1"
+        assert owner.keyboard.xkb.state() == sticky
+
+
+async def test_a_stopped_program_reads_every_character_and_the_spare_keys_are_returned(tmp_path: Path) -> None:
+    async with virtual_display(640, 360) as display, receiver(display, tmp_path) as program:
+        owner = Desktop(display, Hands(display), Keyboard(display), program)
+        unused = owner.keyboard.xkb.keymap().unused
+        with stopped(program.process.pid):
+            await owner.play(["t", RARE], *CLICK)
+            assert owner.hands.keys_are_waiting
+            await trio.sleep(1.5)  # time in which a spare key could be given away too early
+        received = await owner.received()
+        assert (text_of(received), received[-1].name) == (RARE, "1")
+        owner.hands.close()
+        assert owner.keyboard.xkb.keymap().unused == unused
+        owner.keyboard.connection.close()
+
+
+@pytest.mark.parametrize("kind", BROWSERS)
+async def test_a_busy_browser_on_the_desktop_reads_every_character(kind: str, tmp_path: Path) -> None:
+    (page := tmp_path / "page.html").write_text("<textarea rows=20 cols=60></textarea>")
+    async with windowed(kind) as window:
+        await window.page.show(page)
+        await window.click("textarea")
+        await window.until("document.hasFocus() && document.activeElement.matches('textarea')")
+        hands, keyboard, text = Hands(window.display), Keyboard(window.display), TEXTS["de"] + RARE + TEXTS["ru"]
+        await keyboard.set(Setting("fr,ru", 1, caps_lock=True))
+        with stopped(int(await window.xdotool("getactivewindow", "getwindowpid"))):
+            await trio.to_thread.run_sync(hands.play, [["t", text + "END"]], lambda _right: True)
+            assert hands.keys_are_waiting
+            await trio.sleep(1.5)  # time in which a spare key could be given away too early
+        await window.until("document.activeElement.value.endsWith('END')")
+        assert await window.page.run("return document.activeElement.value") == text + "END"
+        hands.close()
+        keyboard.connection.close()
+
+
+async def test_keys_for_a_program_that_never_reads_are_reported_as_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desktop(tmp_path) as owner:
+        with stopped(owner.program.process.pid), monkeypatch.context() as patch:
+            await owner.play(["t", RARE])
+            patch.setattr(input_queue, "BUSY_MAX_S", 0.2)
+            await awaited("loss", lambda: not owner.hands.keys_are_waiting)
+        typed = text_of(await owner.received())
+        assert RARE.startswith(typed)
+        assert owner.hands.lost_keys == LostKeys(len(RARE) - len(typed), NOT_RESPONDING)
+
+
+async def test_a_text_ends_at_the_letter_at_which_the_owner_says_no(tmp_path: Path) -> None:
+    async with desktop(tmp_path) as owner:
+        asked = count(1)
+        owner.hands.play([["t", "abcde"], ["t", "ζ"], *CLICK], lambda _right: next(asked) <= 3)
+        assert names_of(await owner.received()) == ["a", "b", "c"]
+        assert text_of(await owner.received(["t", "δ" * 1_000])) == "δ" * 1_000, "a long text is typed whole"
+
+
+@asynccontextmanager
+async def owner_holding(owner: Desktop, kind: int, detail: int) -> AsyncIterator[None]:
+    """Have the owner keep a key or button down, which gives priority for as long as the block takes."""
+    owner.keyboard.physically(kind, detail)
+    await awaited("activity of the owner", lambda: owner.hands.owner_is_active)
+    yield
+    owner.keyboard.physically(kind + 1, detail)
+
+
+async def test_the_owner_has_priority_and_the_guests_keys_follow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owner_activity, "HELD_S", 600)
+    async with desktop(tmp_path) as owner:
+        assert names_of(await owner.received(["m", 5, 5], *CLICK, ["t", "a"])) == ["1", "a"]
+        assert not owner.hands.owner_is_active, "the guest's own input is not the owner's"
+        await owner.play(["b", 2, True, ""])
+        async with owner_holding(owner, X.ButtonPress, 3):
+            await owner.play(["t", "gu"], ["m", 99, 99], *CLICK, ["w", 1, 0], ["t", "est"])
+            for kind in (X.KeyPress, X.KeyRelease):
+                owner.keyboard.physically(kind, 32)
+        assert names_of(await owner.received()) == ["2", "3", "o", *"guest"]
+        pointer = owner.keyboard.connection.screen().root.query_pointer()
+        assert (pointer.root_x, pointer.root_y, pointer.mask) == (5, 5, 0)
+        assert owner.hands.lost_keys == LostKeys()
+
+
+async def test_waiting_keys_are_not_typed_after_a_denial_or_into_another_window(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owner_activity, "HELD_S", 600)
+    async with desktop(tmp_path) as owner:
+        async with owner_holding(owner, X.ButtonPress, 3):
+            await owner.play(["t", "allow"])
+            owner.allowed.remove("keyboard")
+            await awaited("loss", lambda: owner.hands.lost_keys == LostKeys(5, NOT_ALLOWED))
+            owner.allowed.add("keyboard")
+        assert names_of(await owner.received()) == ["3"]
+        connection = owner.keyboard.connection
+        program = connection.get_input_focus().focus
+        async with owner_holding(owner, X.ButtonPress, 3):
+            await owner.play(["t", "rm"])
+            other = connection.screen().root.create_window(0, 0, 1, 1, 0, X.CopyFromParent)
+            other.map()
+            other.set_input_focus(X.RevertToNone, X.CurrentTime)
+        await awaited("loss", lambda: owner.hands.lost_keys == LostKeys(7, OWNER_MOVED_ON))
+        program.set_input_focus(X.RevertToNone, X.CurrentTime)
+        connection.sync()
+        assert names_of(await owner.received()) == ["3"]

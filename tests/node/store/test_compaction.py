@@ -1,0 +1,87 @@
+"""A store gives back what it freed, whole at any death, and never under somebody who reads it."""
+
+import fcntl
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.store import Delete, Put
+from node.store import compaction as module
+from node.store.lmdb import LmdbStore
+
+pytestmark = pytest.mark.component
+ROWS = {(number,): bytes([number]) * 5_000 for number in range(40)}
+READER = "import lmdb, sys; env = lmdb.open(sys.argv[1], readonly=True); print('reads', flush=True); sys.stdin.read()"
+
+
+@pytest.fixture
+async def freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A store of which most was deleted."""
+    monkeypatch.setattr(module, "WORTH_BYTES", 1 << 20)
+    folder = tmp_path / "store"
+    async with LmdbStore.open(folder) as store:
+        await store.commit([Put("gone", (number,), bytes(50_000)) for number in range(100)])
+        await store.commit([Put("stay", key, value) for key, value in ROWS.items()])
+        await store.commit([Delete("gone", (number,)) for number in range(100)])
+    return folder
+
+
+async def look(folder: Path, *, stays: bool = True) -> int:
+    """Open the store as a daemon does; it has all its rows, and takes more. The bytes that it took before."""
+    async with LmdbStore.open(folder, stays=stays) as store:
+        size = (folder / "data.mdb").stat().st_size
+        assert {key: value async for key, value in store.scan("stay")} == ROWS
+        await store.commit([Put("new", (1,), b"")])
+    async with LmdbStore.open(folder) as store:
+        assert (store.count("stay"), store.count("new")) == (len(ROWS), 1)
+    return size
+
+
+async def test_who_stays_gives_the_room_back_and_who_opens_for_a_moment_does_not(freed: Path) -> None:
+    assert await look(freed, stays=False) > 5_000_000
+    assert await look(freed) < 500_000
+    assert sorted(path.name for path in freed.iterdir()) == ["data.mdb", "lock.mdb", "owner"]
+
+
+async def test_while_somebody_reads_it_and_on_a_full_disk_it_stays(
+    freed: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with subprocess.Popen([sys.executable, "-c", READER, str(freed)], stdin=-1, stdout=-1) as reader:
+        assert reader.stdout is not None
+        assert reader.stdout.readline()
+        assert await look(freed) > 5_000_000
+        reader.communicate(b"")
+    with monkeypatch.context() as full:
+        full.setattr(module, "SPARE_BYTES", 1 << 60)
+        assert await look(freed) > 5_000_000
+    assert await look(freed) < 500_000
+
+
+@pytest.mark.parametrize("steps", range(5))
+async def test_a_death_at_any_step_loses_nothing(freed: Path, monkeypatch: pytest.MonkeyPatch, steps: int) -> None:
+    left = [steps]
+
+    def dying(step: Callable[..., Any]) -> Callable[..., Any]:
+        def tried(*args: Any, **options: Any) -> Any:
+            left[0] -= 1
+            if left[0] < 0:
+                raise SystemExit
+            return step(*args, **options)
+
+        return tried
+
+    with monkeypatch.context() as mortal:
+        mortal.setattr(module, "sync", dying(module.sync))
+        mortal.setattr(module, "successor_of", dying(module.successor_of))
+        mortal.setattr(fcntl, "lockf", dying(fcntl.lockf))
+        mortal.setattr(Path, "replace", dying(Path.replace))
+        try:
+            async with LmdbStore.open(freed, stays=True):
+                pass
+        except SystemExit:
+            pass
+    assert await look(freed) < 500_000

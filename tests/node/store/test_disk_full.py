@@ -1,0 +1,73 @@
+"""A disk that runs full: the reserve goes first, then a daemon waits and whoever has to be told is told."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from node.store import Delete, Put
+from node.store import disk_full as module
+from node.store.disk_full import BALLAST_BYTES, PatientStore, take_ballast
+from node.store.memory import MemoryStore
+from pipeline.stores import NoSpaceError, free_bytes
+
+
+class Small(MemoryStore):
+    """Full until the ballast is gone, and then for so many commits more."""
+
+    def __init__(self, ballast: Path) -> None:
+        super().__init__()
+        self.ballast, self.refuses, self.is_small = ballast, 0, False
+
+    async def commit(self, ops: Sequence[Put | Delete]) -> int:
+        if self.is_small and (self.ballast.exists() or self.refuses > 0):
+            self.refuses -= not self.ballast.exists()
+            raise NoSpaceError("full")
+        return await super().commit(ops)
+
+
+async def made(folder: Path, said: list[str] | None) -> tuple[Small, PatientStore]:
+    store = Small(folder / "ballast")
+    on_full = None if said is None else said.append
+    patient = await PatientStore.patient(store, folder / "redo", folder / "ballast", on_full)
+    store.is_small = True
+    return store, patient
+
+
+async def test_the_reserve_is_given_up_before_anybody_is_refused(tmp_path: Path) -> None:
+    store, patient = await made(tmp_path, None)
+    assert (tmp_path / "ballast").stat().st_blocks * 512 >= BALLAST_BYTES
+    await patient.commit([Put("sessions", (1,), b"")])
+    assert not (tmp_path / "ballast").exists()
+    store.refuses = 1
+    with pytest.raises(NoSpaceError):
+        await patient.commit([Put("sessions", (2,), b"")])
+    assert [key async for key, _ in patient.scan("sessions")] == [(1,)]
+
+
+async def test_a_daemon_waits_for_room_and_says_so_once(tmp_path: Path, autojump_clock: MockClock) -> None:
+    said: list[str] = []
+    store, patient = await made(tmp_path, said)
+    (tmp_path / "ballast").unlink()
+    for count in (3, 2):
+        store.refuses, began = count, trio.current_time()
+        await patient.commit([Put("blocks", (count,), b"")])
+        assert trio.current_time() - began == count * module.WAIT_S
+    assert said == ["full", "full"]
+
+
+async def test_it_opens_on_a_full_disk(tmp_path: Path) -> None:
+    (tmp_path / "ballast").write_bytes(b"")
+    store = Small(tmp_path / "ballast")
+    store.is_small = True
+    await PatientStore.patient(store, tmp_path / "redo", tmp_path / "ballast")
+    assert store.peek("redo", ()) is not None
+
+
+def test_no_reserve_is_taken_where_room_is_scarce(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert free_bytes(tmp_path / "not" / "there") > 0
+    monkeypatch.setattr(module, "LEAST_BYTES", 1 << 60)
+    take_ballast(tmp_path / "ballast")
+    assert not (tmp_path / "ballast").exists()

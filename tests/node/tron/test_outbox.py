@@ -1,0 +1,222 @@
+"""What was put is sent once, whatever dies, is lost or is taken back meanwhile."""
+
+from collections import Counter
+from collections.abc import Sequence
+from io import StringIO
+from random import Random
+from typing import Any
+
+import pytest
+import trio
+
+from consensus.encoding import MalformedError
+from consensus.ids import Address, Digest
+from node.exits import UnavailableError
+from node.log import EventLog
+from node.secp256k1 import address_of, sign_digest
+from node.store import Delete, Put
+from node.store.memory import MemoryStore
+from node.tron.outbox import AlreadySentError, TronOutbox
+from node.tron.quorum import BroadcastRefusedError
+from node.tron.responses import Outcome, OutcomeState
+from node.tron.transactions import BlockRef, SignedTransaction, TrxTransfer, draft, read, txid
+from tests.system.waiting import PATIENCE_S
+
+SECRET = b"\1" * 32
+ME, PAYEE = address_of(SECRET), Address(b"\7" * 20)
+HOUR = 3_600_000
+LAG = 3
+
+
+def transfer(made_ms: int, lives_ms: int = 10 * HOUR) -> SignedTransaction:
+    raw = draft(TrxTransfer(ME, PAYEE, 5), BlockRef(1, Digest(bytes(32))), made_ms, made_ms + lives_ms)
+    return SignedTransaction(raw, (sign_digest(SECRET, txid(raw)),))
+
+
+class Killed(Exception):
+    """The program ended here."""
+
+
+class Ledger:
+    """A TRON whose blocks an hour apart are solid after three, and which loses, fails and takes back as dice say."""
+
+    def __init__(self, dice: Random, trouble: float) -> None:
+        self.dice, self.trouble = dice, trouble
+        self.pool: dict[Digest, int] = {}
+        self.blocks: list[dict[Digest, bool]] = [{}]
+        self.solid = 0
+        """The last block that stays, whatever forks come one after the other."""
+
+    def bad(self) -> bool:
+        return self.dice.random() < self.trouble
+
+    def time(self, block: int) -> int:
+        return HOUR * block
+
+    def mine(self) -> None:
+        number = len(self.blocks)
+        done = {name for block in self.blocks for name in block}
+        ready = [name for name, expires in self.pool.items() if expires > self.time(number) and name not in done]
+        self.blocks.append({name: not self.bad() for name in ready if not self.bad()})
+        self.solid = max(self.solid, number - LAG)
+
+    def fork(self) -> None:
+        """What is not solid vanishes, and the mempools have forgotten it."""
+        count = self.dice.randint(1, LAG)
+        if len(self.blocks) > LAG + 1:
+            del self.blocks[max(self.solid + 1, len(self.blocks) - count) :]
+            self.pool.clear()
+
+    async def send(self, signed: SignedTransaction) -> None:
+        if self.bad():
+            raise self.dice.choice(
+                [Killed("before it was sent"), UnavailableError("nobody answers"), BroadcastRefusedError("no")]
+            )
+        if not self.bad():  # or it is lost on the way
+            self.pool[txid(signed.raw)] = read(signed.raw).expires_ms
+        if self.bad():
+            raise self.dice.choice([Killed("after it was sent"), UnavailableError("the answer did not come")])
+
+    async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
+        if self.bad():
+            raise UnavailableError("nobody answers")
+        for number, block in enumerate(self.blocks[: self.solid + 1]):
+            if name in block:
+                return Outcome(OutcomeState.SOLID if block[name] else OutcomeState.FAILED, number, 0, 100)
+        return Outcome(OutcomeState.EXPIRED if self.time(self.solid) > expires_ms else OutcomeState.WAITING)
+
+
+class Disk(MemoryStore):
+    """A store of a program that is killed before or after a commit."""
+
+    ledger: Ledger
+
+    async def commit(self, ops: Sequence[Put | Delete]) -> int:
+        if self.ledger.bad():
+            raise Killed("before it was on the disk")
+        made = await super().commit(ops)
+        if self.ledger.bad():
+            raise Killed("after it was on the disk")
+        return made
+
+
+async def started(store: MemoryStore, tron: Any) -> TronOutbox:
+    box = TronOutbox(store, tron, EventLog(level="error", out=StringIO()))
+    await box.load()
+    return box
+
+
+async def test_killed_at_any_point_and_forked_at_any_time_each_payment_is_made_once() -> None:
+    # One run may see no death at all; thirty see them at every point.
+    assert sum([await paid_through_trouble(seed) for seed in range(30)]) > 60
+
+
+async def paid_through_trouble(seed: int) -> int:
+    """Eight payments among deaths, lost answers and forks; says how often the program died."""
+    dice = Random(seed)
+    ledger, store = Ledger(dice, 0.1), Disk()
+    store.ledger = ledger
+    payments = [(b"payroll", number) for number in range(8)]
+    of: dict[Digest, Any] = {}
+    box = await started(store, ledger)
+    made, deaths = 0, 0
+    for step in range(200):
+        if step == 150:
+            ledger.trouble = 0
+        try:
+            for key in payments:
+                status = box.status(key)
+                if status is None or status.state in {OutcomeState.FAILED, OutcomeState.EXPIRED}:
+                    made += 1
+                    signed = transfer(ledger.time(len(ledger.blocks)) + made)
+                    of[txid(signed.raw)] = key
+                    await box.put({key: signed})
+            await box.settle()
+        except* Killed:
+            deaths += 1
+            box = await started(store, ledger)
+        ledger.mine()
+        if ledger.bad():
+            ledger.fork()
+        happened = [of[name] for block in ledger.blocks for name, is_done in block.items() if is_done]
+        assert len(happened) == len(set(happened)), seed
+    assert sorted(happened) == payments, seed
+    assert all(box.status(key).state is OutcomeState.SOLID for key in payments)
+    return deaths
+
+
+async def test_beside_one_that_may_still_count_there_is_no_other() -> None:
+    ledger, store = Ledger(Random(1), 0), MemoryStore()
+    box = await started(store, ledger)
+    key, first, other = (b"x",), transfer(0), transfer(1)
+    await box.put({key: first})
+    await box.put({key: first})
+    with pytest.raises(AlreadySentError, match=txid(first.raw).hex()):
+        await box.put({(b"y",): transfer(2), key: other})
+    assert box.status((b"y",)) is None
+    assert await box.settle() == 1
+    for _ in range(LAG + 1):
+        ledger.mine()
+    assert await box.settle() == 0
+    (done,) = await box.over([key])
+    assert (done.state, done.fee, done.block) == (OutcomeState.SOLID, 100, 1)
+    with pytest.raises(AlreadySentError, match="SOLID"):
+        await (await started(store, ledger)).put({key: other})
+
+
+async def test_one_that_expired_unsent_is_followed_by_another_and_remembered() -> None:
+    ledger, store = Ledger(Random(1), 0), MemoryStore()
+    box = await started(store, ledger)
+    key, first = (b"x",), transfer(0, lives_ms=HOUR // 2)
+    await box.put({key: first})
+    for _ in range(LAG + 2):
+        ledger.mine()
+    assert await box.settle() == 1  # it is sent before anybody is asked
+    assert await box.settle() == 0
+    assert box.status(key).state is OutcomeState.EXPIRED
+    await box.put({key: transfer(9)})
+    assert box.status(key).earlier == (txid(first.raw),)
+    assert list(box.beginning((b"x",))) == [key]
+
+
+async def test_what_nobody_signed_is_not_sent() -> None:
+    box = await started(MemoryStore(), Ledger(Random(1), 0))
+    for signed in (SignedTransaction(transfer(0).raw, ()), SignedTransaction(transfer(0).raw, (bytes(65),))):
+        with pytest.raises(MalformedError):
+            await box.put({(b"x",): signed})
+
+
+async def test_it_keeps_at_it_by_itself(autojump_clock: Any) -> None:
+    ledger = Ledger(Random(1), 0)
+    box = await started(MemoryStore(), ledger)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(box.run)
+        await trio.sleep(100)
+        await box.put({(b"x",): transfer(0)})
+
+        async def blocks() -> None:
+            while True:
+                await trio.sleep(3)
+                ledger.mine()
+
+        nursery.start_soon(blocks)
+        with trio.fail_after(PATIENCE_S):
+            assert [one.state for one in await box.over([(b"x",)])] == [OutcomeState.SOLID]
+        nursery.cancel_scope.cancel()
+
+
+async def test_of_many_few_are_on_their_way_at_once_and_a_later_one_does_not_wait_for_all(autojump_clock: Any) -> None:
+    sent_at = dict[SignedTransaction, float]()
+
+    class Far(Ledger):
+        async def send(self, signed: SignedTransaction) -> None:
+            sent_at[signed] = trio.current_time()
+            await trio.sleep(1)
+
+    box, urgent = await started(MemoryStore(), Far(Random(1), 0)), transfer(1_000)
+    await box.put({(number,): transfer(number) for number in range(31)})
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(box.settle)
+        await trio.sleep(0.5)
+        await box.put({(b"pause",): urgent})
+    assert (Counter(sent_at.values()), sent_at[urgent]) == ({0: 8, 1: 8, 2: 8, 3: 8}, 1)

@@ -1,0 +1,141 @@
+"""Releases as they are typed: by their publishers, each with his key, and by who follows them."""
+
+import os
+from argparse import ArgumentTypeError
+from pathlib import Path
+
+import pytest
+
+from node.appliance import service
+from node.appliance.installed_versions import Versions
+from node.appliance.release_info import here
+from node.exits import UnavailableError, UsageError
+from node.updates import build
+from node.value_parsers import stages
+from node.wallet import vault
+from tests.node.test_cli import Typed, home, passphrase, typed
+from tests.node.updates.publishers import Publishers, wheel
+
+__all__ = ["home", "passphrase", "typed"]
+pytestmark = pytest.mark.component
+
+
+@pytest.fixture
+def closed(passphrase: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A passphrase whose keys are quickly made."""
+    monkeypatch.setattr(vault, "MEMORY_BYTES", 8192)
+    return passphrase
+
+
+@pytest.fixture
+def pins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A lock file of one pin, whose wheel pip finds in a folder."""
+    index, lock = tmp_path / "index", tmp_path / "lock"
+    index.mkdir()
+    name, data = wheel("7.0")
+    (index / name).write_bytes(data)
+    lock.write_text(f"lucid-node==7.0 ; python_version > '3' \\\n    --hash=sha256:{build._digest(index / name)}\n")
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(index))
+    return lock
+
+
+def test_a_pins_wheel_is_fetched_once_for_each_platform_and_one_that_there_is_not_is_named(
+    pins: Path, tmp_path: Path
+) -> None:
+    kept = tmp_path / "kept"
+    (file,) = build.wheelhouse(pins, "3.11", "aarch64", kept)
+    assert file.name == "lucid_node-7.0-py3-none-any.whl"
+    for one in (tmp_path / "index").iterdir():
+        one.unlink()
+    assert build.wheelhouse(pins, "3.11", "aarch64", kept) == [file]
+    file.write_bytes(b"changed")
+    with pytest.raises(UnavailableError, match=r"no wheel for aarch64 and Python 3\.11 of lucid-node==7\.0"):
+        build.wheelhouse(pins, "3.11", "aarch64", kept)
+
+
+def test_a_release_takes_effect_once_two_people_and_the_online_key_have_signed(
+    typed: Typed, closed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder, keys = tmp_path / "releases", tmp_path / "keys"
+
+    def release(*words: str | Path, by: tuple[str, ...] = ()) -> dict[str, object]:
+        signing = [word for name in by for word in ("--key", keys / f"{name}.key")]
+        code, facts, said = typed("release", *words, *signing, "--passphrase-file", closed)
+        assert code == 0, said
+        return facts
+
+    assert release("begin", folder, "--keys", keys)["lacks"] == {}
+    assert typed("release", "begin", folder, "--keys", keys, "--passphrase-file", closed)[0] == 2
+    monkeypatch.setattr(build, "pins", lambda _: {})
+    monkeypatch.setattr(build, "own_wheel", lambda _, into: _written(into))
+    spread = ("--platform", "aarch64", "--stages", "10 % 0h, 100% after 2 days")
+    assert release("publish", folder, *spread, by=("targets-2", "online"))["lacks"] == {"targets": 1}
+    assert release("sign", folder, by=("targets-1",))["lacks"] == {"timestamp": 1}
+    assert release("sign", folder, by=("online",))["lacks"] == {}
+    assert typed("release", "publish", folder)[0] == 2  # that version is there
+    facts = release("show", folder)
+    assert [one["version"] for one in facts["releases"]] == [build.version_of(build.Path.cwd())]
+    new = release("key", tmp_path / "new.key")["public"]
+    old = facts["keys"]["root"][0]
+    assert release("replace-key", folder, old[:12], str(new), by=("root-2", "root-3"))["lacks"] == {}
+    assert old not in release("show", folder)["keys"]["root"]
+    assert release("renew", folder, by=("root-2", "root-3", "targets-1", "targets-3", "online"))["lacks"] == {}
+    version = facts["releases"][0]["version"]
+    assert release("withdraw", folder, version, by=("targets-1", "targets-3", "online"))["releases"] == []
+    assert typed("release", "sign", folder)[0] == 2
+
+
+def _written(into: Path) -> Path:
+    name, data = wheel("1.0")
+    (into / name).write_bytes(data)
+    return into / name
+
+
+def test_a_machine_follows_releases_by_one_command(
+    typed: Typed, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    by, into = Publishers(tmp_path), tmp_path / "opt"
+    monkeypatch.setattr(service, "BOOTED", tmp_path / "no-systemd")
+    monkeypatch.setattr(Versions, "ours", lambda: Versions(into))
+    (tmp_path / "root.json").write_bytes(by.root)
+    assert typed("update", "now")[0] == 2
+    assert typed("update", "status")[1]["follows"] is None
+    by.release("1.0")
+    before = os.umask(0o077)  # as some give root
+    try:
+        code, facts, _ = typed("update", "follow", by.folder.path, "--root", tmp_path / "root.json", "--into", into)
+    finally:
+        os.umask(before)
+    assert (code, facts["running"], facts["is_newest"]) == (0, "1.0", True)
+    seen = [into, into / "state", *(into / "versions").rglob("*")]
+    assert all(file.stat().st_mode & 0o004 for file in seen)
+
+    by.release("1.1", stages=[(0, 0)])
+    assert typed("update", "check")[1]["newest"] == "1.1"
+    assert typed("update", "run")[1]["running"] == "1.0"
+    assert typed("update", "pin")[1]["pinned"] == "1.0"
+    assert typed("update", "unpin")[1]["pinned"] is None
+    assert typed("update", "now")[1]["running"] == "1.1"
+    by.release("1.2", starts=False)
+    code, facts, _ = typed("update", "now")
+    assert (code, facts["running"], facts["bad"]) == (1, "1.1", ["1.2"])
+    code, facts, said = typed("update", "pin", "5.0")
+    assert (code, "there is no such release" in said) == (1, True)
+    assert typed("update", "follow", "https://example.com", "--root", tmp_path / "root.json")[0] == 2
+
+
+@pytest.mark.parametrize("text", ["", "5%", "5% soon", "120% 0h", "50% 2h, 20% 4h", "20% 4h, 50% 2h"])
+def test_stages_that_do_not_rise_are_refused(text: str) -> None:
+    with pytest.raises(ArgumentTypeError, match=r"stage|rise|length of time"):
+        stages(text)
+
+
+def test_stages_are_read_however_they_are_written() -> None:
+    assert stages("5% 0h, 25 % after 24 hours,100% 3 days") == [(0, 5), (24, 25), (72, 100)]
+
+
+def test_what_is_no_checkout_is_named(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="no checkout"):
+        build.version_of(tmp_path)
+    assert here().startswith("cp3")

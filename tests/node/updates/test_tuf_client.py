@@ -1,0 +1,247 @@
+"""A node believes a folder of releases only what enough of its publishers' keys have signed, and nothing older than it has seen."""
+
+import socketserver
+import tempfile
+import threading
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from http.server import SimpleHTTPRequestHandler
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tuf.api.metadata import Metadata, MetaFile
+
+from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
+from node.tor.onion import onion_of
+from node.updates.tuf_client import ReleaseSource, checked_source
+from tests.node.updates.publishers import KEYS, SIGNERS, Publishers, wheel
+
+pytestmark = pytest.mark.component
+ONION = onion_of(bytes(32))
+
+
+@pytest.fixture
+def by(tmp_path: Path) -> Publishers:
+    return Publishers(tmp_path)
+
+
+@pytest.fixture
+def node(tmp_path: Path, by: Publishers) -> Any:
+    """What makes the node's eyes anew, as each of its looks does."""
+    return lambda: ReleaseSource(str(by.folder.path), tmp_path / "trusted", by.root, None)
+
+
+def versions(source: ReleaseSource) -> list[str]:
+    return [one.version for one in source.releases()]
+
+
+def forged(by: Publishers, role: str, *names: str) -> None:
+    """Put the next number of a part in force, signed by these alone, as somebody who has their keys could."""
+    folder = by.folder.path / "metadata"
+    last = max(folder.glob(f"*.{role}.json"), key=lambda file: int(file.name.split(".")[0]))
+    made: Metadata[Any] = Metadata.from_file(str(last))
+    made.signed.version += 1
+    made.signatures.clear()
+    for name in names:
+        made.sign(SIGNERS[name], append=True)
+    made.to_file(str(folder / f"{made.signed.version}.{role}.json"))
+    by.sign("online")
+
+
+def test_releases_and_their_wheels_come_as_they_were_signed(by: Publishers, node: Any, tmp_path: Path) -> None:
+    by.release("1.0")
+    by.release("1.1")
+    source = node()
+    assert versions(source) == ["1.1", "1.0"]
+    name, data = wheel("1.1")
+    (file,) = source.wheels([name])
+    assert file.read_bytes() == data
+    with pytest.raises(CheckFailedError, match="lists no other"):
+        source.wheels(["other.whl"])
+    source.forget(frozenset({name}))
+    assert [one.name for one in file.parent.iterdir()] == [name]
+
+
+def test_of_more_releases_than_a_list_holds_the_oldest_makes_room(by: Publishers, node: Any) -> None:
+    by.release("1.0")
+    (first,) = by.folder.releases()
+    by.folder.list_releases(lambda _: tuple(replace(first, version=f"1.{at}", number=at) for at in range(100, 0, -1)))
+    by.release("2.0")
+    assert [one.version for one in node().releases()] == ["2.0", *(f"1.{at}" for at in range(100, 1, -1))]
+
+
+def test_each_attack_on_the_folder_is_refused_with_its_cause(by: Publishers, node: Any) -> None:
+    folder = by.folder.path / "metadata"
+    by.release("1.0")
+    assert versions(node()) == ["1.0"]
+    old = (folder / "timestamp.json").read_bytes()
+
+    tampered = by.release("1.1")
+    whole = tampered.read_bytes()
+    tampered.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
+    with pytest.raises(CheckFailedError, match="not the one that was signed"):
+        node().wheels([wheel("1.1")[0]])
+    tampered.write_bytes(whole)
+
+    stamp = folder / "timestamp.json"
+    new = stamp.read_bytes()
+    stamp.write_bytes(old)  # replayed
+    with pytest.raises(CheckFailedError, match="older list than this node has seen"):
+        node().releases()
+    stamp.write_bytes(new)
+
+    for names in (("t1",), ("t1", "online"), ("t1", "thief"), ("r1", "r2")):
+        forged(by, "targets", *names)
+        with pytest.raises(CheckFailedError, match="too few of its publishers' keys"):
+            node().releases()
+    forged(by, "targets", "t1", "t3")
+    assert versions(node()) == ["1.1", "1.0"]
+
+    forged(by, "root", "r2")
+    with pytest.raises(CheckFailedError, match="too few of its publishers' keys"):
+        node().releases()
+    (folder / "2.root.json").unlink()
+    (folder / "2.root.json").write_bytes(b"{}")
+    with pytest.raises(CheckFailedError):
+        node().releases()
+    (folder / "2.root.json").unlink()
+
+    fake = Metadata.from_bytes(stamp.read_bytes())
+    fake.signed.version += 1  # type: ignore[attr-defined]
+    fake.signed.snapshot_meta = MetaFile(1)  # type: ignore[attr-defined]
+    fake.sign(SIGNERS["online"])
+    kept = stamp.read_bytes()
+    fake.to_file(str(stamp))  # by whoever has the online key: an old list under a new date
+    with pytest.raises(CheckFailedError, match="older list"):
+        node().releases()
+    stamp.write_bytes(kept)
+    assert versions(node()) == ["1.1", "1.0"]
+
+
+def test_a_folder_that_nobody_renews_is_no_longer_believed(by: Publishers, node: Any) -> None:
+    by.days = -31
+    by.release("1.0")
+    with pytest.raises(CheckFailedError, match="has expired"):
+        node().releases()
+    by.days = 0
+    by.sign("online")
+    assert versions(node()) == ["1.0"]
+
+
+def test_keys_are_replaced_by_those_who_are_left_and_a_node_follows_from_its_first_root_on(
+    by: Publishers, node: Any
+) -> None:
+    by.release("1.0")
+    assert by.folder.replace_key(KEYS["r3"].keyid[:12], KEYS["thief"]) == ["root"]
+    assert by.sign("r1") == {"root": 1}
+    assert by.sign("thief") == {"root": 1}  # the new one does not count for the old root
+    assert by.sign("r2") == {}
+    assert by.folder.replace_key(KEYS["t1"].keyid, KEYS["r3"]) == ["targets"]
+    assert by.sign("r1", "thief") == {"targets": 2}
+    assert by.sign("t1", "t2") == {"targets": 1}
+    assert by.sign("r3", "online") == {}
+    by.release("1.1", signed=("t1", "t2", "online"))
+    assert versions(node()) == ["1.0"]
+    assert by.sign("t3", "online") == {}
+    assert versions(node()) == ["1.1", "1.0"]
+    assert by.folder.root.version == 3
+    with pytest.raises(UsageError, match="keys begin with nothing"):
+        by.folder.replace_key("", KEYS["t1"])
+
+
+class _Onion(SimpleHTTPRequestHandler):
+    """A tor's SOCKS port behind which one onion serves a folder, and breaks each answer off after so many bytes."""
+
+    protocol_version = "HTTP/1.1"
+    asked: list[str] = []
+    breaks = 0
+
+    def handle(self) -> None:
+        self.rfile.read(3)
+        self.wfile.write(b"\x05\x02")
+        self.rfile.read(1)
+        for _ in range(2):  # user and password
+            self.rfile.read(self.rfile.read(1)[0])
+        assert self.rfile.read(4) == b"\x05\x01\x00\x03"
+        self.asked.append(self.rfile.read(self.rfile.read(1)[0]).decode())
+        self.rfile.read(2)
+        self.wfile.write(b"\x01\x00\x05\x00\x00\x01" + bytes(6))
+        super().handle()
+
+    def copyfile(self, source: Any, outputfile: Any) -> None:
+        data = source.read()
+        if _Onion.breaks:
+            _Onion.breaks -= 1
+            data, self.close_connection = data[: len(data) * 2 // 3], True
+        outputfile.write(data)
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@pytest.fixture
+def socks(by: Publishers) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="sk") as folder:
+        path = Path(folder, "socks")
+        with socketserver.ThreadingUnixStreamServer(
+            str(path), partial(_Onion, directory=str(by.folder.path))
+        ) as server:
+            server.daemon_threads = True
+            threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+            yield path
+            server.shutdown()
+
+
+def test_an_onion_is_asked_through_tor_by_its_name_and_a_broken_transfer_goes_on(
+    by: Publishers, socks: Path, tmp_path: Path
+) -> None:
+    by.release("1.0")
+    _Onion.asked.clear()
+    source = ReleaseSource(f"http://{ONION}.onion", tmp_path / "trusted", by.root, socks)
+    assert versions(source) == ["1.0"]
+    _Onion.breaks = 3
+    name, data = wheel("1.0")
+    (file,) = source.wheels([name])
+    assert file.read_bytes() == data
+    assert _Onion.breaks == 0
+    assert set(_Onion.asked) == {f"{ONION}.onion"}
+    with pytest.raises(UnavailableError, match="is tor running"):
+        ReleaseSource(f"http://{ONION}.onion", tmp_path / "other", by.root, tmp_path / "nothing").releases()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "https://example.com/releases",
+        "http://192.0.2.1",
+        "example.com",
+        "releases",
+        f"https://{ONION}.onion",
+        f"ftp://{ONION}.onion",
+        f"http://{'a' * 56}.onion",
+        f"http://x@{ONION}.onion",
+        "",
+    ],
+)
+def test_what_leads_past_tor_is_no_source(text: str) -> None:
+    with pytest.raises(UsageError, match="updates come through tor alone"):
+        checked_source(text)
+
+
+def test_a_source_is_read_however_it_was_pasted() -> None:
+    assert checked_source(f" HTTP://{ONION.upper()}.ONION/lucid/ ") == f"http://{ONION}.onion/lucid"
+    assert checked_source(f"{ONION}.onion:8080") == f"http://{ONION}.onion:8080"
+    assert checked_source("file:///media/stick/releases/") == "/media/stick/releases"
+
+
+def test_a_root_that_is_none_is_refused(by: Publishers, tmp_path: Path) -> None:
+    for data in (
+        b"",
+        b"{}",
+        by.root.replace(b"root", b"toor"),
+        (by.folder.path / "metadata" / "timestamp.json").read_bytes(),
+    ):
+        with pytest.raises(CommandError):
+            ReleaseSource(str(by.folder.path), tmp_path / "trusted", data, None)

@@ -1,0 +1,327 @@
+"""A node takes releases at its turn, goes back by itself from those that do not do well, and ends at a version that runs whatever kills it."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+import warnings
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Any
+from zipfile import ZipFile, ZipInfo
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from consensus.ids import Millis, SessionId
+from node.alerts import kept
+from node.appliance.installed_versions import Versions
+from node.appliance.release_info import HOUR_MS, Release, RolloutStage
+from node.config import Home
+from node.exits import CheckFailedError, UnavailableError
+from node.sessions.open_home import folder_of, recording
+from node.updates.preferences import UpdateWish, wish
+from node.updates.rollback import OFFLINE, ProgramAlone, settle, switch
+from node.updates.status import told, updates
+from node.updates.updater import PATIENCE_MS, PAUSE_MS, Updating
+from tests.node.updates.publishers import Publishers
+
+pytestmark = pytest.mark.component
+NOW = Millis(1_800_000_000_000)
+NODE = bytes(32)
+
+
+class Judging:
+    """A node whose bad versions are known; `ran` is what it was started as."""
+
+    def __init__(self, versions: Versions, *bad: str) -> None:
+        self._versions, self.bad, self.ran = versions, {*bad}, list[str]()
+
+    def restart(self) -> None:
+        self.ran.append(self._versions.running)
+
+    def trouble(self, version: str) -> str:
+        assert version == self._versions.running == self.ran[-1]
+        return f"{version} crashed" if version in self.bad else ""
+
+
+@pytest.fixture
+def versions(tmp_path: Path) -> Versions:
+    """1, 2 and 3 did well, one after the other; 4 and 5 are installed."""
+    made = Versions(tmp_path / "opt")
+    for version in "12345":
+        folder = made.program(version).parent
+        folder.mkdir(parents=True)
+        (folder / "python").touch()
+    for version in "123":
+        assert switch(made, Judging(made), version, int(version), NOW)
+    return made
+
+
+def test_a_version_that_does_well_is_the_one_that_goes_on(versions: Versions) -> None:
+    state = versions.state()
+    assert (versions.running, state.proven, state.number, state.bad) == ("3", ("3", "2", "1"), 3, ())
+    assert os.readlink(versions.proven) == os.readlink(versions.current) == "versions/3"
+    assert [(one.before, one.after) for one in state.history] == [("2", "3"), ("1", "2"), ("", "1")]
+
+
+def test_a_node_goes_back_over_several_bad_versions_and_remembers_them(versions: Versions) -> None:
+    node = Judging(versions, "4", "3", "2")
+    assert not switch(versions, node, "4", 4, NOW)
+    state = versions.state()
+    assert node.ran == ["4", "3", "2", "1"]
+    assert (versions.running, state.proven, state.number) == ("1", ("1",), 3)
+    assert state.bad == state.history[0].failed == ("4", "3", "2")
+    assert state.history[0].why == "4 crashed"
+    assert os.readlink(versions.proven) == "versions/1"
+
+
+def test_where_no_version_does_well_the_machine_is_to_blame_and_none_of_them(versions: Versions) -> None:
+    before = versions.state()
+    assert not switch(versions, Judging(versions, *"1234"), "4", 4, NOW)
+    after = versions.state()
+    assert versions.running == "3"
+    assert (after.proven, after.bad, after.number) == (before.proven, (), 3)
+    assert "no version does well" in after.history[0].why
+
+
+def steps(work: Callable[[], object], at: int) -> bool:
+    """Do the work in a process of its own that is killed just before its step of that number reaches the disk; whether it was."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads, none of which the child needs
+        pid = os.fork()
+    if pid == 0:
+        taken = count()
+
+        def step(real: Callable[..., Any], *words: Any, **more: Any) -> Any:
+            if next(taken) == at:
+                os.kill(os.getpid(), signal.SIGKILL)
+            return real(*words, **more)
+
+        for name in ("rename", "replace", "symlink", "fsync"):
+            setattr(os, name, partial(step, getattr(os, name)))
+        work()
+        os._exit(0)
+    return os.WIFSIGNALED(os.waitpid(pid, 0)[1])
+
+
+@pytest.mark.parametrize(("bad", "ends"), [("", "4"), ("43", "2")])
+def test_killed_before_any_step_a_switch_leaves_a_version_that_runs_and_comes_to_the_same_end(
+    versions: Versions, bad: str, ends: str
+) -> None:
+    kept, killed = versions.state(), 0
+    while steps(lambda: switch(versions, Judging(versions, *bad), "4", 4, NOW), killed):
+        killed += 1
+        assert versions.has(versions.running)
+        assert versions.has(os.readlink(versions.proven).rpartition("/")[2])
+        if versions.state().trial is None:  # nothing was begun, or all was done
+            assert versions.running in {"3", ends}
+        else:
+            settle(versions, Judging(versions, *bad), NOW)
+            assert versions.running == ends
+            assert versions.state().bad == tuple(bad)
+        versions.point(versions.current, "3")
+        versions.point(versions.proven, "3")
+        versions.keep(kept)
+    assert killed > 10
+    assert versions.running == ends
+
+
+@given(st.binary(max_size=300))
+def test_a_state_that_was_damaged_is_begun_anew(data: bytes) -> None:
+    import tempfile
+
+    with tempfile.TemporaryDirectory() as folder:
+        (Path(folder) / "state").write_bytes(data)
+        assert Versions(Path(folder)).state().trial is None
+
+
+def test_a_release_reaches_as_many_nodes_as_its_stages_say_and_each_node_has_its_turn() -> None:
+    stages = (RolloutStage(0, 5), RolloutStage(24, 25), RolloutStage(72, 90))
+    one = Release("2.0", 2, NOW, stages, ())
+    turns = [one.turn(number.to_bytes(32, "big")) for number in range(2_000)]
+    for hours, share in ((0, 0.05), (24, 0.25), (72, 0.9)):
+        reached = sum(turn is not None and turn <= NOW + hours * HOUR_MS for turn in turns) / len(turns)
+        assert abs(reached - share) < 0.03
+    other = replace(one, version="2.1")
+    early = [number for number, turn in enumerate(turns) if turn == NOW]
+    assert len([number for number in early if other.turn(number.to_bytes(32, "big")) == NOW]) < len(early) / 3
+
+
+# --- with programs that really start -----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def by(tmp_path: Path) -> Publishers:
+    return Publishers(tmp_path)
+
+
+@pytest.fixture
+def node(tmp_path: Path, by: Publishers) -> Updating:
+    home = Home(tmp_path / "home")
+    home.path.mkdir()
+    versions = Versions(tmp_path / "opt")
+    versions.path.mkdir()
+    versions.root.write_bytes(by.root)
+    versions.keep(replace(versions.state(), source=str(by.folder.path)))
+    return Updating(home, versions, ProgramAlone(versions), None, lambda: NODE)
+
+
+@pytest.mark.parametrize(("days", "ends", "bad"), [(2, "1.1", ()), (3, "1.0", ("1.1",))])
+def test_a_release_under_which_the_line_was_down_is_tried_on_three_days(by, node, days, ends, bad) -> None:
+    by.release("1.0")
+    assert node.run(NOW)
+    by.release("1.1")
+    cut_off = Judging(node.versions)
+    cut_off.trouble = lambda version: OFFLINE if version == "1.1" else ""
+    for half_day in range(2 * days):
+        assert not replace(node, node=cut_off).run(NOW + half_day * PAUSE_MS // 2)
+    assert cut_off.ran == ["1.1", "1.0"] * days
+    node.run(NOW + days * PAUSE_MS)
+    assert (node.versions.running, node.versions.state().bad) == (ends, bad)
+
+
+def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Publishers, node: Updating) -> None:
+    by.release("1.0")
+    assert node.run(NOW)
+    by.release("1.1", starts=False)
+    by.release("1.2", starts=False)
+    assert not node.run(NOW)
+    assert not node.run(NOW)
+    assert not node.run(NOW)
+    facts = told(node.home, node.versions)
+    assert (facts["running"], facts["newest"], facts["bad"]) == ("1.0", "1.2", ["1.2", "1.1"])
+    assert "its program ends with 4" in facts["history"][0]["why"]
+    by.release("1.3")
+    assert node.run(NOW)
+    assert node.versions.running == "1.3"
+    heard = ["ReleaseRuns", "ReleaseFailed", "ReleaseFailed", "ReleaseRuns"]
+    assert [one.alert.alert for one in kept(node.home)] == heard, "each once"
+
+
+def test_nothing_is_taken_before_its_turn_unless_the_owner_wants_it(by: Publishers, node: Updating) -> None:
+    by.release("1.0")
+    node.run(NOW)
+    by.release("1.1", stages=[(24, 100)], at=NOW)
+    by.release("1.2", stages=[(0, 0)], at=NOW)
+    assert not node.run(Millis(NOW + 24 * HOUR_MS - 1))
+    assert node.run(Millis(NOW + 24 * HOUR_MS))
+    assert node.versions.running == "1.1"
+    wish(node.home, UpdateWish(now=NOW))
+    assert node.run(NOW)
+    assert node.versions.running == "1.2"
+    assert not told(node.home, node.versions)["asked"]
+
+
+def test_an_older_version_comes_by_the_owners_wish_alone(by: Publishers, node: Updating) -> None:
+    by.release("1.0")
+    node.run(NOW)
+    by.release("1.1")
+    node.run(NOW)
+    by.folder.list_releases(lambda known: tuple(one for one in known if one.version == "1.0"))
+    by.sign("t1", "t2", "online")
+    assert not node.run(NOW)
+    wish(node.home, UpdateWish(pinned="1.0"))
+    assert node.run(NOW)
+    by.release("1.2")
+    assert not node.run(NOW)
+    assert node.versions.running == "1.0"
+    wish(node.home, UpdateWish(pinned="7"))
+    with pytest.raises(CheckFailedError, match="there is no such release"):
+        node.run(NOW)
+    wish(node.home, UpdateWish())
+    assert node.run(NOW)
+    assert node.versions.running == "1.2"
+
+
+def test_a_recording_that_runs_is_waited_for_but_not_for_ever(by: Publishers, node: Updating) -> None:
+    by.release("1.0")
+    node.run(NOW)
+    by.release("1.1")
+    with recording(folder_of(node.home, SessionId(bytes(32)))):
+        assert not node.run(NOW)
+        assert "session 000000000000 is being recorded" in told(node.home, node.versions)["waits"]
+        assert not node.run(Millis(NOW + PATIENCE_MS - 1))
+        assert node.run(Millis(NOW + PATIENCE_MS))
+    by.release("1.2")
+    with recording(folder_of(node.home, SessionId(bytes(32)))):
+        assert not node.run(NOW)
+    assert node.run(NOW)
+    assert told(node.home, node.versions)["waits"] is None
+
+
+@pytest.mark.parametrize("damage", [b"", b"\xff" * 40, None])
+def test_updates_continue_after_the_state_was_damaged(by: Publishers, node: Updating, damage: bytes | None) -> None:
+    by.release("1.0")
+    assert node.run(NOW)
+    before, file = node.versions.state(), node.versions.path / "state"
+    file.unlink()
+    if damage is not None:
+        file.write_bytes(damage)
+    assert node.versions.state() == before
+    by.release("1.1")
+    assert node.run(NOW)
+    assert node.versions.running == "1.1"
+
+
+def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(by: Publishers, node: Updating) -> None:
+    by.release("1.0")
+    assert node.run(NOW)
+    for file in node.versions.path.glob("state*"):
+        file.write_bytes(b"")
+    with pytest.raises(UnavailableError, match=r"state is damaged.*update follow"):
+        node.run(NOW)
+    assert "state is damaged" in told(node.home, node.versions)["trouble"]
+    assert node.versions.state().proven == ("1.0",)
+
+
+def test_two_updates_at_once_are_one(node: Updating) -> None:
+    with node.versions.held(), pytest.raises(UnavailableError, match="an update is under way"), node.versions.held():
+        pass
+
+
+def test_the_owner_is_told_what_waits_what_failed_and_what_cannot_be_seen(
+    by: Publishers, node: Updating, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Versions, "ours", lambda: node.versions)
+    assert list(updates(node.home)) == []
+    now = Millis(time.time_ns() // 1_000_000)
+    by.release("1.0")
+    node.run(now)
+    by.release("1.1", starts=False)
+    node.run(now)
+    by.sign("online")
+    (by.folder.path / "metadata" / "timestamp.json").unlink()
+    with pytest.raises(UnavailableError):
+        node.run(now)
+    assert [one.code for one in updates(node.home)] == ["update.failed", "update.unseen"]
+
+
+def test_a_version_writes_and_compiles_what_is_new_alone_and_takes_nothing_for_the_same_that_is_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    versions, made = Versions(tmp_path), dict[str, dict[str, os.stat_result]]()
+    for version, number in (("1", 1), ("2", 2), ("3", 3)):
+        wheel = tmp_path / f"some-{version}-py3-none-any.whl"
+        with ZipFile(wheel, "w") as archive:  # all of one date and size, as reproducible builds are
+            archive.writestr(ZipInfo("same.py"), "NUMBER = 0\n")
+            archive.writestr(ZipInfo("other.py"), f"NUMBER = {number}\n")
+        versions.install(version, [wheel])
+        folder = tmp_path / "versions" / version
+        command = [folder / "bin" / "python", "-c", "import other, same; print(other.NUMBER, same.NUMBER)"]
+        assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == f"{number} 0\n"
+        made[version] = {file.name: file.stat() for file in folder.rglob("*.py*") if file.is_file()}
+        monkeypatch.setattr(sys, "prefix", str(folder))
+        if version != "1":  # after `update follow` the program that ran is none of the versions yet
+            versions.point(versions.current, version)
+    same, compiled = "same.py", f"same.{sys.implementation.cache_tag}.pyc"
+    assert made["1"][same].st_ino != made["2"][same].st_ino
+    assert made["1"][compiled].st_size == made["2"][compiled].st_size
+    for name in (same, compiled):
+        assert made["2"][name].st_ino == made["3"][name].st_ino
+    assert made["2"]["other.py"].st_ino != made["3"]["other.py"].st_ino

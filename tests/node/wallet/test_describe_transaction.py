@@ -1,0 +1,127 @@
+"""What a signer reads is what the bytes do: every account and amount in them is told, and what cannot be read is called so."""
+
+import json
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+from eth_abi import encode
+
+from consensus.ids import Address, Digest, keccak256
+from node.cli import main
+from node.tron.addresses import written
+from node.tron.transactions import (
+    BlockRef,
+    ContractCall,
+    FreezeTrx,
+    TronPermission,
+    UpdatePermissions,
+    draft,
+    operations_of,
+    read,
+)
+from node.wallet.describe_transaction import meaning
+
+RAWS = [
+    bytes.fromhex(row["raw"])
+    for row in json.loads((Path(__file__).parents[2] / "vectors" / "tron.json").read_text())["transactions"]
+]
+TREASURY, ROUTER, TOKEN, PERSON = (Address(bytes([number]) * 20) for number in range(1, 5))
+NAMES = {TREASURY: "the treasury", ROUTER: "the payout router", TOKEN: "USDT"}
+PERMISSION = 2
+
+
+def call(contract: Address, function: str, *said: object, more: bytes = b"") -> bytes:
+    types = function.partition("(")[2][:-1].split(",")
+    data = keccak256(function.encode())[:4] + encode(types, said) + more
+    block = BlockRef(70_000_000, Digest(b"\3" * 32))
+    return draft(
+        ContractCall(TREASURY, contract, data), block, 1_800_000_000_000, 1_800_000_060_000, 30_000_000, PERMISSION
+    )
+
+
+def accounts(value: object) -> set[Address]:
+    """Every account within an operation."""
+    if isinstance(value, tuple):
+        return set().union(*map(accounts, value))
+    return {Address(value)} if isinstance(value, bytes) and len(value) == 20 else set()
+
+
+@pytest.mark.parametrize("raw", RAWS, ids=range(len(RAWS)))
+def test_every_account_and_amount_of_a_transaction_is_told(raw: bytes) -> None:
+    operation = read(raw).operation
+    does = meaning(raw, {}).does
+    assert [one for one in accounts(operation) if written(one) not in does] == []
+    sun = getattr(operation, "sun", None)
+    assert sun is None or f"{Decimal(sun).scaleb(-6).normalize():f} TRX" in does
+
+
+def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
+    payment = (b"\xab" * 32, "0x" + PERSON.hex(), 12_345_678, 1)
+    treasury, router, person = map(written, (TREASURY, ROUTER, PERSON))
+    found = meaning(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
+    assert found.does == (
+        f"the treasury ({treasury}) has the router the payout router ({router}) pay 12.345678 USDT to {person} (payment abababababab)"
+    )
+    assert found.terms == (
+        "counts until 2027-01-15 08:01:00 UTC",
+        "takes the signatures that permission 2 of the account asks for",
+        "costs 30 TRX for its energy at the most",
+    )
+    assert len(found.dangers) == 2
+    found = meaning(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
+    assert found.does == f"the treasury ({treasury}) pays 5,000 USDT to the payout router ({router})"
+
+
+def test_who_may_do_what_with_an_account_is_told() -> None:
+    one, every = TronPermission("a", 2, ((PERSON, 1), (ROUTER, 2))), b"\xff" * 32
+    uses = (
+        TronPermission("b", 1, ((PERSON, 1),), operations_of(ContractCall, FreezeTrx)),
+        TronPermission("c", 1, ((PERSON, 1),), every),
+    )
+    raw = draft(UpdatePermissions(TREASURY, one, uses), BlockRef(1, Digest(b"\3" * 32)), 1, 2)
+    first, second, third = meaning(raw, NAMES).does.split("; ")
+    person = written(PERSON)
+    assert first.endswith(f"everything takes 2 of {person}, the payout router ({written(ROUTER)}) (counts 2)")
+    assert second == f"calling contracts, staking takes 1 of {person}"
+    assert third.endswith(f"changing all of this, 246 kinds of transaction that are not known here takes 1 of {person}")
+
+
+def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
+    found = meaning(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
+    assert "5,000,000,000 units of the token" in found.does
+    assert any("nothing here says whose contract" in danger for danger in found.dangers)
+
+
+@pytest.mark.parametrize(
+    ("function", "said", "more"),
+    [
+        ("transfer(address,uint256)", ("0x" + PERSON.hex(), 1), b"\0" * 32),
+        ("transferFrom(address,address,uint256)", ("0x" + TREASURY.hex(), "0x" + PERSON.hex(), 1), b""),
+    ],
+)
+def test_a_call_that_says_more_than_is_known_is_not_put_into_words(function: str, said: tuple, more: bytes) -> None:
+    found = meaning(call(TOKEN, function, *said, more=more), NAMES)
+    assert "calls a function that is not known here" in found.does
+    assert "refuse it" in found.dangers[0]
+
+
+def test_the_command_reads_a_transaction_in_each_form_and_refuses_what_is_none(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    raw, file = RAWS[0], tmp_path / "transaction"
+
+    def run(data: bytes) -> tuple[int, dict]:
+        file.write_bytes(data)
+        code = main(["wallet", "read", str(file), "--home", str(tmp_path / "none"), "--json"])
+        return code, json.loads(capsys.readouterr().out)
+
+    text = raw.hex()
+    forms = [raw, text.encode(), f"0x{text.upper()}\r\n".encode("utf-16"), json.dumps({"raw_data_hex": text}).encode()]
+    told = [run(form) for form in forms]
+    assert told == [(0, told[0][1])] * len(forms)
+    assert told[0][1]["does"] == meaning(raw, {}).does
+    for data in (raw[:-1], text[:-1].encode(), b"{}", b"{", b"hello", b"\xff" * 40):
+        code, said = run(data)
+        assert code == 2, data
+        assert "do not sign it" in said["error"], data

@@ -1,0 +1,217 @@
+"""Pauses and suspends between sources and writers, on virtual time and a kernel whose machine sleeps when told."""
+
+import time
+from collections.abc import Awaitable, Callable
+
+import trio
+import trio.testing
+
+from consensus.ids import Millis
+from pipeline.clock import ClockSet, SessionClock
+from pipeline.pauses import SUSPENDED, Breaks, Capturing
+from pipeline.stream import Fragment, Gap, Piece
+
+BEGUN = 1_700_000_000_000
+
+
+class Machine:
+    """Virtual time, with sleep and a wall clock of its own."""
+
+    def __init__(self) -> None:
+        self.slept = self.ahead = 0.0
+        self.stop, self.set = trio.Event(), list[ClockSet]()
+        self.clock = SessionClock(self.read)
+        self.opened = self.clock.now()
+        self.breaks = Breaks(self.clock, self.stop, self.set.append)
+
+    def read(self, clock: int) -> int:
+        seconds = trio.current_time()
+        if clock != time.CLOCK_MONOTONIC:
+            seconds += self.slept
+        if clock == time.CLOCK_REALTIME:
+            seconds += BEGUN / 1000 + self.ahead
+        return round(seconds * 1e9)
+
+    def at(self) -> int:
+        """Milliseconds since the opening."""
+        return self.clock.now() - self.opened
+
+    def steady(self, every: float, runs: list[tuple[int, int]]) -> Capturing:
+        """A source that has something every so many seconds; `runs` learns from when to when it captured."""
+
+        async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
+            began = self.at()
+            while not ending.is_set():
+                await send.send(Fragment(b"x", self.clock.now(), self.clock.now()))
+                with trio.move_on_after(every):
+                    await ending.wait()
+            runs.append((began, self.at()))
+
+        return source
+
+    async def play(self, *sources: Capturing, act: Callable[[], Awaitable[None]]) -> list[list[Piece]]:
+        """What comes of each source while something is done to the machine."""
+        pieces: list[list[Piece]] = [[] for _ in sources]
+        async with trio.open_nursery() as watching:
+            watching.start_soon(self.breaks.watch)
+            async with trio.open_nursery() as nursery:
+                for into, source in zip(pieces, sources, strict=True):
+                    nursery.start_soon(self._collect, source, into)
+                await act()
+                self.stop.set()
+            watching.cancel_scope.cancel()
+        return pieces
+
+    async def _collect(self, source: Capturing, into: list[Piece]) -> None:
+        send, receive = trio.open_memory_channel[Piece](0)
+
+        async def run() -> None:
+            async with send:
+                await self.breaks.source(source)(send)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run)
+            async for piece in receive:
+                into.append(piece)
+
+
+def gaps(pieces: list[Piece], opened: int) -> list[tuple[int, int, str]]:
+    return [(one.first - opened, one.last - opened, one.reason) for one in pieces if isinstance(one, Gap)]
+
+
+async def test_nothing_is_captured_in_a_pause_and_each_stream_has_a_gap_of_its_length(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    machine, runs = Machine(), [list[tuple[int, int]](), list[tuple[int, int]]()]
+    quiet: list[bool] = []
+
+    async def act() -> None:
+        await trio.sleep(3.2)
+        machine.breaks.pause("lunch")
+        quiet.append(machine.breaks.is_quiet)
+        await trio.sleep(0.1)
+        quiet.append(machine.breaks.is_quiet)
+        await trio.sleep(59.9)
+        machine.breaks.resume()
+        await trio.sleep(3)
+
+    streams = await machine.play(machine.steady(0.5, runs[0]), machine.steady(7, runs[1]), act=act)
+    assert quiet == [False, True]
+    for pieces, ran in zip(streams, runs, strict=True):
+        assert ran == [(0, 3_200), (63_200, 66_200)]
+        assert gaps(pieces, machine.opened) == [(3_200, 63_200, "lunch")]
+        times = [one.first - machine.opened for one in pieces if isinstance(one, Fragment)]
+        assert not [at for at in times if 3_200 < at < 63_200]
+        # The gap stands where it belongs: everything before it was there before the pause.
+        place = next(number for number, one in enumerate(pieces) if isinstance(one, Gap))
+        assert all(one.last - machine.opened <= 3_200 for one in pieces[:place])
+
+
+async def test_a_session_that_ends_in_a_pause_tells_it(autojump_clock: trio.testing.MockClock) -> None:
+    machine = Machine()
+
+    async def act() -> None:
+        await trio.sleep(1)
+        machine.breaks.pause("lunch")
+        await trio.sleep(10)
+
+    (pieces,) = await machine.play(machine.steady(0.5, []), act=act)
+    assert gaps(pieces, machine.opened) == [(1_000, 11_000, "lunch")]
+
+
+async def test_a_pause_that_is_taken_back_at_once_ends_no_stream(autojump_clock: trio.testing.MockClock) -> None:
+    machine, runs = Machine(), list[tuple[int, int]]()
+
+    async def slow(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
+        await machine.steady(0.5, runs)(send, ending)
+        await trio.sleep(0.3)  # as an encoder that finishes
+
+    async def act() -> None:
+        await trio.sleep(1)
+        machine.breaks.pause("a slip")
+        await trio.sleep(0.1)
+        machine.breaks.resume()
+        await trio.sleep(2)
+
+    (pieces,) = await machine.play(slow, act=act)
+    assert runs == [(0, 1_000), (1_300, 3_100)]
+    assert len([one for one in pieces if isinstance(one, Gap)]) == 1
+
+
+async def test_a_suspend_is_a_gap_in_every_stream_even_in_one_that_has_nothing_to_tell(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    machine = Machine()
+
+    async def silent(_send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
+        await ending.wait()
+
+    async def act() -> None:
+        await trio.sleep(4.25)
+        machine.slept += 3_600
+        await trio.sleep(5)
+
+    busy, quiet = await machine.play(machine.steady(0.5, []), silent, act=act)
+    (gap,) = gaps(busy, machine.opened)
+    assert gap[2] == SUSPENDED
+    assert 4_000 <= gap[0] <= 4_250
+    assert 3_604_250 <= gap[1] <= 3_604_750
+    ((first, last, reason),) = gaps(quiet, machine.opened)
+    assert reason == SUSPENDED
+    assert 3_250 <= first <= 4_250
+    assert 3_604_250 <= last <= 3_605_250
+
+
+async def test_what_a_source_itself_misses_in_a_suspend_is_the_same_gap(autojump_clock: trio.testing.MockClock) -> None:
+    machine = Machine()
+
+    async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
+        await send.send(Fragment(b"a", machine.clock.now(), machine.clock.now()))
+        before = machine.clock.now()
+        await trio.sleep(5)
+        await send.send(Gap(before, machine.clock.now(), "no pictures came"))
+        await send.send(Fragment(b"b", machine.clock.now(), machine.clock.now()))
+        await ending.wait()
+
+    async def act() -> None:
+        await trio.sleep(4.99)
+        machine.slept += 60
+        await trio.sleep(3)
+
+    (pieces,) = await machine.play(source, act=act)
+    assert gaps(pieces, machine.opened) == [(0, 65_000, f"{SUSPENDED}; no pictures came")]
+
+
+async def test_a_wall_clock_that_is_set_is_told_and_leaves_no_gap(autojump_clock: trio.testing.MockClock) -> None:
+    machine = Machine()
+
+    async def act() -> None:
+        await trio.sleep(2.75)
+        machine.ahead -= 3_600
+        await trio.sleep(3)
+
+    (pieces,) = await machine.play(machine.steady(0.5, []), act=act)
+    assert gaps(pieces, machine.opened) == []
+    times = [one.first - machine.opened for one in pieces]
+    assert times == [*range(0, 5_750, 500)]
+    (found,) = machine.set
+    assert (found.at - machine.opened, found.shows - found.was) == (3_000, -3_600_000)
+
+
+async def test_a_suspend_that_a_source_tells_again_is_one_gap(autojump_clock: trio.testing.MockClock) -> None:
+    machine = Machine()
+
+    async def source(send: trio.MemorySendChannel[Piece], ending: trio.Event) -> None:
+        await trio.sleep(5.25)
+        late = machine.clock.now()
+        await send.send(Fragment(b"grabbed before", late, late))
+        await send.send(Gap(Millis(machine.opened + 4_900), Millis(machine.clock.now() + 200), "it was suspended"))
+        await ending.wait()
+
+    async def act() -> None:
+        await trio.sleep(5.1)
+        machine.slept += 60
+        await trio.sleep(5)
+
+    (pieces,) = await machine.play(source, act=act)
+    assert gaps(pieces, machine.opened) == [(5_000, 65_250, SUSPENDED)]
