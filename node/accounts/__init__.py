@@ -1,1 +1,1 @@
-"""Coins of a node: balances, transfers, sweeps and earnings."""
+"""The node's accounts on the Lucid chain: balances, transfers, sweeps and earnings."""

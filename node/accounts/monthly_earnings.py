@@ -1,4 +1,4 @@
-"""What this node's accounts earned, month by month, as its daemon tells it."""
+"""Earnings of the node's accounts by calendar month, queried from the daemon."""
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -11,7 +11,10 @@ from node.control.client import ask
 def rewards_of(
     home: Home, tell: Callable[[str], None] = lambda _said: None, first: int = 0
 ) -> tuple[list[Mapping[str, Any]], Mapping[str, Any]]:
-    """All rewards from a block on, the oldest first, and the last answer; `tell` hears which blocks were looked through."""
+    """Return all rewards from block `first` on, oldest first, and the daemon's last response.
+
+    `tell` is called with the progress after each page.
+    """
     found = list[Mapping[str, Any]]()
     page: Mapping[str, Any] = {"next": first}
     while page["next"] is not None:
@@ -22,7 +25,7 @@ def rewards_of(
 
 
 def months(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -> list[dict[str, Any]]:
-    """Each month with rewards, and the present one: what was earned, and held at its end."""
+    """Return the earnings and closing balance of the current month and of each month with rewards."""
     named = sorted({month_of(one["time"]) for one in rewards} | {month_of(now)})
     ends = [min(_end_ms(month), now) for month in named]
     holdings = ask(home.path, "holdings", {"times": ends})["holdings"]
@@ -40,11 +43,11 @@ def _row(
 
 
 def month_of(ms: int) -> str:
-    """The month of a time, as 2026-12, UTC."""
+    """Return the UTC month of a timestamp, such as 2026-12."""
     return f"{datetime.fromtimestamp(ms / 1000, UTC):%Y-%m}"
 
 
 def _end_ms(month: str) -> int:
-    """The first millisecond after a month, UTC."""
+    """Return the first millisecond after a UTC month."""
     begin = datetime.strptime(month, "%Y-%m").replace(tzinfo=UTC)
     return round((begin + timedelta(days=31)).replace(day=1).timestamp() * 1000)

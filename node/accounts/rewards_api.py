@@ -1,7 +1,9 @@
-"""What a node's accounts have earned: the rewards that were minted to them, and what they held of all LUCID at some time.
+"""Handlers that report the rewards minted to the node's accounts, and their share of all LUCID at a given time.
 
-RewardMinted ── PAGE_BLOCKS at a time ──→ slot, time, LUCID, account          of blocks that go ── `keep` ──→ earned: the same, and days
-a time ── `_first` among the blocks ──→ balances after the last block before it ──→ the accounts' part of what holders share
+Rewards are read from RewardMinted events, PAGE_BLOCKS blocks at a time. Before blocks are pruned, their rewards and the
+first block of each day are copied to the table `earned`.
+
+Holdings at a given time are the balances after the last block before that time, found by binary search.
 """
 
 import json
@@ -21,21 +23,23 @@ from node.exits import UnavailableError, UsageError
 from node.store import Key, Put, Store
 
 PAGE_BLOCKS: Final = 8_000
-"""Looked through for one question, so that blocks that come meanwhile wait for a moment alone."""
+"""The number of blocks searched per request, small enough that new blocks are only delayed briefly."""
 TIMES_MAX: Final = 1_200
 KEPT_MAX: Final = 2_000
-"""Rewards in blocks that are not here any more, in one answer."""
+"""The maximum number of rewards from pruned blocks in one response."""
 EARNED: Final = "earned"
-"""Its rows: reward, block ──→ KeptReward; day, milliseconds ──→ the first block since then; begins ──→ a block."""
+"""The table of pruned rewards: (reward, block) → KeptReward; (day, milliseconds) → the first block of that day;
+(begins) → the first block covered.
+"""
 DAY_MS: Final = 86_400_000
 PPM: Final = 1_000_000
 _OTHERS: Final = Address(bytes(20))
-"""Stands for all other holders."""
+"""A placeholder for all other token holders."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptReward:
-    """A reward whose block is not here any more."""
+    """A reward whose block has been pruned."""
 
     VERSION: ClassVar = 1
     slot: int
@@ -46,21 +50,21 @@ class KeptReward:
 
 
 class Earnings:
-    """The rewards of some accounts."""
+    """The handlers that report the rewards and holdings of a set of accounts."""
 
     def __init__(self, chain: Chain, accounts: Collection[Address], now: Callable[[], Millis], store: Store) -> None:
         self._chain, self._accounts, self._now, self._store = chain, accounts, now, store
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("rewards", self._rewards)
         control.add("holdings", self._holdings)
 
     async def _rewards(self, request: Request) -> Mapping[str, Any]:
-        """What was minted from a block on, and the block from which to ask on; `begins` is the first one that this node has."""
+        """Return one page of the rewards from block `first` on, and the block at which the next page starts."""
         first, height, now = request.args.get("first", 0), await self._height(), self._now()
         if not isinstance(first, int) or first < 0:
-            raise UsageError("the argument first is a block's number")
+            raise UsageError("the argument first must be a block number")
         begins = await self._first(height, self._has)
         told = {"height": height, "begins": self._known_from(begins), "now": now}
         if first < begins != told["begins"]:
@@ -73,7 +77,7 @@ class Earnings:
         return {"rewards": found, "next": last + 1 if last < height else None, **told}
 
     async def _minted(self, first: int, last: int) -> list[Mapping[str, Any]]:
-        """The rewards in some blocks that are here."""
+        """Return the rewards in a range of stored blocks."""
         wanted = {
             "address": "0x" + PLACES["RewardMinter"].hex(),
             "topics": ["0x" + topic("RewardMinter", "RewardMinted").hex(), None, [*map(_word, self._accounts)]],
@@ -83,12 +87,12 @@ class Earnings:
         return [] if first > last else [*map(_told, await self._asked("eth_getLogs", wanted))]
 
     def _known_from(self, begins: int) -> int:
-        """From which block on all rewards are known."""
+        """Return the first block from which all rewards are known."""
         row = self._store.peek(EARNED, ("begins",))
         return begins if row is None else int.from_bytes(row, "big")
 
     async def keep(self, first: int, end: int) -> None:
-        """Keep the rewards from blocks that will go, and at which block each day began."""
+        """Save the rewards of blocks that are about to be pruned, and the first block of each day."""
         if self._store.peek(EARNED, ("begins",)) is None:
             await self._store.commit([Put(EARNED, ("begins",), (0 if first <= 1 else first).to_bytes(8, "big"))])
         for at in range(first, end, PAGE_BLOCKS):
@@ -102,10 +106,10 @@ class Earnings:
             await self._store.commit(rows)
 
     async def _holdings(self, request: Request) -> Mapping[str, Any]:
-        """What the accounts had at each of some times, in milliseconds, and how many millionths of a payout to all holders that is."""
+        """Return the accounts' balance at each given time, and their share of a payout to all token holders."""
         times, height = request.args.get("times"), await self._height()
         if not isinstance(times, list) or len(times) > TIMES_MAX or not all(isinstance(at, int) for at in times):
-            raise UsageError(f"the argument times is a list of at most {TIMES_MAX} times in milliseconds")
+            raise UsageError(f"the argument times must be a list of at most {TIMES_MAX} times in milliseconds")
         return {"holdings": [await self._held(at, height) for at in times]}
 
     async def _held(self, at: int, height: int) -> Mapping[str, Any]:
@@ -126,7 +130,7 @@ class Earnings:
     # ------------------------------------------------------------------ blocks
 
     async def _first(self, height: int, holds: Callable[[int], Awaitable[bool]]) -> int:
-        """The first block of which something holds that holds of all later ones; the one after the head if there is none."""
+        """Return the first block for which a monotonic predicate is true, or `height + 1` if there is none."""
         low, high = 0, height + 1
         while low < high:
             middle = (low + high) // 2
@@ -134,7 +138,7 @@ class Earnings:
         return low
 
     async def _since(self, at: int, height: int) -> int:
-        """The first block of a time or later."""
+        """Return the first block at or after a time."""
 
         async def is_later(number: int) -> bool:
             return await self._time_ms(number) >= at
@@ -145,7 +149,7 @@ class Earnings:
         return await self._asked("eth_getBlockByNumber", hex(number)) is not None
 
     async def _time_ms(self, number: int) -> int:
-        """When a block's slot began; 0 for one that this node does not have, since it is an early one."""
+        """Return the start time of a block's slot, or 0 for an early block that this node does not have."""
         block = await self._asked("eth_getBlockByNumber", hex(number))
         return 0 if block is None else 1_000 * int(block["timestamp"], 16)
 
@@ -155,7 +159,7 @@ class Earnings:
     async def _asked(self, method: str, *params: Any) -> Any:
         code, found, *_ = await self._chain.rpc(method, json.dumps(params))
         if code:
-            raise UnavailableError(f"the chain does not tell what was earned: {found}")
+            raise UnavailableError(f"cannot read the earnings from the chain: {found}")
         return json.loads(found)
 
 
@@ -164,7 +168,7 @@ def _word(account: Address) -> str:
 
 
 def _told(log: Mapping[str, Any]) -> Mapping[str, Any]:
-    """A reward, in whole LUCID, as it is minted."""
+    """Convert a RewardMinted event to a reward. Rewards are minted in whole LUCID."""
     _, slot, payee = log["topics"]
     return {
         "slot": int(slot, 16),

@@ -1,9 +1,10 @@
-"""What is left at accounts that were rotated away, and its way to the account of now.
+"""The handler that sweeps the balances of former accounts to the current account after a key rotation.
 
-    former account ── LUCID, then coins but for RESERVE_WEI ──→ account of now
-                   ←── the fee for it, where a former one has no coins left ──
+    former account ── LUCID, then all coins except RESERVE_WEI ──→ current account
+                   ←── the fee, if the former account has too few coins ──
 
-Each former account has an outbox of its own, which still closes what the account opened on the chain; RESERVE_WEI pays for that.
+Each former account has its own outbox, which still closes the sessions that the account opened on the chain.
+RESERVE_WEI pays for that.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,13 +19,13 @@ from node.control.server import Control, Request
 from node.exits import UnavailableError
 
 COLLECT: Final = "collect"
-"""What an outbox knows these transfers by."""
+"""The prefix of the outbox keys of these transfers."""
 RESERVE_WEI: Final = 10**12
-"""A millionth of a coin: some hundred calls."""
+"""One millionth of a coin, enough for a few hundred transactions."""
 
 
 class Collecting:
-    """Moves what former accounts have to the present one; `outboxes` are those of all accounts, by address."""
+    """The handler of `collect`. `outboxes` holds the outboxes of all accounts, by address."""
 
     def __init__(
         self, chain: Chain, outboxes: Mapping[Address, Outbox], present: Outbox, now: Callable[[], Millis]
@@ -33,11 +34,11 @@ class Collecting:
         self._former = [one for one in outboxes.values() if one is not present]
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("collect", self._collect)
 
     async def _collect(self, request: Request) -> Mapping[str, Any]:
-        """Say what is left where, and move it; with `look` say it only."""
+        """Report the balances of the former accounts and sweep them. With `look`, only report them."""
         before = [await self._left(one.address) for one in self._former]
         found: dict[str, Any] = {"to": self._present.address, "accounts": [*map(_told, before)], "block": None}
         await request.progress(found)
@@ -49,12 +50,12 @@ class Collecting:
         return found | {"left": [*map(_told, left)]}
 
     async def _left(self, account: Address) -> tuple[Address, int, int]:
-        """An account's coins and LUCID, in base units."""
+        """Return an account with its balances of coins and LUCID, in base units."""
         _, wei = await self._chain.account_of(account)
         return account, wei, await self._chain.executor.lucid(self._chain.head, account)
 
     async def _move(self, former: Outbox) -> int | None:
-        """Have all of an account moved; the block in which the last of it was, if there was any."""
+        """Sweep one account. Return the block of the last transfer, or None if there was nothing to transfer."""
         to, block = self._present.address, None
         _, wei, lucid = await self._left(former.address)
         if lucid:
@@ -69,17 +70,17 @@ class Collecting:
         return block
 
     async def _made(self, outbox: Outbox, what: tuple[Address, str], order: Order, value: int = 0) -> int | None:
-        """Have a transfer made once, and wait for its block; one that is on its way since an earlier command is followed."""
+        """Make a transfer once and wait for its block. If an earlier request already sent it, wait for that one."""
         key = (COLLECT, *what)
         await outbox.let_go(key)
         await outbox.want(key, order, self._now(), value)
         status = await outbox.reach(key, IN_BLOCK)
         if status.state is CallState.FAILED:
-            raise UnavailableError(f"the chain refused a transfer of 0x{outbox.address.hex()}: ask again")
+            raise UnavailableError(f"the chain rejected a transfer from 0x{outbox.address.hex()}: try again")
         return status.block
 
 
 def _told(left: tuple[Address, int, int]) -> Mapping[str, Any]:
-    """Base units as texts, which may not fit other languages' numbers."""
+    """Format balances as strings, because base units can overflow other languages' numbers."""
     account, wei, lucid = left
     return {"account": account, "wei": str(wei), "lucid": str(lucid)}

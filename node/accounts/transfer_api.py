@@ -1,8 +1,7 @@
-"""Coins and LUCID of the node's account, sent where its owner says.
+"""The handler that sends coins or LUCID from the node's account.
 
-    account send ──→ outbox: durable, with the account's next number, signed anew where something else took it ──→ a block
-
-So a transfer neither vanishes nor happens twice, whatever else the node has to say on the chain meanwhile.
+A transfer goes through the durable outbox, which assigns the account's next nonce and signs again if another
+transaction has used it. So a transfer is neither lost nor made twice, whatever else the node sends meanwhile.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,29 +16,29 @@ from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
 
 COINS: Final = "coins"
-"""What the outbox knows transfers by, with a name that whoever asks has given."""
+"""The prefix of the outbox keys of transfers. The rest of the key is the name chosen by the caller."""
 
 
 class Paying:
-    """Transfers from one account."""
+    """The handler of `send_coins` for one account."""
 
     def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
         self._chain, self._outbox, self._now = chain, outbox, now
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("send_coins", self._send)
 
     async def _send(self, request: Request) -> Mapping[str, Any]:
-        """Have a transfer made, and wait until it is in a block; asked again by the same name it is the same one."""
+        """Make a transfer and wait until it is in a block. Repeating a request with the same name sends nothing new."""
         try:
             to, amount = Address(bytes.fromhex(request.text("to"))), int(request.text("amount"))
             name = bytes.fromhex(request.text("name"))
         except ValueError:
-            raise UsageError("a transfer has a name, an address and an amount") from None
+            raise UsageError("a transfer requires a name and an address in hex, and a decimal amount") from None
         is_lucid = request.args.get("lucid") is True
         if len(to) != 20 or not 0 < amount < 1 << (256 if is_lucid else 64) or not 0 < len(name) <= 32:
-            raise UsageError("a transfer has an address of 20 bytes and an amount above 0, of coins 18 at the most")
+            raise UsageError("a transfer requires a 20-byte address and an amount above 0 (at most 18 coins)")
         order, value = (pay_lucid(to, amount), 0) if is_lucid else (pay(to), amount)
         key = (COINS, name)
         if not self._outbox.wants(key):
@@ -47,15 +46,17 @@ class Paying:
             if value + order.gas * FEE_WEI > wei:
                 takes = _spelled(value + order.gas * FEE_WEI)
                 raise UnavailableError(
-                    f"the account 0x{self._outbox.address.hex()} has {_spelled(wei)} coins, and this takes {takes} at the most: "
-                    "a node is given some with each ERA for which it registers"
+                    f"the account 0x{self._outbox.address.hex()} has {_spelled(wei)} coins, "
+                    f"but this costs up to {takes}: a node receives coins for each era in which it registers"
                 )
             if is_lucid and amount > (has := await self._chain.executor.lucid(self._chain.head, self._outbox.address)):
-                raise UnavailableError(f"the account has {_spelled(has)} LUCID, and this takes {_spelled(amount)}")
+                raise UnavailableError(
+                    f"the account has {_spelled(has)} LUCID, but this transfer requires {_spelled(amount)}"
+                )
             await self._outbox.want(key, order, self._now(), value)
         status = await self._outbox.reach(key, IN_BLOCK)
         if status.state is CallState.FAILED:
-            raise UnavailableError("the chain refused the transfer: nothing was sent")
+            raise UnavailableError("the chain rejected the transfer: nothing was sent")
         return {"from": self._outbox.address, "to": to, "amount": str(amount), "block": status.block}
 
 

@@ -1,4 +1,4 @@
-"""The call by which an owner has his home backed up now, or a backup tried, without waiting for the next day."""
+"""The handler that starts a backup or a restore test ahead of the daily schedule."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -9,20 +9,20 @@ from node.exits import UsageError
 
 
 class BackupCalls:
-    """Answers of a node that has a place for its backups."""
+    """The handler of `backups`, registered if a backup destination is configured."""
 
     def __init__(self, daily: DailyBackup) -> None:
         self._daily = daily
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("backups", self._backups)
 
     async def _backups(self, request: Request) -> Mapping[str, Any]:
-        """With `do` have that done next; in any case tell what is being done."""
+        """Queue the job named by `do`, if any, and return the job that is running."""
         if wanted := request.args.get("do"):
             try:
                 self._daily.want(BackupWork(wanted))
             except ValueError:
-                raise UsageError(f"the argument do is one of {', '.join(BackupWork)}") from None
+                raise UsageError(f"the argument do must be one of {', '.join(BackupWork)}") from None
         return {"doing": self._daily.doing}

@@ -1,8 +1,10 @@
-"""What is voted on in the network, and this node's account taking part in it: proposals, votes, executions.
+"""Handlers that list governance proposals, and that propose, vote and execute with the node's account.
 
-    govern ── tried on the head: may this account, and for how many coins? ──→ outbox ──→ in a block ──→ in a final one
+    govern ── dry run on the head: is it allowed, and at what cost? ──→ outbox ──→ in a block ──→ finalised
 
-A call that is asked for again while it is on its way is followed, and not made twice. Source: docs/protocol.md §12.
+Repeating a request while its transaction is pending waits for that transaction instead of sending another.
+
+Source: docs/protocol.md §12.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -38,30 +40,30 @@ from node.control.server import Control, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 
 GOVERNANCE: Final = "governance"
-"""What the outbox knows these calls by, with a hash of what they say."""
+"""The prefix of the outbox keys of these transactions. The rest of the key is the hash of the call data."""
 WORDS_MAX: Final = 2_000
-"""Characters of a proposal's description."""
+"""The maximum length of a proposal's description, in characters."""
 _ENDS: Final = {
     ProposalState.ACTIVE: VOTING,
     ProposalState.LOCKED: VOTING + DELAY,
     ProposalState.READY: VOTING + DELAY + EXECUTION,
 }
-"""The last block in which a proposal stands so, counted from the one before its own."""
+"""The last block of each proposal state, counted from the block before the proposal."""
 
 
 class Governing:
-    """The votes of one account."""
+    """The governance handlers for one account."""
 
     def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
         self._chain, self._outbox, self._now = chain, outbox, now
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("governance", self._standing)
         control.add("govern", self._govern)
 
     async def _standing(self, _request: Request) -> Mapping[str, Any]:
-        """Parameters, signers, and what is voted on."""
+        """Return the parameters, the payout signers and the proposals."""
         executor, head, account = self._chain.executor, self._chain.head, self._outbox.address
         height = await self._height()
         listed = await proposals(self._chain, height)
@@ -85,7 +87,7 @@ class Governing:
         return int(said.strip('"'), 16)
 
     def _told(self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool) -> Mapping[str, Any]:
-        """A proposal; `until` is the earliest time at which its state can end, since a slot has one block or none."""
+        """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
         last = one.snapshot + _ENDS[count.state] if count.state in _ENDS else None
         ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
         return {
@@ -105,16 +107,16 @@ class Governing:
             "voted": count.has_voted,
         }
 
-    # ------------------------------------------------------------------ taking part
+    # ------------------------------------------------------------------ transactions
 
     async def _govern(self, request: Request) -> Mapping[str, Any]:
-        """Propose, vote or execute, and wait until that is in a final block; with `look` say only what it would take."""
+        """Propose, vote or execute, and wait for finality. With `look`, only report the cost."""
         name, data = await self._asked(request)
         account = self._outbox.address
         key = (GOVERNANCE, keccak256(data))
         status = self._outbox.status(key)
         if status is not None and status.state in (CallState.FINAL, CallState.FAILED):
-            await self._outbox.let_go(key)  # what the contracts say of it now counts
+            await self._outbox.let_go(key)  # check the request against the contracts' current state
             status = None
         facts: dict[str, Any] = {
             "proposal": name,
@@ -134,7 +136,8 @@ class Governing:
             status = await self._outbox.reach(key, states)
             if status.state is CallState.FAILED:
                 raise CheckFailedError(
-                    "the contracts refused it in its block: `lucid-node governance list` shows what has changed"
+                    "the contracts rejected the transaction in its block: "
+                    "run `lucid-node governance list` to see what has changed"
                 )
             facts |= {"block": status.block, "final": status.state is CallState.FINAL}
             await request.progress(facts)
@@ -143,7 +146,7 @@ class Governing:
         return facts
 
     async def _asked(self, request: Request) -> tuple[Digest, bytes]:
-        """The proposal that a request is about, and the call that it wants; raises Usage."""
+        """Return the proposal ID and the contract call data for a request. Raises UsageError."""
         match request.text("do"):
             case "propose":
                 (target, data), words = await self._change(request), _words(request.text("description", ""))
@@ -153,50 +156,50 @@ class Governing:
             case "vote":
                 support = Support.__members__.get(request.text("support").upper())
                 if support is None:
-                    raise UsageError("a vote is for, against or abstain")
+                    raise UsageError("a vote must be for, against or abstain")
                 name = (await self._found(request)).name
                 return name, calldata("Governance", "vote", name, support)
             case "execute":
                 found = await self._found(request)
                 return found.name, execution_of(found)
             case _:
-                raise UsageError("the argument do is propose, vote or execute")
+                raise UsageError("the argument do must be propose, vote or execute")
 
     async def _change(self, request: Request) -> tuple[Address, bytes]:
-        """The change that is proposed, once its target would take it: nobody should vote on what cannot be done."""
+        """Return the proposed change after a dry run on its target, so that no vote is held on an impossible change."""
         signers, value = request.args.get("signers"), request.args.get("value")
         if isinstance(signers, list) and len(signers) == 3:
             change = rotate_signers([*map(_address, signers)])
         elif isinstance(value, int) and 0 <= value < 1 << 256:
             change = set_parameter(await self._parameter(request.text("parameter")), value)
         else:
-            raise UsageError("a proposal has a parameter and its value, or three signers")
+            raise UsageError("a proposal requires either a parameter and its value, or three signers")
         made = await self._chain.executor.tried(self._chain.head, *change, PLACES["Governance"])
         if not made.ok:
             raise UsageError(_why(*refusal(made)))
         return change
 
     async def _parameter(self, said: str) -> str:
-        """The parameter that is meant, however its words are parted and written; raises Usage."""
+        """Find a parameter by name, ignoring case and separators. Raises UsageError."""
         names = [str(one["name"]) for one in await parameters(self._chain.executor, self._chain.head)]
         wanted = "".join(filter(str.isalnum, said)).lower()
         for name in names:
             if name.lower() == wanted:
                 return name
-        raise UsageError(f"there is no parameter {said!r}: there are {', '.join(names)}")
+        raise UsageError(f"there is no parameter {said!r}: choose one of {', '.join(names)}")
 
     async def _found(self, request: Request) -> Proposal:
-        """The proposal whose id begins so; raises Usage."""
+        """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         listed = await proposals(self._chain, await self._height())
         found = [one for one in listed if begins and one.name.hex().startswith(begins)]
         if len(found) != 1:
-            many = "several proposals begin" if found else "no proposal begins"
-            raise UsageError(f"{many} with {begins!r}: `lucid-node governance list` shows them")
+            many = "several proposal IDs start" if found else "no proposal ID starts"
+            raise UsageError(f"{many} with {begins!r}: run `lucid-node governance list` to list them")
         return found[0]
 
     async def _tried(self, data: bytes) -> Order:
-        """The call with the gas for it, after a look at whether it would be taken now; raises Refuted, Unavailable."""
+        """Dry-run a contract call and return it with its gas limit. Raises CheckFailedError or UnavailableError."""
         account = self._outbox.address
         made = await self._chain.executor.tried(self._chain.head, PLACES["Governance"], data, account)
         if not made.ok:
@@ -205,8 +208,8 @@ class Governing:
         _, wei = await self._chain.account_of(account)
         if wei < order.gas * FEE_WEI:
             raise UnavailableError(
-                f"the account 0x{account.hex()} has {wei / 10**18:.6g} coins, and this takes {order.gas * FEE_WEI / 10**18:.6g} "
-                "at the most: a node is given some with each ERA for which it registers"
+                f"the account 0x{account.hex()} has {wei / 10**18:.6g} coins, but this costs up to "
+                f"{order.gas * FEE_WEI / 10**18:.6g}: a node receives coins for each era in which it registers"
             )
         return order
 
@@ -217,41 +220,44 @@ def _address(text: object) -> Address:
     except ValueError:
         found = b""
     if len(found) != 20:
-        raise UsageError(f"{text} is no account: that is 40 hex digits")
+        raise UsageError(f"{text} is not an account address: expected 40 hex digits")
     return Address(found)
 
 
 def _words(text: str) -> str:
     if len(text) > WORDS_MAX:
-        raise UsageError(f"a description has at most {WORDS_MAX} characters, and this one {len(text)}")
-    return text.encode(errors="replace").decode()  # a terminal can hand over bytes that are no text
+        raise UsageError(f"the description is limited to {WORDS_MAX} characters, but has {len(text)}")
+    return text.encode(errors="replace").decode()  # arguments from a terminal may not be valid UTF-8
 
 
 _MAY_NOT: Final = (
-    "this account may not vote: that takes a node which names it, was registered for three complete MONTHs and up for 80 % of them, "
-    "and has earned LUCID by publishing"
+    "this account may not vote: it must belong to a node that has been registered for three complete payout periods, "
+    "was online for 80 % of that time, and has earned LUCID by publishing blocks"
 )
 
 
 def _why(error: str, said: Sequence[Any]) -> str:
-    """Why the contracts refuse a call, with the mend."""
+    """Translate a contract error into a message with its cause and fix."""
     match error, said:
         case "NotEligible", _:
             return _MAY_NOT
         case "OpenAlready", (other,):
-            return f"this account's proposal {other.hex()[:8]} is still voted on: an account has one at a time"
+            return (
+                f"this account's proposal {other.hex()[:8]} is still open: "
+                "an account can have one open proposal at a time"
+            )
         case "ProposalExists", _:
-            return "this account proposed the same in the same words before: describe it in others"
+            return "this account has already made the same proposal with the same description: change the description"
         case "VotedAlready", _:
-            return "this account has voted on that, and a vote is for good"
+            return "this account has already voted on this proposal, and votes cannot be changed"
         case (("NotActive" | "NotReady"), (_, state)):
             wanted = "voted on" if error == "NotActive" else "executed"
             return f"this proposal cannot be {wanted} now: it is {ProposalState(state).name.lower()}"
         case "OutOfBounds", (key, value, low, high):
-            return f"{key.rstrip(bytes(1)).decode()} can be {low} to {high}, and not {value}"
+            return f"{key.rstrip(bytes(1)).decode()} must be between {low} and {high}, not {value}"
         case "NoSigner", _:
-            return "the account 0x00…0 signs nothing: name three others"
+            return "the account 0x00…0 cannot be a signer: name three other accounts"
         case "SignerTwice", (who,):
-            return f"{who} is named twice: payouts have three signers"
+            return f"{who} is listed twice: payouts require three different signers"
         case _:
-            return "the contracts refuse this call"
+            return "the contracts reject this call"

@@ -1,4 +1,4 @@
-"""run: the daemon of a home, until it is stopped."""
+"""`lucid-node run`: runs the daemon until it is stopped."""
 
 import argparse
 import os
@@ -48,13 +48,13 @@ from pipeline.stores import NoSpaceError
 REFUSED_MAX = 1000
 LOOK_S = 0.5
 ANSWER_S = 2.0
-"""So long a browser has for the last page, before the node begins, or begins anew, and its page with it."""
+"""The time a browser gets to load its last page before the node, and with it the web UI, starts or restarts."""
 GRACE_S = 4
-"""A stop takes 5 s at the most: what has not ended by then is left to the next start."""
+"""The shutdown timeout, which keeps a stop under 5 s. Unfinished work resumes at the next start."""
 
 
 def run(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node run`: until SIGTERM or SIGINT."""
+    """Run the daemon until SIGTERM or SIGINT."""
     try:
         return trio.run(_run, args, home, console)
     except* (StoreBusyError, NoSpaceError, CommandError, OSError) as group:
@@ -62,7 +62,7 @@ def run(args: argparse.Namespace, home: Home, console: Console) -> int:
     if isinstance(failure, (CommandError, OSError)):
         raise failure
     if isinstance(failure, StoreBusyError):
-        raise UnavailableError(f"{failure}: a home has one daemon") from failure
+        raise UnavailableError(f"{failure}: only one daemon can run per data directory") from failure
     raise UnavailableError(str(failure)) from failure
 
 
@@ -72,17 +72,18 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
     config, terms = home.config(), joined(home)
     if config.rpc_reader and (not config.rpc or config.tor_mode == "external"):
         raise UsageError(
-            "network.rpc_reader has the JSON-RPC published as an onion: that takes network.rpc as well, and a tor whose "
-            'control port the daemon may touch, which tor.mode "external" is not'
+            "network.rpc_reader publishes the JSON-RPC server as an onion service, "
+            'which requires the tor control port: set network.rpc, and a tor.mode other than "external"'
         )
     if config.web_reader and (not config.web_listen or config.tor_mode == "external"):
         raise UsageError(
-            "web.reader has the node's page published as an onion: that takes web.listen as well, and a tor whose control port "
-            'the daemon may touch, which tor.mode "external" is not'
+            "web.reader publishes the web UI as an onion service, which requires the tor control port: "
+            'set web.listen, and a tor.mode other than "external"'
         )
     if terms is None and not (console.is_live and config.web_listen):
         raise UsageError(
-            f"{home.path} has joined no network: `lucid-node network join FILE`, with a file that its author gave"
+            f"{home.path} has not joined a network: get a network file from its operator and run `lucid-node network "
+            "join FILE`"
         )
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
     log = EventLog(args.log_level, as_json=args.log_json)
@@ -102,17 +103,18 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 async def joining(home: Home, config: Config, console: Console, log: EventLog) -> NetworkTerms | None:
-    """Serve the page alone until its owner has joined a network there, or by the command; None if he stops it before.
+    """Serve only the web UI until the owner joins a network, there or by command.
 
-    A node without a network has nothing else to do.
+    Return the network specification, or None if the node is stopped first.
     """
     page, terms = PageProcess(home, config, None, log, Supervision(log, home.path)), None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_stop, nursery.cancel_scope, nursery.cancel_scope, log)
         await nursery.start(page.run)
-        assert page.address is not None, "it listens"
+        assert page.address is not None, "the web UI is listening"
         console.say(
-            f"{home.path} has joined no network yet. Its page takes the network's file, or `lucid-node network join FILE`."
+            f"{home.path} has not joined a network yet. Upload a network file in the web UI, "
+            "or run `lucid-node network join FILE`."
         )
         invite(home, page.address, console)
         while (terms := joined(home)) is None:  # noqa: ASYNC110 - a command may write it, too
@@ -124,7 +126,7 @@ async def joining(home: Home, config: Config, console: Console, log: EventLog) -
 
 
 class _Life:
-    """One daemon after the other, each made of what is on the disk: the next where the one before failed. Their tor stays."""
+    """The restart loop: rebuilds the daemon from disk after a failure, while tor keeps running."""
 
     def __init__(
         self,
@@ -141,12 +143,12 @@ class _Life:
         self.parts = Supervision(log, home.path)
         self.was_up = False
         self._renewed = trio.Event()
-        """Is set when the daemon shall go on with other keys."""
+        """Set when the daemon must restart with new keys."""
         self._refused = dict[NodeId, None]()
-        """Peers whose frames a daemon failed on: the next one has nothing to do with them for a while."""
+        """Peers whose frames crashed a daemon. The next daemon refuses them for a while."""
 
     async def live(self) -> None:
-        """Until a signal ends it; raises what the store or tor ends by, and what keeps the first daemon from starting."""
+        """Run until a signal arrives. Raise failures of the store or tor, and errors that stop the first start."""
         async with AsyncExitStack() as stack:
             with extended(self._nursery):
                 desk = await stack.enter_async_context(
@@ -157,7 +159,7 @@ class _Life:
             if desk.restored or back:
                 self._log.warning("store.restored", rows=sum(desk.restored.values()), sessions=len(back))
             if left:
-                mend = "`lucid-node recover` tells more; they are kept"
+                mend = "the files are kept: run `lucid-node recover` for details"
                 self._log.warning("store.unknown", files=len(left), mend=mend)
             with trio.CancelScope() as scope:
                 async with trio.open_nursery() as nursery:
@@ -165,7 +167,7 @@ class _Life:
                     await self.parts.keep("node", partial(self._take_part, desk, carried), lambda: self.was_up)
 
     async def _take_part(self, desk: OpenHome, carried: Carried) -> None:
-        """One daemon, from what the store has, and the next one when its keys are renewed."""
+        """Run a daemon built from the store, and replace it whenever the keys are rotated."""
         while True:
             self._renewed = trio.Event()
             await self._one(await self._made(replace(desk, secrets=self._secrets), carried))
@@ -218,11 +220,13 @@ class _Life:
             self._nursery.start_soon(beat)
 
     def _full(self, why: str) -> None:
-        self._log.error("disk.full", reason=why, mend="free some space: until then this node writes and says nothing")
+        self._log.error(
+            "disk.full", reason=why, mend="free some disk space: until then the node writes and sends nothing"
+        )
 
 
 async def _extend(starting: trio.CancelScope, daemon: Daemon) -> None:
-    """A node that lost its chain executes it anew before it takes part: that may take hours, and is no reason to begin again."""
+    """Extend systemd's start timeout while start-up makes progress. Re-executing a lost chain can take hours."""
     with starting:
         await extend(lambda: daemon.recounted + (0 if daemon.chain is None else daemon.chain.executor.answered))
 
@@ -233,14 +237,17 @@ def _say(daemon: Daemon, addresses: tuple[bytes, ...], console: Console) -> None
     facts: dict[str, Any] = {"node": daemon.me, "network": daemon.terms.genesis.name, "addresses": where}
     if (web := daemon.web) is not None and web.address is not None:
         facts["web"] = web.address
-        console.say(f"Its page is at {web.address}; `lucid-node web link` shows a link that signs you in.")
+        console.say(f"The web UI is at {web.address}. Run `lucid-node web link` for a sign-in link.")
         if console.is_live and not Accounts(daemon.desk.home.web).was_used:
             invite(daemon.desk.home, web.address, console)
     console.result(facts)
 
 
 async def _stop(work: trio.CancelScope, everything: trio.CancelScope, log: EventLog) -> None:
-    """End the work at the first signal; what does not end in time is left as it is, and so at the second signal."""
+    """Cancel `work` on the first signal, and cancel `everything` after the grace period.
+
+    A signal that arrives after `work` was cancelled exits the process immediately.
+    """
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for _ in signals:
             if work.cancel_called:

@@ -1,9 +1,12 @@
-"""What a running daemon can be asked: one table of calls, and the socket in its home over which every command asks.
+"""The control socket: the interface through which commands and the web UI call a running daemon.
 
-    request   {"call": NAME, "args": {…}}            one line of JSON, at most 64 KiB; a file may be handed over with it
-    answer    {"progress": {…}} …, then {"result": {…}} or {"error": SENTENCE, "code": 1 | 2 | 3}
+    request    {"call": NAME, "args": {…}}       one line of JSON, at most 64 MiB, optionally with a file descriptor
+    response   {"progress": {…}} …, then {"result": {…}} or {"error": MESSAGE, "code": 1 | 2 | 3}
 
-While the daemon starts it answers what needs the home alone, as recorders' records; else the error has "starting": true beside it.
-One request a connection. Who hangs up ends what it asked for. The socket lies in the home (mode 0600), so whoever may use
-it may read the keys' vault too, and nobody else may. Client code needs neither trio nor anything of the network.
+While the daemon is starting, it only serves calls that need nothing but the data directory, such as those that store a
+recorder's records. Other calls get an error with `"starting": true`.
+
+Each connection carries one request, and closing the connection cancels it. The socket is in the data directory with
+mode 0600, so only users who can also read the key vault can use it. Client code imports neither trio nor any networking
+module.
 """

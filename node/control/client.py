@@ -1,7 +1,7 @@
-"""Asking the daemon of a home, from a command; blocking, without trio.
+"""The blocking client of the control socket. It does not use trio.
 
-A daemon may work on an answer for as long as it takes, but one that is silent has to answer another question meanwhile. A stopped
-or stuck process answers none: its sockets take what is said to them, and nobody ever hears it.
+A call may take any amount of time, but while the daemon sends nothing it must still respond to a probe on a second
+connection. This detects a stopped or hung process, whose sockets accept data that is never read.
 
 Source: docs/commands.md.
 """
@@ -21,36 +21,37 @@ from node.config import Home
 from node.exits import CODES, CommandError, UnavailableError
 
 PATH_BYTES_MAX: Final = 107
-"""Of a unix socket's path, on Linux."""
+"""The maximum length of a Unix socket path on Linux."""
 
 
 PATIENCE_S: Final = 10.0
-"""A daemon that works answers within milliseconds; one on a busy machine is not to be called frozen. Half of it is for the question
-itself, half for another one."""
+"""The time after which a silent daemon counts as frozen: half for the request, half for the probe. A healthy daemon
+responds within milliseconds; the margin is for busy machines.
+"""
 
 
 class NoDaemonError(UnavailableError):
-    """No daemon serves this home."""
+    """No daemon is running for this data directory."""
 
 
 class DaemonUnresponsiveError(UnavailableError):
-    """A daemon has the home, and answers nobody."""
+    """A daemon holds the data directory but does not respond to any request."""
 
 
 class DaemonStartingError(UnavailableError):
-    """The daemon has the home, and does not take part in the network yet."""
+    """The daemon is running but has not connected to its network yet."""
 
 
 @contextmanager
 def reachable(home: Path) -> Iterator[str]:
-    """A name of the home's control socket that fits into a socket's address, however deep the home lies."""
+    """Yield a path to the control socket that fits into a socket address, however long the directory's path is."""
     with short_name(Home(home).control) as name:
         yield name
 
 
 @contextmanager
 def short_name(place: Path) -> Iterator[str]:
-    """The same of any socket."""
+    """Yield a path to any Unix socket that fits into a socket address."""
     path = str(place)
     if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield path
@@ -63,7 +64,10 @@ def short_name(place: Path) -> Iterator[str]:
 
 
 def connect(home: Path, patience_s: float | None = None) -> socket.socket:
-    """A connection to the home's daemon; raises NoDaemon, Unavailable, TimeoutError where too many wait before us."""
+    """Connect to the daemon of a data directory.
+
+    Raises NoDaemonError, UnavailableError, or TimeoutError if the daemon's connection backlog stays full.
+    """
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     if patience_s is not None:
         seconds = int(patience_s)
@@ -74,7 +78,7 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
             sock.connect(path)
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
         sock.close()
-        raise NoDaemonError(f"no daemon runs for {home}: {start_hint(Home(home))}") from None
+        raise NoDaemonError(f"no daemon is running for {home}: {start_hint(Home(home))}") from None
     except PermissionError as error:
         sock.close()
         raise UnavailableError(
@@ -82,12 +86,12 @@ def connect(home: Path, patience_s: float | None = None) -> socket.socket:
         ) from error
     except BlockingIOError as error:
         sock.close()
-        raise TimeoutError("the daemon takes no more connections") from error
+        raise TimeoutError("the daemon is not accepting connections") from error
     return sock
 
 
 def answers(home: Path) -> bool:
-    """Whether a daemon serves this home."""
+    """Return whether a daemon is running for this data directory."""
     try:
         connect(home, PATIENCE_S).close()
     except NoDaemonError:
@@ -98,7 +102,7 @@ def answers(home: Path) -> bool:
 
 
 def served_by(sock: socket.socket) -> int:
-    """The process at the other end of a connection."""
+    """Return the ID of the process at the other end of a connection."""
     pid: int = struct.unpack("3i", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
     return pid
 
@@ -112,9 +116,10 @@ def ask(
     fd: int | None = None,
     patience_s: float | None = None,
 ) -> dict[str, Any]:
-    """What the daemon answers; raises NoDaemon, Frozen, and the `CommandError` that the call ended with.
+    """Send a call to the daemon and return its result.
 
-    With `patience_s` TimeoutError after so many seconds of silence, whatever the daemon does meanwhile.
+    Raises NoDaemonError, DaemonUnresponsiveError, or the `CommandError` with which the call failed. With `patience_s`,
+    raises TimeoutError after that many seconds of silence, even if the daemon is still working.
     """
     quiet_s = PATIENCE_S / 2 if patience_s is None else patience_s
     try:
@@ -140,12 +145,12 @@ def ask(
             if patience_s is not None:
                 raise
             raise _frozen(home, served_by(sock)) from error
-    raise UnavailableError("the daemon went away before it answered: see its log, and `lucid-node status`")
+    raise UnavailableError("the daemon closed the connection without responding: check its log and `lucid-node status`")
 
 
 @contextmanager
 def in_memory(data: bytes) -> Iterator[int]:
-    """An open file that holds these bytes, to be handed over with a question."""
+    """Yield the descriptor of an in-memory file that contains `data`, to be sent with a request."""
     with os.fdopen(os.memfd_create("lucid"), "w+b") as file:
         file.write(data)
         file.seek(0)
@@ -157,21 +162,23 @@ def _ended(said: Mapping[str, Any]) -> Exception:
 
 
 def _frozen(home: Path, pid: int) -> DaemonUnresponsiveError:
-    mend = f"`kill -KILL {pid or '$(head -c10 ' + str(Home(home).store / 'owner') + ')'}`"
-    return DaemonUnresponsiveError(f"the daemon of {home} is frozen, it answers nobody: {mend}, and start it again")
+    kill = f"`kill -KILL {pid or '$(head -c10 ' + str(Home(home).store / 'owner') + ')'}`"
+    return DaemonUnresponsiveError(
+        f"the daemon of {home} is frozen and does not respond: run {kill}, then start it again"
+    )
 
 
 def _send(sock: socket.socket, request: bytes, fd: int | None) -> None:
-    with suppress(BrokenPipeError, ConnectionResetError):  # it may have answered, and hung up, before it was given all
+    with suppress(BrokenPipeError, ConnectionResetError):  # the daemon may respond and disconnect before reading it all
         rights = [] if fd is None else [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [fd]))]
         if rest := request[sock.sendmsg([request], rights) :]:
             sock.sendall(rest)
 
 
 def _lines(sock: socket.socket, is_awake: Callable[[], bool]) -> Iterator[bytes]:
-    """What the daemon says, line by line; raises TimeoutError when it is silent and not awake.
+    """Yield the lines of the response. Raise TimeoutError if the daemon is silent and fails the probe.
 
-    A line has no size limit: some answers list all sessions, and the daemon runs as the same user.
+    Lines have no size limit: some results list all sessions, and the daemon runs as the same user.
     """
     data = bytearray()
     while True:
@@ -191,8 +198,8 @@ def _lines(sock: socket.socket, is_awake: Callable[[], bool]) -> Iterator[bytes]
 
 
 def _is_awake(home: Path, within_s: float) -> bool:
-    """Whether the daemon answers somebody else: to a call that there is not, every release says so at once."""
-    with suppress(NoDaemonError, CommandError):  # one that has just ended is told by our own connection
+    """Probe the daemon on a second connection. Every release rejects an unknown call immediately."""
+    with suppress(NoDaemonError, CommandError):  # if the daemon just exited, the first connection reports it
         try:
             ask(home, "", patience_s=within_s)
         except TimeoutError:

@@ -1,7 +1,7 @@
-"""The daemon's end of the control socket: reads one request, runs its call, writes what comes of it.
+"""The server of the control socket: it reads one request, runs its handler and writes the response.
 
-Who speaks HTTP gets pages instead of calls, so that `curl --unix-socket HOME/control http://lucid/metrics` and whatever else
-scrapes Prometheus' text over a Unix socket need nothing of ours (RFC 9112; GET alone, one request a connection).
+HTTP requests are answered with text pages, so `curl --unix-socket HOME/control http://lucid/metrics` and other tools
+that scrape Prometheus metrics over a Unix socket need no Lucid client (RFC 9112; GET only, one request per connection).
 """
 
 import json
@@ -23,16 +23,16 @@ from node.log import EventLog
 from node.net.serving import Serving
 
 REQUEST_BYTES_MAX: Final = 64 << 20
-"""Holds the largest manifest that a recorder can make, in hex."""
+"""Large enough for the largest manifest that a recorder can produce, in hex."""
 READ_BYTES: Final = 1 << 16
 CONNECTIONS_MAX: Final = 64
-STARTING: Final = "the node is starting, and does not take part in its network yet: its log tells how far it is"
+STARTING: Final = "the node is starting and has not connected to its network yet: see its log for progress"
 REQUEST_S: Final = 10
-"""A client sends its line at once; who dawdles is no client of ours."""
+"""The timeout for reading a request. Lucid's clients send it immediately."""
 
 
 class Request:
-    """What a command asked; `progress` tells it something before the end, `fd` is a file that it handed over."""
+    """One request: its arguments, the file descriptor sent with it, if any, and a callback to report progress."""
 
     def __init__(
         self, args: Mapping[str, Any], fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
@@ -40,58 +40,63 @@ class Request:
         self.args, self.fd, self.progress = args, fd, progress
 
     def text(self, name: str, default: str | None = None) -> str:
-        """A text among the arguments; raises Usage."""
+        """Return a string argument. Raises UsageError if it is missing or has another type."""
         value = self.args.get(name, default)
         if not isinstance(value, str):
-            raise UsageError(f"the argument {name} is a text")
+            raise UsageError(f"the argument {name} must be a string")
         return value
 
     def take_fd(self) -> int:
-        """The file that was handed over, whose closing is now the caller's; raises Usage."""
+        """Return the file descriptor sent with the request, which the caller must close. Raises UsageError if there is
+        none.
+        """
         if self.fd is None:
-            raise UsageError("this call needs an open file, and none was handed over")
+            raise UsageError("this call requires a file descriptor, but none was sent")
         fd, self.fd = self.fd, None
         return fd
 
 
 Call = Callable[[Request], Awaitable[Mapping[str, Any]]]
-"""Answers a request; raises Ended when it cannot."""
+"""A function that returns the result of a request, or raises CommandError."""
 
 Page = Callable[[], Awaitable[str]]
-"""The text of a page."""
+"""A function that returns the text of an HTTP page."""
 
 
 class Control:
-    """The socket and its table of calls; parts of the daemon add theirs before `serve`.
+    """The control socket and its handlers, which the daemon's components register.
 
-    A call or a page that fails in a way that its author did not foresee ends its own request: it is logged and counted.
+    An unexpected exception in a handler or page fails only that request. It is logged and counted.
     """
 
     def __init__(self, home: Path, log: EventLog | None = None, place: Path | None = None) -> None:
-        """`place` is the socket's where that is not the home's own, of its daemon."""
+        """Create the server. `place` overrides the socket's path, which defaults to the daemon's control socket."""
         self.home, self.place = home, place or Home(home).control
         self.serving = Serving(log or EventLog(), CONNECTIONS_MAX)
         self.calls: dict[str, Call] = {}
         self.pages: dict[str, Page] = {}
         self.starting = False
-        """While it is set, calls are answered that need the home alone, and no others."""
+        """Whether the daemon is starting. If so, only calls that need nothing but the data directory are served."""
         self._early = set[str]()
 
     def add(self, name: str, call: Call, *, early: bool = False) -> None:
-        """Offer a call, `early` if it needs the home alone; a name is offered once."""
+        """Register a handler under a unique name. An `early` handler is also served while the daemon is starting."""
         if name in self.calls:
-            raise ValueError(f"{name} is offered already")
+            raise ValueError(f"{name} is already registered")
         self.calls[name] = call
         self._early |= {name} if early else set()
 
     def add_page(self, path: str, page: Page) -> None:
-        """Offer a page of text to whoever asks in HTTP; a path is offered once."""
+        """Register a text page for HTTP clients under a unique path."""
         if path in self.pages:
-            raise ValueError(f"{path} is offered already")
+            raise ValueError(f"{path} is already registered")
         self.pages[path] = page
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Answer until cancelled. The caller holds the home, or its folder in it, so a socket that lies there is a dead process's."""
+        """Serve requests until cancelled.
+
+        The caller holds the lock on the socket's directory, so an existing socket is stale and is replaced.
+        """
         path = self.place
         with trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
             if path.exists() and stat.S_ISSOCK(path.lstat().st_mode):
@@ -109,7 +114,7 @@ class Control:
                 path.unlink(missing_ok=True)
 
     async def _answer(self, stream: trio.SocketStream) -> None:
-        with suppress(OSError, ValueError):  # it went away, or spoke nonsense
+        with suppress(OSError, ValueError):  # the client disconnected or sent malformed data
             if _is_ours(stream.socket):
                 await self._talk(stream.socket)
 
@@ -154,13 +159,13 @@ class Control:
         return f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body
 
     async def _outcome(self, call: Call, request: Request) -> bytes:
-        """The line that answers; also what cannot be spelled as JSON is a failure of the call."""
+        """Run a handler and return the response line. A result that cannot be encoded as JSON fails the call."""
         try:
             return _line({"result": await call(request)})
         except CommandError as error:
             return _line({"error": str(error), "code": error.code})
         except trio.ClosedResourceError:
-            stopping = UnavailableError("the daemon is stopping: ask again when it runs")
+            stopping = UnavailableError("the daemon is stopping: try again when it is running")
             return _line({"error": str(stopping), "code": stopping.code})
         except Exception as error:
             return _line(
@@ -183,12 +188,14 @@ class Control:
         try:
             asked = json.loads(line)
         except ValueError:
-            raise UsageError("a request is one line of JSON") from None
+            raise UsageError("a request must be one line of JSON") from None
         if not isinstance(asked, dict) or not isinstance(args := asked.get("args", {}), dict):
-            raise UsageError("a request names a call and its args")
+            raise UsageError("a request must be a JSON object with `call` and `args`")
         call = self.calls.get(str(asked.get("call")))
         if call is None:
-            raise UsageError(f"this daemon has no call {str(asked.get('call'))[:40]!r}: is it as new as the command?")
+            raise UsageError(
+                f"this daemon has no call {str(asked.get('call'))[:40]!r}: it may be older than the command"
+            )
         if self.starting and asked["call"] not in self._early:
             raise DaemonStartingError(STARTING)
         return call, Request(args, fd, progress)
@@ -200,7 +207,7 @@ def _is_ours(connection: trio.socket.SocketType) -> bool:
 
 
 async def _request(connection: trio.socket.SocketType) -> tuple[bytes, int | None]:
-    """The first line, and the file that came with it."""
+    """Read the request line and the file descriptor sent with it."""
     data, part, fds = bytearray(), b"", list[int]()
     try:
         while b"\n" not in part:
@@ -230,11 +237,11 @@ async def _send(connection: trio.socket.SocketType, data: bytes) -> None:
 def _hex(value: object) -> str:
     if isinstance(value, (bytes, memoryview)):
         return bytes(value).hex()
-    raise TypeError(f"{type(value).__name__} has no JSON form")
+    raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
 
 
 async def _hung_up(connection: trio.socket.SocketType, scope: trio.CancelScope) -> None:
-    """End the call when its command has gone: nobody waits for it."""
+    """Cancel the call when its client disconnects."""
     with suppress(OSError):
         while await connection.recv(1):
             pass

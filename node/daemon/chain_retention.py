@@ -1,9 +1,10 @@
-"""The network's chain on this disk, cut to a window; what old blocks alone could show of this home is kept before they go.
+"""Chain pruning: keeps a window of recent blocks, and first saves the data that this node needs from older ones.
 
-    blocks before the window ──→ evidence of this home's sessions, rewards of its accounts ──→ the blocks go, a page at a time
-    what was executed ──→ `node.chain.pruning`, in the process that keeps it, whenever that has grown by a quarter
+    old blocks ──→ save evidence of own sessions and rewards of own accounts ──→ delete the blocks in batches
+    execution state ──→ `node.chain.pruning`, in the executor process, whenever it has grown by a quarter
 
-Each payroll follows from the one before it, so MONTHs are closed before their blocks go; the last two stay in any case.
+Each payroll builds on the previous one, so payout periods are closed before their blocks are deleted. The blocks of the
+last two periods are always kept.
 """
 
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
@@ -31,39 +32,39 @@ from node.store import Delete, Key, Put, Store
 from node.store.chainrows import read_rows
 
 PAGE_BLOCKS: Final = 256
-"""That go in one commit."""
+"""The number of blocks deleted in one commit."""
 PARTS: Final = 30
-"""The window moves on by so many parts of it at a time."""
+"""The window advances in steps of 1/PARTS of its length."""
 
 
 class KeptRows:
-    """Some rows of a store, to be read by a thread: the store itself may have to move meanwhile."""
+    """An in-memory copy of some store rows, which a thread can read even if the store is remapped meanwhile."""
 
     def __init__(self, rows: Mapping[tuple[str, Key], bytes | None]) -> None:
         self._rows = {key: value for key, value in rows.items() if value is not None}
 
     def get(self, table: str, key: Key) -> bytes | None:
-        """The value of a row."""
+        """Return the value of a row."""
         return self._rows.get((table, key))
 
     def scan(
         self, table: str, prefix: Key = (), start: Key | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterable[tuple[Key, bytes]]:
-        """All rows of a table whose keys begin so, in their order."""
+        """Return the rows of a table whose keys start with `prefix`, in key order."""
         del start, reverse, limit
         return sorted(
             (key, row) for (of, key), row in self._rows.items() if of == table and key[: len(prefix)] == prefix
         )
 
     def count(self, table: str) -> int:
-        """How many rows of a table are here."""
+        """Return the number of copied rows of a table."""
         return sum(of == table for of, _ in self._rows)
 
 
 class _FetchedRows(KeptRows):
-    """The given rows for scans, and any single row of the store, which trio's thread fetches.
+    """A row source that scans the given rows and fetches single rows from the store, on trio's thread.
 
-    The blocks of a session that ran for months do not fit into memory together.
+    The blocks of a session that ran for months do not all fit into memory.
     """
 
     def __init__(self, rows: Mapping[tuple[str, Key], bytes], store: Store) -> None:
@@ -76,7 +77,7 @@ class _FetchedRows(KeptRows):
 
 
 class History:
-    """What one node keeps of its network's chain: as much as its settings say."""
+    """The task that prunes the chain to the configured window."""
 
     def __init__(
         self,
@@ -99,18 +100,18 @@ class History:
         me = NodeId(desk.secrets.identity.public)
         wanted = desk.config.chain_blocks(timing.slot_s, is_met_first=me in {one.node for one in terms.bootstrap})
         self._blocks = wanted and max(wanted, 2 * timing.month_hours * timing.hour_slots)
-        """Of the window; 0 where all are kept."""
+        """The length of the window in blocks, or 0 to keep all blocks."""
         self._is_asked = bool(desk.config.rpc)
-        """Whether programs may want to know what accounts had at any block of the window."""
+        """Whether JSON-RPC clients may query account state at any block of the window."""
 
     async def run(self) -> None:
-        """Keep to the window until cancelled."""
+        """Prune once per epoch until cancelled."""
         while self._blocks:
             await self.cut()
             await trio.sleep(self._hour_s)
 
     async def cut(self) -> None:
-        """Let go of what is older than the window, if that is worth a look, and of what accounts had before the last snapshot."""
+        """Delete blocks outside the window, if there are enough of them, and account state before the last snapshot."""
         final = self._chain.participant.finalised
         first, begins = max(0, final.past.height - self._blocks), await self._begins()
         if (
@@ -122,14 +123,17 @@ class History:
             await self._let_go(first)
             self._log.info("chain.cut", first=first, blocks=first - begins)
         else:
-            first = min(first, begins)  # evidence, rewards and payrolls are read from what the blocks executed
+            first = min(first, begins)  # evidence, rewards and payrolls still need the execution results
         at = final.snapshots.point
         accounts = first if self._is_asked or at is None else final.past.height_of(at.block) or first
         if accounts:
             await self._chain.executor.ask("prune", first, accounts)
 
     async def _keep_payrolls(self, overdue: int) -> bool:
-        """Close the MONTHs that are over; false where that has to be tried again, which it is for half a window."""
+        """Close the payout periods that have ended.
+
+        Return False if that failed and should be retried. Retries stop after half a window.
+        """
         try:
             await self._closing.catch_up()
         except CommandError as error:
@@ -138,7 +142,7 @@ class History:
         return True
 
     async def _begins(self) -> int:
-        """The first block that is here."""
+        """Return the height of the oldest stored block."""
         async for key, _ in self._store.scan("chain", limit=1):
             return int.from_bytes(bytes(key[0]), "big")  # type: ignore[arg-type]
         return 0
@@ -157,9 +161,10 @@ class History:
     # ------------------------------------------------------------------ evidence
 
     async def _keep_evidence(self, first: int) -> bool:
-        """Keep evidence of the sessions that were opened before a block, and have none yet; false where that has to be tried again.
+        """Store evidence for sessions that were opened before block `first` and have none yet.
 
-        A session of which there is none after half a window more has none: it went on for too long.
+        Return False if that should be retried. A session that still has no evidence after another half window ran for
+        too long, and gets none.
         """
         again = False
         hand_overs = {(HAND_OVERS, key): row async for key, row in self._store.scan(HAND_OVERS)}
@@ -167,13 +172,14 @@ class History:
             wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
             places = [one.block for one in wanted if one.name]
             if places and min(places) < first:
-                is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2  # it may be closed yet
+                # an open session may still be closed
+                is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2
                 is_kept = is_kept and await self._keep_one(session, {**rows, **hand_overs})
                 again |= not is_kept and first - min(places) < self._blocks // 2
         return not again
 
     async def _unproven(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:
-        """Yield each session that has no stored evidence with its rows of the outbox, one session at a time."""
+        """Yield each session that has no stored evidence, with its outbox rows, one session at a time."""
         session, is_proven, rows = SessionId(b""), True, dict[tuple[str, Key], bytes]()
         async for key, row in self._store.scan(OUTBOX):
             if not isinstance(key[0], bytes):

@@ -1,4 +1,4 @@
-"""What a daemon tells of the chain: where it stands, who leads and why, what the node's own part in it is, what it pays for.
+"""Reports on the chain: its state, the next leader, a node's credits, and the storage of a session.
 
 Source: docs/protocol.md §4 to §8.
 """
@@ -17,7 +17,7 @@ from node.overlay.consensus.clocks import Clocks
 
 
 def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks | None = None) -> Mapping[str, Any]:
-    """The chain as this node sees it: slots, head, justified and final checkpoint, voters, and the leader of this slot."""
+    """Return this node's view of the chain: slots, head, justified and final checkpoints, voters and next leader."""
     head = participant.head()
     slot = participant.slot_at(now)
     state, following = participant.next()
@@ -49,18 +49,24 @@ def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks 
 
 
 def _why(participant: ConsensusParticipant, state: State, drawn: tuple[bytes, ...]) -> str:
-    """Why the leader of the next slot leads, in a sentence."""
+    """Explain in one sentence how the leader of the next slot was selected."""
     if not drawn:
-        return "nobody registered has weight: the Server publishes"
+        return "no registered node has weight: the fallback proposer publishes"
     past = weighing(state)
     total = sum(past.weights.values())
     share = 1_000 * past.weights.get(drawn[0], 0) // max(1, total)
     rule = participant.params.leader_rule.name.lower()
-    return f"{rule} by the seed of slot {state.slot} among {len(past.weights)}, with {share} ‰ of the weight at HOUR {past.hour}"
+    return (
+        f"selected by {rule} with the seed of slot {state.slot} among {len(past.weights)}, "
+        f"with {share} ‰ of the weight in epoch {past.hour}"
+    )
 
 
 def storage(participant: ConsensusParticipant, session: SessionId) -> Mapping[str, Any] | None:
-    """What the chain has of a session's storage, and which slot pays for it; None for one that is not followed, or no more."""
+    """Return a session's storage as recorded on the chain, with the slot that pays for it.
+
+    Return None if the chain does not track the session, or no longer does.
+    """
     followed = participant.head().storage.sessions.get(session)
     if followed is None:
         return None
@@ -73,7 +79,7 @@ def storage(participant: ConsensusParticipant, session: SessionId) -> Mapping[st
 
 
 def account(participant: ConsensusParticipant, node: NodeId) -> Mapping[str, Any]:
-    """Why a node's credits are what they are: per HOUR of the window, its cap, votes and misses, and its weight."""
+    """Return the breakdown of a node's credits: work per epoch of the window, cap, votes, missed slots and weight."""
     state, _ = participant.next()
     at = state.checkpoint
     member = at.registry.members.get(node)

@@ -1,6 +1,6 @@
-"""A node's move to a new onion, by its owner's command and by schedule, and what the directory says of it meanwhile.
+"""Onion address rotation, on request or on a schedule, and the matching updates of the peer directory.
 
-the new onion answers ──→ kept ──→ entry: new, old ── the overlap ──→ the old one ends ──→ entry: new
+new address is reachable ──→ key stored ──→ entry: new, old ── overlap ──→ old address ends ──→ entry: new
 """
 
 from collections.abc import Callable, Mapping
@@ -17,15 +17,16 @@ from node.tor.onion import Onion
 from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationUnderwayError
 
 LOOK_S: Final = 3600.0
-"""How often it is looked whether a move is due."""
+"""The interval between checks for a due rotation."""
 DAY_MS: Final = 86_400_000
 
 
 class Moving:
-    """Moves one node. `since` tells since when its onion is the one to tell, `tell` has the directory say where it is met, and is
-    told the same more than once.
+    """The task that rotates the node's onion address.
 
-    days: after which it moves by itself, 0: never; is_named: whether the network's file names its onion, which newcomers ask first.
+    `since` returns the time at which the current address was adopted. `tell` publishes the addresses in the peer
+    directory, and may be called repeatedly with the same ones. `days` is the rotation interval, or 0 for never.
+    `is_named` is true if the network file lists this address as a bootstrap node, which new nodes contact first.
     """
 
     def __init__(
@@ -45,14 +46,18 @@ class Moving:
         self._days, self._is_named = days, is_named
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("onion_rotate", self._asked)
 
     async def run(self) -> None:
-        """Tell what changes, and move when it is time, until cancelled."""
+        """Publish address changes and rotate on schedule, until cancelled."""
         if self._days and self._is_named:
-            mend = "`lucid-node onion rotate`, then `lucid-node network revise FILE --out NEW`"
-            self._log.warning("onion.named", reason="the network's file names this onion: it stays", mend=mend)
+            mend = "run `lucid-node onion rotate`, then `lucid-node network revise FILE --out NEW`"
+            self._log.warning(
+                "onion.named",
+                reason="the network file lists this onion address, so it is not rotated automatically",
+                mend=mend,
+            )
         while True:
             changed = self._onion.changed
             self._tell(self._onion.onions)
@@ -60,28 +65,28 @@ class Moving:
                 try:
                     await self._move(emergency=False)
                 except (RotationUnderwayError, NewOnionUnreachableError, OSError) as error:
-                    self._log.warning("onion.stays", reason=str(error), mend="it is tried again in an hour")
+                    self._log.warning("onion.stays", reason=str(error), mend="the rotation is retried in an hour")
                 else:
                     continue
             with trio.move_on_after(LOOK_S):
                 await changed.wait()
 
     def _is_due(self) -> bool:
-        """Whether the schedule says so, and the onion before has ended."""
+        """Return whether a rotation is scheduled and the previous address has been retired."""
         late = self._days and self._onion.now() >= self._since() + self._days * DAY_MS
         return bool(late) and not self._is_named and self._onion.keys.old is None
 
     async def _asked(self, request: Request) -> Mapping[str, Any]:
-        """Move now; `emergency`: the old onion ends at once, since others have its key."""
+        """Rotate now. With `emergency`, retire the old address immediately because its key is compromised."""
         emergency = request.args.get("emergency", False)
         if not isinstance(emergency, bool):
-            raise UsageError("the argument emergency is true or false")
+            raise UsageError("the argument emergency must be true or false")
         try:
             await self._move(emergency=emergency)
         except (RotationUnderwayError, NewOnionUnreachableError) as error:
             raise UnavailableError(str(error)) from error
         except OSError as error:
-            raise UnavailableError(f"the new onion's key cannot be kept: {reason(error)}") from error
+            raise UnavailableError(f"cannot store the key of the new onion address: {reason(error)}") from error
         return {"named": self._is_named}
 
     async def _move(self, *, emergency: bool) -> None:

@@ -1,6 +1,6 @@
-"""The calls of a running daemon beside a recorder's ledger: what it is, and how its sessions are.
+"""Handlers that report the status of the daemon and its sessions.
 
-`Shown` is the part of the daemon that they look at; they hold nothing of their own.
+They keep no state of their own, and read the daemon through the `DaemonView` protocol.
 """
 
 import os
@@ -38,14 +38,14 @@ from node.tor.interface import Tor
 
 
 class Met(Protocol):
-    """Something that people and programs open, and where."""
+    """The local address and onion address of a service."""
 
     address: str | None
     onion: str | None
 
 
 class Shown(Protocol):
-    """What the calls see of a daemon."""
+    """The parts of the daemon that the status handlers read."""
 
     me: NodeId
     network: Network
@@ -70,17 +70,17 @@ class Shown(Protocol):
 
     @property
     def web(self) -> Met | None:
-        """The page, where the node has one."""
+        """The web UI, if it is enabled."""
 
 
 class Calls:
-    """Answers about one daemon."""
+    """The handlers of the status calls and of the `/metrics` page."""
 
     def __init__(self, daemon: Shown) -> None:
         self._daemon = daemon
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("status", self._status)
         control.add("leaks", self._leaks)
         control.add("explain", self._explain)
@@ -140,7 +140,7 @@ class Calls:
         }
 
     async def _explain(self, request: Request) -> Mapping[str, Any]:
-        """Why the credits of this node, or of a named one, are what they are."""
+        """Return the breakdown of the credits of this node, or of the given one."""
         if self._daemon.peer.agreement is None:
             raise UnavailableError("this network has no chain")
         try:
@@ -148,25 +148,25 @@ class Calls:
         except ValueError:
             node = NodeId(b"")
         if len(node) != 32:
-            raise UsageError("a node is named by 64 hex digits")
+            raise UsageError("a node ID must be 64 hex digits")
         return account(self._daemon.peer.agreement.participant, node)
 
     async def _metrics(self, home: Home) -> str:
         return exposition(await self._facts(), watched(home))
 
     async def _sessions(self, request: Request) -> Mapping[str, Any]:
-        """All sessions, or the youngest so many of those `before` one."""
+        """Return all sessions, or the newest `limit` sessions that precede `before`."""
         before, limit = request.args.get("before"), request.args.get("limit")
         if limit is not None and (not isinstance(limit, int) or limit < 1):
-            raise UsageError("the argument limit is a whole number, 1 or more")
+            raise UsageError("the argument limit must be an integer of at least 1")
         try:
             session = None if before is None else SessionId(bytes.fromhex(request.text("before")))
             return {"sessions": await self._daemon.sessions.progress(session, limit)}
         except (KeyError, ValueError):
-            raise UsageError("there is no such session: before is the id of the last one that you have") from None
+            raise UsageError("no such session: set before to the ID of the last session you received") from None
 
     async def _anchors(self, request: Request) -> Mapping[str, Any]:
-        """How far each session is on the chain, or each of those that are named, and what the account has to pay for it."""
+        """Return the anchoring state of all sessions or of the given ones, and the balance that pays for anchoring."""
         anchoring = self._daemon.anchoring
         if anchoring is None:
             return {"sessions": {}, "account": None, "wei": None}
@@ -175,12 +175,12 @@ class Calls:
         return {"sessions": found, "account": anchoring.outbox.address, "wei": str(anchoring.outbox.wei)}
 
     async def _chain_sessions(self, request: Request) -> Mapping[str, Any]:
-        """Every session of the last so many HOURs that was opened on the chain, by anybody, and whether it was abandoned."""
+        """Return the sessions that any node opened on the chain in the last `hours` epochs, marking abandoned ones."""
         daemon, hours = self._daemon, request.args.get("hours")
         if daemon.chain is None:
             raise UnavailableError("this network has no chain")
         if not isinstance(hours, int) or hours < 1:
-            raise UsageError("the argument hours is a whole number, 1 or more")
+            raise UsageError("the argument hours must be an integer of at least 1")
         now_s, hour_s = daemon.host.clock.now() // 1_000, daemon.calendar.hour_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
@@ -197,14 +197,14 @@ def _met(served: Met | None) -> Mapping[str, str | None] | None:
 
 
 def _failures(daemon: Shown) -> Mapping[str, int]:
-    """Unforeseen errors since the program was started, by the part that they ended."""
+    """Count the unexpected errors since the process started, by component."""
     asked = [daemon.control.serving, *([] if daemon.rpc is None else [daemon.rpc.serving])]
     requests = sum(one.failures for one in asked)
     return {**daemon.parts.failures, **({"requests": requests} if requests else {})}
 
 
 def _queues(daemon: Shown) -> Mapping[str, int]:
-    """What waits, and for what."""
+    """Return the lengths of the daemon's queues."""
     ours, others = daemon.peer.gossip.waiting()
     return {
         "disk": daemon.host.waiting,
@@ -215,7 +215,7 @@ def _queues(daemon: Shown) -> Mapping[str, int]:
 
 
 def _offset(daemon: Shown, log: LogName) -> Mapping[str, int]:
-    """How far a log has come here: entries of all authors, and of our own the last one's epoch and number, from 0."""
+    """Return a log's local progress: its authors and size, and the generation and length of this node's own log."""
     shelf = daemon.peer.logs.shelf(log)
     own = shelf.chain(daemon.me)
     return {
@@ -227,7 +227,7 @@ def _offset(daemon: Shown, log: LogName) -> Mapping[str, int]:
 
 
 def _account(chain: Chain | None) -> Mapping[str, Any] | None:
-    """What this node's account has: wei and base units of LUCID as texts, which may not fit other languages' numbers."""
+    """Return the balances of the node's account, as strings because they can overflow other languages' numbers."""
     if chain is None or chain.balance is None:
         return None
     return {"address": chain.balance.address, "wei": str(chain.balance.wei), "lucid": str(chain.balance.lucid)}

@@ -1,10 +1,12 @@
-"""The daemon: its parts built from what a home says, and run in one nursery; no logic of its own.
+"""The daemon: builds the components from a data directory and runs them in one nursery. It has no logic of its own.
 
-    home ── opened (store, chunks, keys) ─┐
-    network file ── seeds, calendar ──────┼─→ swarm(transport) ─ host(peer) ─ custodian, replication, presence, control
-    transport ── tor, or loopback ────────┘
+    data directory ── store, chunks, keys ─┐
+    network file ── seeds, calendar ───────┼─→ swarm ─ host(peer) ─ custodian, replication, presence, control
+    transport ── tor or loopback ──────────┘
 
-It ends within seconds with everything durable; what a crash leaves is taken up at the next start. Source: docs/architecture.md.
+The daemon stops within seconds with all data durable. Work interrupted by a crash resumes at the next start.
+
+Source: docs/architecture.md.
 """
 
 import random
@@ -99,24 +101,24 @@ from node.wallet.eras import EraKeyFiles
 from node.web.process import PageProcess
 
 RPC_PORT: Final = 8545
-"""Of the onion of the JSON-RPC."""
+"""The port of the JSON-RPC onion service."""
 SANDBOX_LOOK_S: Final = 0.5
-"""How often a devnet looks what became of its transactions: its TRON is a sandbox of this machine, and quick."""
+"""The interval at which a devnet polls its TRON transactions. It is short because a devnet uses a local sandbox."""
 Rows = Mapping[tuple[str, Key], bytes]
 
 
 class Daemon:
-    """All parts of one running node; `swarm` carries its frames and is not running yet."""
+    """All components of a running node. `swarm` carries its network frames and must not be running yet."""
 
     moving: Moving | None = None
-    """There where we hold the key of our onion."""
+    """Set if the node holds the key of its onion service."""
     sendings: TronOutbox | None = None
-    """There where TRON is asked."""
+    """Set if TRON nodes are configured."""
     web: PageProcess | None = None
-    """There where the settings ask for a page."""
+    """Set if the web UI is enabled."""
     disbursing: Disbursing | None = None
     passing: Passing | None = None
-    """Both there where the network pays, too."""
+    """Set, like `disbursing`, if TRON nodes are configured and the network makes payouts."""
 
     def __init__(
         self,
@@ -139,7 +141,7 @@ class Daemon:
         self.replicas = ReplicaFiles(desk.home.replicas)
         self._rows = StagedRows(desk.store)
         self.recounted = 0
-        """Batches of custodies that this start has recounted."""
+        """The number of batches of custody records recounted during this start."""
         around = Surroundings(
             network,
             verify_as_is,
@@ -180,13 +182,13 @@ class Daemon:
         self.addresses: tuple[bytes, ...] = ()
 
     def _consensus(self) -> Callable[[Rows], ConsensusParticipant]:
-        """What makes this node's participant from its rows: its law, its keys, and where the genesis began."""
+        """Return the factory that restores this node's consensus participant from its stored rows."""
         law, secrets = law_of(self.terms), self.desk.secrets
         rules, genesis = rules_of(law)
         home, now = self.desk.home, Millis(time.time_ns() // 1_000_000)
         eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
         if eras.is_new and (tried := last(home.drill)) is not None:
-            with suppress(OSError):  # a full disk
+            with suppress(OSError):  # the disk may be full
                 keep(home.drill, voteless(tried))
         own = Own(
             self.me,
@@ -204,16 +206,16 @@ class Daemon:
         )
 
     def _chain(self) -> Chain | None:
-        """The execution layer, on a network that has a chain."""
+        """Create the execution layer, if the network has a chain."""
         if self.peer.agreement is None:
             return None
         executor = Executor(self.desk.home.chain, chain_law_of(self.terms))
-        executor.on_full = lambda why: self.log.error("disk.full", reason=why, mend="free some space")
+        executor.on_full = lambda why: self.log.error("disk.full", reason=why, mend="free some disk space")
         keys, participant = self.desk.secrets, self.peer.agreement.participant
         return Chain(self.host, participant, executor, keys.account_key, self.log, keys.former)
 
     def _rpc(self) -> RpcServer | None:
-        """Ethereum's JSON-RPC, where the settings ask for it."""
+        """Create the Ethereum JSON-RPC server, if it is enabled."""
         config = self.desk.config
         if not config.rpc or self.chain is None:
             return None
@@ -221,7 +223,7 @@ class Daemon:
         return RpcServer(self.chain, port, self.log, config.rpc_origins.split())
 
     def _anchoring(self) -> Anchoring | None:
-        """What goes of this home's sessions on the chain."""
+        """Create the component that anchors this node's sessions on the chain."""
         if self.chain is None:
             return None
         desk, chain, chain_id = self.desk, self.chain, self.chain.executor.law.chain_id
@@ -230,13 +232,13 @@ class Daemon:
         return Anchoring(desk.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock)
 
     def _lots(self) -> Lots:
-        """By what the holders of chunks are drawn."""
+        """Create the source of randomness that selects the storage nodes of each chunk."""
         if self.peer.agreement is None:
             return InterimLots(self.network)
         return ChainLots(self.peer.agreement.participant, self.me, lambda: self.calendar.slot(self.host.clock.now()))
 
     def move(self, onion: RotatingOnion) -> None:
-        """Be moved from this onion to others, by command and by schedule."""
+        """Enable rotation of this onion address, on request and on a schedule."""
         is_named = any(one.node == self.me for one in self.terms.bootstrap)
         since, days = lambda: onion_since(self.desk.home, onion.keys), self.desk.config.tor_rotate_days
         keys = self.desk.secrets.identity
@@ -244,13 +246,13 @@ class Daemon:
         self.moving.offer(self.control)
 
     def _met_at(self, onions: tuple[Onion, ...]) -> None:
-        """Have the directory say where this node is met, if that has changed."""
+        """Publish the node's addresses in the peer directory if they have changed."""
         if (addresses := tuple(map(multiaddr, onions))) != self.addresses:
             self.addresses = self.offering.addresses = addresses
             self.presence.met_at(addresses)
 
     def _control(self) -> Control:
-        """What this node answers to its owner's commands."""
+        """Create the control socket and register its handlers."""
         control, store, now = Control(self.desk.home.path, self.log), self.desk.store, self.host.clock.now
         Keeping(store, self.sessions.sealed).offer(control)
         Calls(self).offer(control)
@@ -279,7 +281,7 @@ class Daemon:
         return control
 
     def _disbursing(self, control: Control, lists: Closing, tron: Tron, sendings: TronOutbox) -> Disbursing | None:
-        """What pays a MONTH's payroll, on a network that does; on any other one its author can begin with it."""
+        """Create the payout sender. On a network without payouts, register the call that sets them up instead."""
         payouts = payouts_of(self.terms)
         if payouts is None:
             FoundingCalls(tron, sendings, self.network, self.desk.secrets.account_key).offer(control)
@@ -294,13 +296,15 @@ class Daemon:
         return disbursing
 
     async def _signers(self) -> Collection[Address]:
-        """Who signs payouts: whom the nodes have voted for, or else those of the network's file."""
+        """Return the payout signers: those elected by vote, or else those in the network file."""
         voted = [] if self.chain is None else await signers_of(self.chain.executor, self.chain.head)
         payouts = payouts_of(self.terms)
         return voted or (() if payouts is None else payouts.signers)
 
     def _passing(self, payouts: Payouts) -> Passing:
-        """What passes payments on for signatures: to nodes of signers and of the compliance key, the longest registered first."""
+        """Create the exchange of payout signatures with the nodes of the signers and the compliance key, oldest
+        first.
+        """
         desk, now = self.desk, self.host.clock.now
 
         def registered() -> list[tuple[NodeId, Address]]:
@@ -318,7 +322,7 @@ class Daemon:
         return Passing(*ours, inbox, registered, taking_part, partners, self.log)
 
     def _releasing(self) -> Releasing:
-        """What deletes sessions, by commands and by their age."""
+        """Create the worker that deletes sessions, on request and by retention policy."""
         deletions = Deletions(self.desk, self.annotations, self.host.clock.now)
         retention = Retention(deletions, lambda: self.desk.config.retention_s, self.host.clock.now)
         releasing = Releasing(self.host, deletions, self.replication, retention, self.log)
@@ -327,7 +331,7 @@ class Daemon:
         return releasing
 
     def _vouching(self, inventory: Inventory) -> Vouching | None:
-        """What this node says on the chain of what it holds."""
+        """Create the component that confirms this node's replicas on the chain."""
         if self.chain is None or self.anchoring is None:
             return None
         return Vouching(self.me, self.host, self.chain, inventory, self.anchoring.outboxes.get)
@@ -336,34 +340,39 @@ class Daemon:
         return Acceptance.IGNORE if self.chain is None else self.chain.judge(topic, author, data)
 
     def _turn_clock(self, fact: ClockOffset) -> None:
-        """Go by the peers' time, and say so where the difference keeps this node from its duties."""
+        """Adopt the peers' time, and warn if the offset is too large for the node to perform its duties."""
         if fact.offset is None:
             self.log.debug("clock.unknown", peers=fact.samples)
             return
         self.host.clock.correct(fact.offset)
         if abs(fact.offset) > OFFSET_MS_MAX:
-            self.log.warning("clock.off", ms=fact.offset, peers=fact.samples, mend="set this machine's clock")
+            self.log.warning("clock.off", ms=fact.offset, peers=fact.samples, mend="correct this machine's clock")
 
     def _tell_of_twin(self, _fact: object) -> None:
         if not self.presence.has_twin:
             return
         if self.peer.agreement is not None:
             self.host.tell(TwinSeen())
-        self.log.error("identity.twice", mend="stop the other program with this node's keys, then start this one anew")
+        self.log.error(
+            "identity.twice", mend="stop the other process that uses this node's keys, then restart this node"
+        )
 
     def _tell_silence(self, fact: Silent) -> None:
-        """Why this node signs nothing for now."""
+        """Log why the node is not signing at the moment."""
         if fact.until:
-            reason, mend = "its keys were restored, or sign elsewhere", "if another node runs with them, stop that one"
+            reason, mend = (
+                "the node's keys were restored from a backup or are signing elsewhere",
+                "if another node is using these keys, stop it",
+            )
         else:
             reason, mend = (
-                "its keys signed on a chain of which it has no block",
-                "let it reach a node that has the chain",
+                "the node's keys have signed on a chain of which it has no blocks",
+                "let the node connect to a peer that has the chain",
             )
         self.log.warning("chain.silent", until_hour=fact.until or None, reason=reason, mend=mend)
 
     def _tell_of_chain(self) -> None:
-        """What happens on the chain, in the log."""
+        """Subscribe to the chain events that are logged."""
         log, host = self.log, self.host
         if reason := obstacle(self.terms.genesis):
             log.warning("chain.none", reason=reason)
@@ -375,12 +384,12 @@ class Daemon:
         host.on_fact(
             DoubleHeard,
             lambda fact: log.error(
-                "chain.double", what=fact.what, mend="stop the other node with this key, then start this one anew"
+                "chain.double", what=fact.what, mend="stop the other node that uses this key, then restart this node"
             ),
         )
 
     async def _publish_rpc(self, rpc: RpcServer) -> None:
-        """Have the JSON-RPC met over an onion of its own, by its reader alone."""
+        """Publish the JSON-RPC server as a separate onion service that only the authorised client can reach."""
         reader, home = self.desk.config.rpc_reader, self.desk.home
         if reader and self.tor is not None and rpc.address is not None:
             seed = await trio.to_thread.run_sync(onion_seed, home.rpc_onion)
@@ -397,13 +406,13 @@ class Daemon:
         await self.storage.catalog.load()
 
     async def run(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled; starts, with our addresses, when the node takes part."""
+        """Run until cancelled. Report the node's addresses to `task_status` once it is up."""
         async with trio.open_nursery() as nursery:
 
             def keep(part: str, run: Callable[[], Awaitable[None]]) -> None:
                 nursery.start_soon(self.parts.keep, part, run)
 
-            self.control.starting = True  # recorders are not kept waiting until the chain was looked at
+            self.control.starting = True  # serve recorders now, without waiting for the chain to load
             await nursery.start(self.control.serve)
             await self._load_storage()
             await nursery.start(self.storage.custodian.run)
@@ -448,13 +457,13 @@ class Daemon:
 
 
 def calendar_of(terms: NetworkTerms) -> Timeline:
-    """The network's calendar."""
+    """Return the network's calendar."""
     timing = terms.genesis.timing
     return Timeline(Millis(terms.genesis.created), timing.slot_s * 1000, timing.hour_slots, timing.era_hours)
 
 
 def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
-    """A peer's limits where they follow from the network's calendar and this node's disk."""
+    """Return the peer limits that follow from the network's calendar and the node's storage capacity."""
     hour = calendar.hour_ms
     replicate = ReplicateLimits(
         hour_ms=hour,
@@ -480,7 +489,9 @@ async def build(
     parts: Supervision | None = None,
     onion: RotatingOnion | None = None,
 ) -> Daemon:
-    """The parts of a node, from its home; nothing runs yet. `parts` counts failures also of the daemons before this one."""
+    """Build a daemon without starting it. `parts` carries over the failure counts of earlier daemons in this
+    process.
+    """
     daemon = Daemon(desk, terms, swarm, book, tor, await load(desk.store, TABLES), log, parts)
     if onion is not None:
         daemon.move(onion)

@@ -1,4 +1,4 @@
-"""What the periodic health check reads of a home's sessions. Its cost does not grow with their number."""
+"""The session checks of the health monitor. Their cost does not grow with the number of sessions."""
 
 from collections.abc import Iterator, Mapping
 from itertools import islice, takewhile
@@ -16,13 +16,13 @@ from node.sessions.summaries import Summary, read_row
 from node.store.reading import has_store
 
 SESSIONS: Final = 1_000
-"""The newest so many are checked for anomalies, and with them those that were open at the last check."""
+"""The number of newest sessions checked for anomalies, in addition to those that were open at the last check."""
 _OPEN: Final = "open "
-"""Before a session's id: the name of the figure that says that it was open."""
+"""The prefix, before a session ID, of the measurement that marks the session as open."""
 
 
 def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[list[Alert], dict[str, int]]:
-    """Check the sessions that have ended since the last check; return the alerts, and the figures for the next check."""
+    """Check the sessions that have ended since the last check. Return the alerts and the state for the next check."""
     if not has_store(home.store):
         return [], dict(before)
     figures = {name: value for name, value in before.items() if not name.startswith(_OPEN)}
@@ -36,7 +36,7 @@ def session_alerts(home: Home, before: Mapping[str, int], now: Millis) -> tuple[
             return [], figures
         many = None
         if abs(now - before.get("abandoned", 0)) > DAY_MS and abandoned(past, now):
-            # At a busy desk the newest sessions do not reach back over all the days that say what is usual.
+            # On a busy machine the newest sessions do not cover the whole baseline period.
             month = takewhile(lambda one: one.started > now - COMPARED_DAYS * DAY_MS, newest(reader))
             many = abandoned([_past(one) for one in month if one.ended is not None], now)
     if many:
@@ -54,7 +54,7 @@ def held_bytes(reader: Reading) -> tuple[int, int]:
 
 
 def _summaries(reader: Reading, sessions: list[SessionId]) -> Iterator[Summary]:
-    """Look up those of the sessions that are on this disk."""
+    """Yield the summaries of those sessions that are on this disk."""
     for session in sessions:
         if (opening := reader.get("sessions", (session,))) is None:
             continue

@@ -1,4 +1,4 @@
-"""What is looked at to tell whether this machine and this home are well, each matter with the check for it."""
+"""The checks with which `doctor` diagnoses the machine, the data directory and the daemon."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -15,12 +15,12 @@ from node.updates.status import updates
 
 
 def examined(home: Home, checks: Mapping[str, Check]) -> list[tuple[str, list[Finding]]]:
-    """What each check finds."""
+    """Run the checks and return the findings of each."""
     return [(name, list(_looked(check, home))) for name, check in checks.items()]
 
 
 def _looked(check: Check, home: Home) -> Iterator[Finding]:
-    """What a check finds; a file that it could not look at is a finding, and stops no other check."""
+    """Run one check. An unreadable file becomes a finding, so that the other checks still run."""
     try:
         yield from check(home)
     except OSError as error:
@@ -28,7 +28,7 @@ def _looked(check: Check, home: Home) -> Iterator[Finding]:
 
 
 def of_machine() -> dict[str, Check]:
-    """All that does not depend on the terminal or the desktop that asks."""
+    """Return the checks that do not depend on the caller's terminal or desktop."""
     return {
         "Python": check_system.python,
         "libraries": check_system.packages,
@@ -52,7 +52,7 @@ def of_machine() -> dict[str, Check]:
 
 
 def daemon(home: Home) -> Iterator[Finding]:
-    """Whether it answers, what it says of tor, and what its sockets are."""
+    """Check that the daemon responds, that its tor is up, and that none of its sockets bypasses tor."""
     try:
         facts, pid = ask(home.path, "status", patience_s=PATIENCE_S), _served_by(home)
     except NoDaemonError as error:
@@ -60,9 +60,9 @@ def daemon(home: Home) -> Iterator[Finding]:
         return
     except TimeoutError:
         pid = _served_by(home)
-        mend = f"`kill -KILL {pid}`, and start it again"
+        mend = f"run `kill -KILL {pid}`, then start it again"
         yield Finding(
-            "daemon.frozen", f"the daemon ({pid}) does not answer within {PATIENCE_S:g} s: {mend}", stops=True
+            "daemon.frozen", f"the daemon (process {pid}) did not respond within {PATIENCE_S:g} s: {mend}", stops=True
         )
     except DaemonStartingError as error:
         pid = _served_by(home)
@@ -76,7 +76,10 @@ def daemon(home: Home) -> Iterator[Finding]:
 
 
 def _leaks(home: Home, pid: int) -> list[Finding]:
-    """The kernel hides the sockets of a service from its own user, who is in another namespace: then the daemon looks."""
+    """Find sockets that bypass tor.
+
+    The kernel hides a service's sockets from processes in other namespaces, so the daemon may have to check itself.
+    """
     found = list(check_exposure.leaks(pid))
     if any(one.code == "leak.unknown" for one in found):
         with suppress(CommandError, TimeoutError):
@@ -85,19 +88,19 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
 
 
 def told(facts: Mapping[str, Any]) -> Iterator[Finding]:
-    """What the status of a daemon says that is wrong."""
+    """Yield the problems that a daemon's status shows."""
     yield from _tor(facts.get("tor"))
     if facts.get("identity_twice"):
         yield Finding("identity.twice", TWICE, stops=True)
 
 
 def _served_by(home: Home) -> int:
-    """The process that serves the home's control socket."""
+    """Return the ID of the process that serves the control socket."""
     with connect(home.path, PATIENCE_S) as sock:
         return served_by(sock)
 
 
 def _tor(facts: dict[str, Any] | None) -> Iterator[Finding]:
     if facts is not None and facts["state"] != "up":
-        why = facts["reason"] or "it is on its way; ask again in a minute"
+        why = facts["reason"] or "it is still connecting; try again in a minute"
         yield Finding(f"tor.{facts['state']}", f"the daemon's tor is {facts['state']}: {why}")

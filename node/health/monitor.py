@@ -1,8 +1,9 @@
-"""A look at a node every few minutes, as `status` and `doctor` look, in a process of its own: what lasts becomes an alert.
+"""The health monitor: runs the checks of `status` and `doctor` every few minutes and alerts on lasting problems.
 
-python -P -m node.health.monitor HOME [quiet]        quiet: what the disk cannot keep was sent a while ago
+    python -P -m node.health.monitor HOME [quiet]
 
-The daemon has the records open, and no process may open them twice.
+With `quiet`, alerts that cannot be written to disk are not sent directly, because that was done recently. The check
+runs in a separate process because the daemon has the store open, and a process cannot open it twice.
 """
 
 import math
@@ -25,7 +26,7 @@ from node.alerts.rules import BLIND_MS, DAY_MS, judged
 from node.alerts.state import NodeWatch, keep_watched, watched
 from node.alerts.weekly_report import WEEKLY, report
 from node.config import Home
-from node.console import counted, size, span
+from node.console import counted, moment, size, span
 from node.control.client import PATIENCE_S, connect, served_by
 from node.exits import DONE, UNAVAILABLE, CommandError, UnavailableError
 from node.health import check_exposure, check_system, doctor
@@ -36,6 +37,7 @@ from node.health.status import status_of
 from node.log import EventLog
 from node.net.leaks import forbid_leaks
 from node.network_spec.membership import joined
+from node.network_spec.timeline import calendar_of
 from node.overlay.consensus.clocks import OFFSET_MS_MAX
 from node.overlay.consensus.witness_frames import ENTRIES_MAX
 from node.sessions.read_home import reading
@@ -51,17 +53,17 @@ WEEK_MS: Final = 7 * DAY_MS
 HELD_PART: Final = 0.8
 STDERR: Final = 2
 SENT: Final = 10
-"""The exit code of a look whose alerts the disk could not keep, and somebody has."""
+"""The exit code of a check whose alerts could not be written to disk but were sent directly."""
 
 
 class NodeLooking:
-    """Has a home looked at now and then, for as long as it runs."""
+    """The task that starts the health check process periodically."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run a check every LOOK_S seconds until cancelled."""
         command = [sys.executable, "-P", "-m", "node.health.monitor", str(self._home.path)]
         sent = -math.inf
         while True:
@@ -72,21 +74,21 @@ class NodeLooking:
             if status == SENT:
                 sent = trio.current_time()
             elif status not in {DONE, UNAVAILABLE}:
-                raise UnavailableError(f"the process that looks at the node ended (status {status})")
+                raise UnavailableError(f"the health check process failed (exit status {status})")
 
 
 class AlertWriteError(LucidError):
-    """The home's disk takes nothing: these alerts are lost unless they are sent at once."""
+    """Alerts could not be written to disk, and are lost unless they are sent immediately."""
 
     def __init__(self, alerts: Sequence[Alert], node: str) -> None:
-        super().__init__(f"the disk takes nothing, and {len(alerts)} alerts could not be kept")
+        super().__init__(f"the disk is not writable, so {len(alerts)} alerts could not be stored")
         self.alerts, self.node = alerts, node
 
 
 def look(home: Home, now: Millis) -> NodeWatch:
-    """Look once, and have told what there is to tell; raises Ended, OSError, Unkept."""
+    """Run the checks once and queue the resulting alerts. Raises CommandError, OSError or AlertWriteError."""
     before, status = watched(home), None
-    with suppress(CommandError):  # as of damaged records, which are told where they are looked at
+    with suppress(CommandError):  # for example a damaged store, which its own check reports
         status = status_of(home)
     checks: dict[str, Check] = {
         "home": at_home.folder,
@@ -106,7 +108,7 @@ def look(home: Home, now: Millis) -> NodeWatch:
             found[one.code] = f"{found[one.code]}; {one.mend}" if one.code in found else one.mend
     held, alerts = judged(before.held, found, before.looked, now, has_daemon=status is not None and status["running"])
     if before.looked and now - before.looked > BLIND_MS:
-        off = f"the node was off, or could not look, for {span(now - before.looked)}"
+        off = f"the node was off, or could not run its health check, for {span(now - before.looked)}"
         alerts.append(Alert("NodeDown", off, state=AlertState.RESOLVED, since=before.looked, until=now))
     figures = dict(before.figures)
     if status is not None:
@@ -124,7 +126,7 @@ def look(home: Home, now: Millis) -> NodeWatch:
 
 
 def _figures(status: Mapping[str, Any]) -> dict[str, int]:
-    """What the next look compares with."""
+    """Return the measurements that the next check compares against."""
     chain = status.get("chain") or {}
     backup = status["backup"] or {}
     figures = {"backup_made": backup.get("made", 0)}
@@ -134,13 +136,21 @@ def _figures(status: Mapping[str, Any]) -> dict[str, int]:
 
 
 def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, home: Home) -> Iterator[Finding]:
-    """What of a daemon's status is wrong, or is so once it lasts."""
+    """Yield the problems in a daemon's status, including those that only matter if they last."""
     if status["payouts_unsigned"]:
-        mend = "`lucid-node payout sign` shows them first"
-        yield Finding("payouts.unsigned", f"payouts of {len(status['payouts_unsigned'])} MONTHs wait: {mend}")
+        mend = "run `lucid-node payout sign` to review and sign them"
+        yield Finding(
+            "payouts.unsigned",
+            f"the payouts of {counted(len(status['payouts_unsigned']), 'payout period')} are waiting for signatures: "
+            f"{mend}",
+        )
     if status["payouts_unattested"]:
-        mend = "`lucid-node payout attest --approved FILE` names those whose papers were seen"
-        yield Finding("payouts.unattested", f"payouts of {len(status['payouts_unattested'])} MONTHs wait: {mend}")
+        mend = "run `lucid-node payout attest --approved FILE` with the recipients who passed the KYC check"
+        yield Finding(
+            "payouts.unattested",
+            f"the payouts of {counted(len(status['payouts_unattested']), 'payout period')} are waiting for "
+            f"attestation: {mend}",
+        )
     if status["network"] is None:
         return
     if not status["running"]:
@@ -150,21 +160,25 @@ def _daemon(status: Mapping[str, Any], before: Mapping[str, int], now: Millis, h
     with connect(home.path, PATIENCE_S) as sock:
         yield from check_exposure.leaks(served_by(sock))
     if not status["peers"] and (status["directory"] > 1 or _knows_others(home, status["node"])):
-        mend = "look at this machine's line, and whether `lucid-node status` has a tor that is up"
+        mend = "check this machine's internet connection, and that `lucid-node status` shows tor as up"
         yield Finding("peers.none", f"none of {status['directory']} known nodes is connected: {mend}")
     if (chain := status["chain"]) is not None:
-        yield from _chain(chain, status["hour"], before)
+        yield from _chain(home, chain, status["hour"], before)
         yield from uncredited(status["replicas_held"])
     count = sum(status["failures"].values())
-    if count and count != before.get("failures", 0):  # since the program was started
+    if count and count != before.get("failures", 0):  # the counts start at 0 with each process
         parts = ", ".join(f"{part} {count}" for part, count in status["failures"].items())
-        yield Finding("part.failed", f"begun anew so often: {parts}; `part.failed` in the node's log says why")
+        yield Finding(
+            "part.failed",
+            f"components failed and were restarted ({parts}): search the node's log for `part.failed` to see why",
+        )
     since = status["owed_since"]
     if since and now - since > OWED_MS:
         yield Finding(
             "replicas.owed",
-            f"{counted(status['chunks_owed'], 'chunk lacks', 'chunks lack')} holders, the oldest for {span(now - since)}: the network has too little room, or "
-            "too few nodes; `lucid-node backup --chunks` keeps them safe meanwhile",
+            f"{counted(status['chunks_owed'], 'chunk is', 'chunks are')} under-replicated, the oldest for "
+            f"{span(now - since)}: the network has too little space or too few nodes; "
+            "run `lucid-node backup --chunks` to protect them meanwhile",
         )
 
 
@@ -173,7 +187,8 @@ def uncredited(held: int) -> Iterator[Finding]:
     if held > ENTRIES_MAX:
         yield Finding(
             "replicas.uncredited",
-            f"this node holds {held:,} replicas, and the protocol credits at most {ENTRIES_MAX:,}: the others are kept and "
+            f"this node holds {held:,} replicas, and the protocol credits at most {ENTRIES_MAX:,}: "
+            "the others are kept and "
             "served, but earn nothing. Lower `replicas_gb` under [store] in config.toml if you want to accept no more",
         )
 
@@ -183,27 +198,27 @@ def _knows_others(home: Home, me: str) -> bool:
     return terms is not None and any(one.node.hex() != me for one in terms.bootstrap)
 
 
-def _chain(chain: Mapping[str, Any], hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
+def _chain(home: Home, chain: Mapping[str, Any], hour: int, before: Mapping[str, int]) -> Iterator[Finding]:
     offset = chain["clock_offset_ms"]
     if offset is not None and abs(offset) > OFFSET_MS_MAX:
-        yield Finding("clock.off", f"this machine's clock is {span(abs(offset))} from that of its peers: set it")
+        yield Finding("clock.off", f"this machine's clock differs from its peers' by {span(abs(offset))}: correct it")
     final = chain["final_hour"]
     if chain["voters"] and hour - final > STALLED_HOURS and before.get("final_hour") == final:
-        mend = "the network goes on by itself once two thirds of its voters are there; see whether yours is up"
-        yield Finding("chain.stalled", f"no HOUR became final since HOUR {final}, and it is HOUR {hour}: {mend}")
+        mend = "the network resumes automatically once two thirds of its voters are online; check that your node is"
+        terms = joined(home)
+        since = f"epoch {final}" if terms is None else moment(calendar_of(terms).starts(final))
+        yield Finding("chain.stalled", f"the chain has finalised nothing since {since}: {mend}")
 
 
 def holds(home: Home) -> Iterator[Finding]:
-    """Whether what may not be deleted leaves too little room for anything else."""
+    """Report sessions on legal hold that leave too little disk space for anything else."""
     if not has_store(home.store):
         return
     with reading(home) as reader:
         count, taken = held_bytes(reader)
     room = home.config().quota_gb * 10**9 or taken + check_system.free_bytes(home)
     if taken > HELD_PART * room:
-        mend = (
-            "run `lucid-node hold SESSION --release` for those that nobody needs any more, or give the home more room"
-        )
+        mend = "run `lucid-node hold SESSION --release` for holds that are no longer needed, or add disk space"
         yield Finding(
             "hold.room",
             f"{counted(count, 'session')} on legal hold: {size(taken)} of {size(room)}: {mend}",
@@ -211,7 +226,7 @@ def holds(home: Home) -> Iterator[Finding]:
 
 
 def main(folder: str, quiet: str = "") -> int:
-    """Look once; the exit code."""
+    """Run one check and return the exit code."""
     forbid_leaks()
     home, log = Home(Path(folder)), EventLog()
     try:
@@ -225,8 +240,8 @@ def main(folder: str, quiet: str = "") -> int:
 
 
 def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
-    """Send past the disk what it cannot keep, to whom will have it now."""
-    log.error("alerts.unkept", alerts=", ".join([one.alert for one in lost.alerts]), reason="the disk takes nothing")
+    """Send alerts that could not be written to disk directly to every channel, and return the exit code."""
+    log.error("alerts.unkept", alerts=", ".join([one.alert for one in lost.alerts]), reason="the disk is not writable")
     config, taken = home.config(), False
     for name, channel in channels_of(config, partial(onions_by, home, config)).items():
         try:

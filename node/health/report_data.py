@@ -1,4 +1,4 @@
-"""What is known of the last days of a node, for its report."""
+"""Collects the data for a node's weekly report."""
 
 from contextlib import suppress
 from typing import Final
@@ -25,7 +25,7 @@ _BEYOND_THE_HEAD: Final = 1 << 62
 
 
 def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
-    """The last so many days; raises Ended."""
+    """Collect the data of the last `days` days. Raises CommandError."""
     since, status, files = now - days * DAY_MS, status_of(home), chunks_of(home)
     sessions, taken, safe = list[PastSession](), 0, 0
     if has_store(home.store):
@@ -39,7 +39,7 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
                 taken += one.bytes_out
                 safe += kept_safety(reader.get, one, files.has)["state"] == "replicated"
     rewards = []
-    with suppress(CommandError):  # a network without a chain, or a node that does not run
+    with suppress(CommandError):  # the network has no chain, or the node is not running
         rewards = [
             one["lucid"] for one in rewards_of(home, first=_first_block(home, now - since))[0] if one["time"] >= since
         ]
@@ -51,7 +51,7 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     ]
     if sessions and status["backup"] is None:
         wanted.append(
-            "name a place for backups under [backup] in config.toml: nothing copies this home to another disk yet"
+            "set a backup destination under [backup] in config.toml: this data directory is not being backed up"
         )
     told = [one.alert for one in kept(home) if max(one.alert.since, one.alert.until) >= since]
     return NodeWeek(
@@ -71,7 +71,7 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
 
 
 def _first_block(home: Home, period_ms: int) -> int:
-    """Find a block from before the last period, so that years of rewards are not read: a slot has one block at most."""
+    """Find a block from before the period, to avoid reading years of rewards. A slot has at most one block."""
     terms = joined(home)
     if terms is None:
         return 0

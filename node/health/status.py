@@ -1,4 +1,4 @@
-"""How a node does, as its daemon says; of one that does not run, what its disk says."""
+"""The status of a node, from its daemon or, if that is not running, from its data directory."""
 
 import time
 from itertools import islice
@@ -24,7 +24,10 @@ from node.store.replicas import ReplicaFiles
 
 
 def status_of(home: Home) -> dict[str, Any]:
-    """All that `status --json` tells; "running" says whether a daemon answered. Raises Unavailable, Usage, Refuted."""
+    """Return the output of `status --json`, in which `running` says whether a daemon responded.
+
+    Raises UnavailableError, UsageError or CheckFailedError.
+    """
     home.check()
     try:
         return {"running": True, **ask(home.path, "status"), **_kept(home)}
@@ -40,7 +43,7 @@ def status_of(home: Home) -> dict[str, Any]:
 
 
 def _on_disk(home: Home) -> dict[str, Any]:
-    """The figures that need no daemon."""
+    """Return the status fields that can be read without a daemon."""
     terms = joined(home)
     held = ReplicaFiles(home.replicas)
     return {
@@ -54,7 +57,7 @@ def _on_disk(home: Home) -> dict[str, Any]:
 
 
 def _counts(home: Home, held: ReplicaFiles) -> dict[str, Any]:
-    """Return the counts of sessions and held replicas, and the newest sessions."""
+    """Return the counts of sessions and stored replicas, and the newest sessions."""
     if not has_store(home.store):
         return {**_count_files(held).holding_json(), **Standing().to_json(0), "newest": []}
     files = chunks_of(home)
@@ -72,23 +75,23 @@ def _counts(home: Home, held: ReplicaFiles) -> dict[str, Any]:
 
 
 def _count_files(held: ReplicaFiles) -> custody_index.Totals:
-    """Count the replicas of a home whose daemon has not counted them yet."""
+    """Count the replica files, for a data directory whose daemon has not counted them yet."""
     sizes = [held.size(name) for name in held.names() if held.has(name)]
     return custody_index.Totals(held=len(sizes), held_bytes=sum(sizes))
 
 
 def _payouts(home: Home) -> dict[str, list[int]]:
-    """MONTHs whose payments wait here, for the compliance key or for signatures."""
+    """Return the payout periods whose batches are waiting for attestation or for signatures."""
     if not any(home.inbox.glob("*")):
         return {"payouts_unattested": [], "payouts_unsigned": []}
-    from node.payouts.inbox import lacking  # which takes longer to load than all else here
+    from node.payouts.inbox import lacking  # imported late: it is slower to load than the rest of this module
 
     unattested, unsigned = lacking(home.inbox, Millis(time.time_ns() // 1_000_000))
     return {"payouts_unattested": unattested, "payouts_unsigned": unsigned}
 
 
 def _backup(home: Home) -> dict[str, Any] | None:
-    """How the backups do, None where there was never one, and none is wanted."""
+    """Return the backup status, or None if no backup is configured and none was ever attempted."""
     account, now = account_of(home), Millis(time.time_ns() // 1_000_000)
     is_daily = bool(home.config().backup_to)
     if not account.tried and not is_daily:
@@ -104,7 +107,9 @@ def _backup(home: Home) -> dict[str, Any] | None:
 
 
 def _kept(home: Home) -> dict[str, Any]:
-    """What is on the disk that wants the owner's word, or `recover`."""
+    """Return the status fields that always come from disk, such as items that need the owner's decision or
+    `recover`.
+    """
     payouts: dict[str, Any] = {"ledger": ledger_of(home), **_payouts(home), "backup": _backup(home)}
     payouts["alerts"] = [*watched(home).firing]
     if not has_store(home.store):

@@ -1,6 +1,6 @@
-"""Payments of a MONTH over the control socket: prepared, reviewed for whoever signs them, and sent.
+"""Handlers that set up and pause payouts, and that prepare, review and send payout batches.
 
-Batches come as open files and go back as base64: one of 10,000 payments has over a megabyte.
+Batches are received as file descriptors and returned in base64. A batch of 10,000 payments exceeds a megabyte.
 """
 
 import os
@@ -35,17 +35,17 @@ ELSEWHERE_MAX: Final = 1_000
 
 
 class FoundingCalls:
-    """Has this node's account found the payouts of a network whose author it is."""
+    """The handler that sets up payouts with the account of the network's author."""
 
     def __init__(self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes) -> None:
         self._tron, self._outbox, self._network, self._secret = tron, outbox, network, secret
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("found_payouts", self._found)
 
     async def _found(self, request: Request) -> Mapping[str, Any]:
-        """Do what is not done yet, and say what the network's file has to name."""
+        """Perform the remaining set-up steps, and return the payout record for the network file."""
         args = request.args
         try:
             first, second, third = map(parse, args["signers"])
@@ -59,7 +59,8 @@ class FoundingCalls:
             )
         except (KeyError, TypeError, ValueError) as error:
             raise UsageError(
-                "payouts have a token, three signers, a compliance key, two caps and a first MONTH"
+                "setting up payouts requires a token contract, three signers, a compliance key, "
+                "two caps and a first payout period"
             ) from error
 
         async def tell(said: str) -> None:
@@ -70,17 +71,17 @@ class FoundingCalls:
 
 
 class PausingCalls:
-    """Stops a network's routers, or lets them go on: their pauser's alone, the author of the network's file."""
+    """The handler that pauses and resumes the payout routers. Only their pauser, the network's author, may do so."""
 
     def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
         self._payouts, self._tron, self._outbox, self._keys = payouts, tron, outbox, keys
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("pause_payouts", self._pause)
 
     async def _pause(self, request: Request) -> Mapping[str, Any]:
-        """Pause both routers, or have them go on; which of them it changed."""
+        """Pause or resume both routers, and return those whose state changed."""
         pause, changed = request.args.get("pause") is not False, []
         for router in (self._payouts.router, self._payouts.kyc_router):
             data = routers.PAUSE if pause else routers.UNPAUSE
@@ -100,17 +101,17 @@ class PausingCalls:
             try:
                 row = await self._outbox.settled(key)
             except BroadcastRefusedError as error:
-                raise UnavailableError(f"TRON does not take it: {error}") from error
+                raise UnavailableError(f"TRON rejected the transaction: {error}") from error
             if row.state is not OutcomeState.SOLID:
                 raise UnavailableError(
-                    f"{written(router)} goes on as it was: {row.reason or 'TRON took nothing in time'}"
+                    f"the router {written(router)} is unchanged: {row.reason or 'the transaction expired'}"
                 )
             changed.append(router)
         return {"paused": pause, "changed": changed}
 
 
 class Batches:
-    """Answers by the batches of one network; `signers` tells who signs now."""
+    """The handlers for the payout batches of one network. `signers` returns the current signers."""
 
     def __init__(
         self,
@@ -122,34 +123,38 @@ class Batches:
         self._network, self._preparing, self._disbursing, self._signers = network, preparing, disbursing, signers
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("prepare_batch", self._prepare)
         control.add("review_batch", self._review)
         control.add("send_batch", self._send)
 
     async def _prepare(self, request: Request) -> Mapping[str, Any]:
-        """The payments of a MONTH that are not made yet, for signers; nothing is signed or sent."""
+        """Build a batch of a payout period's outstanding payments. Nothing is signed or sent."""
         month, price, said = (request.args.get(name) for name in ("month", "trx_price", "elsewhere"))
         if not isinstance(month, int) or month < 0 or not isinstance(price, int) or price < 1:
-            raise UsageError("a batch has a MONTH's number and the price of a TRX, in millionths of a USDT")
+            raise UsageError(
+                "a batch requires the number of a payout period and the price of one TRX in millionths of a USDT"
+            )
         if not isinstance(said, list) or len(said) > ELSEWHERE_MAX:
-            raise UsageError(f"the argument elsewhere is a list of at most {ELSEWHERE_MAX} records")
+            raise UsageError(f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} records")
         batch, later, too_large = await self._preparing.prepare(month, price, self._wishes(said))
         file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
         return {"batch": file, "later": later, "too_large": [one.account for one in too_large]}
 
     def _wishes(self, said: list[Any]) -> dict[Address, PayoutAddress]:
-        """The latest wish of each account."""
+        """Return the latest payout address override of each account."""
         found = dict[Address, PayoutAddress]()
         try:
             for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in said), key=_since):
                 found[one.account] = one
         except (MalformedError, TypeError, ValueError) as error:
-            raise UsageError(f"somebody's wish to be paid elsewhere is damaged or not his ({error})") from error
+            raise UsageError(
+                f"a payout address override is damaged or was not signed by its account ({error})"
+            ) from error
         return found
 
     async def _review(self, request: Request) -> Mapping[str, Any]:
-        """Work out the MONTH of a batch, and say what its transactions do; ends with the first thing that this node cannot follow."""
+        """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         found, sent = await self._preparing.review(file), self._disbursing.progress(file)
         return {
@@ -161,7 +166,7 @@ class Batches:
         }
 
     async def _send(self, request: Request) -> Mapping[str, Any]:
-        """Send a batch that two signers have signed, and tell what became of each payment."""
+        """Send a batch that two signers have signed, and return the outcome of each payment."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         await self._preparing.review(file)
         await self._preparing.check_news(file)
@@ -201,15 +206,16 @@ def _since(one: PayoutAddress) -> int:
 
 
 def read_handed(fd: int) -> BatchFile:
-    """The batch in a file; raises Usage, Unavailable."""
+    """Read a batch from a file descriptor and close it. Raises UsageError or UnavailableError."""
     try:
         with os.fdopen(fd, "rb") as file:
             data = file.read(BATCH_BYTES_MAX + 1)
     except OSError as error:
-        raise UnavailableError(f"the batch cannot be read: {error.strerror}") from error
+        raise UnavailableError(f"cannot read the batch: {error.strerror}") from error
     try:
         return read_batch(data)
     except MalformedError as error:
         raise UsageError(
-            f"this is no batch of payments ({error}): `lucid-node payout prepare MONTH --trx-price USDT` writes one"
+            f"the file is not a payout batch ({error}): create one with `lucid-node payout prepare MONTH --trx-price "
+            "USDT`"
         ) from error

@@ -1,4 +1,4 @@
-"""Payrolls over the control socket: a MONTH closed by this node, and another's list of it checked."""
+"""Handlers that close a payout period, verify another node's payroll, and list the payouts due to this node."""
 
 import os
 from collections.abc import Collection, Mapping
@@ -17,36 +17,36 @@ from node.payouts.received import SeenPayment
 
 
 class Payrolls:
-    """Answers by the payrolls of one network."""
+    """The handlers for the payrolls of one network."""
 
     def __init__(self, closing: Closing, accounts: Collection[Address]) -> None:
         self._closing, self._accounts = closing, accounts
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("payroll", self._payroll)
         control.add("check_payroll", self._check)
         control.add("payouts", self._payouts)
 
     async def _payroll(self, request: Request) -> Mapping[str, Any]:
-        """Close a MONTH, or the last one that is over; the list itself is in the file that the answer names."""
+        """Close a payout period, by default the last one that has ended. The result names the payroll's file."""
         month, last = request.args.get("month"), self._closing.last
         if month is None:
             month = max(last, self._closing.payouts.first_month)
         if not isinstance(month, int) or month < 0:
-            raise UsageError("the argument month is a MONTH's number")
+            raise UsageError("the argument month must be the number of a payout period")
         made = await self._closing.known(month, _telling(request))
         file, is_proven = self._closing.file_of(month)
         return {**_facts(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
 
     async def _check(self, request: Request) -> Mapping[str, Any]:
-        """Work out the MONTH of a list that was handed over as an open file, and name the first difference."""
+        """Recompute the payroll sent as a file descriptor, and report the first difference."""
         listed = await trio.to_thread.run_sync(_read, request.take_fd())
         found = await self._closing.check(listed, _telling(request))
         return {"month": listed.month, **found._asdict()}
 
     async def _payouts(self, request: Request) -> Mapping[str, Any]:
-        """What each closed MONTH owes to this node's accounts, in µUSDT, and what TRON shows of its payment."""
+        """Return the amounts due to this node's accounts per closed period, in µUSDT, and the payments seen on TRON."""
         closing, tell, due = self._closing, _telling(request), list[dict[str, Any]]()
         for month in range(closing.payouts.first_month, closing.last + 1):
             payroll = await closing.known(month, tell)
@@ -69,7 +69,7 @@ class Payrolls:
 
 
 def _paid(due: int, found: SeenPayment | None) -> dict[str, Any]:
-    """What came of a payment; nothing where TRON shows none."""
+    """Return the fields that describe a payment. They are None if TRON shows no payment."""
     if found is None:
         return {"paid": None, "fee": None, "txid": None, "time": None}
     return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid, "time": found.at}
@@ -83,17 +83,17 @@ def _telling(request: Request) -> Tell:
 
 
 def _read(fd: int) -> Payroll:
-    """The payroll in a file; raises Usage."""
+    """Read a payroll from a file descriptor and close it. Raises UsageError."""
     with os.fdopen(fd, "rb") as file:
         data = file.read(PAYROLL_BYTES_MAX + 1)
     try:
         return read_payroll(data)
     except MalformedError as error:
-        raise UsageError(f"this is no payroll ({error}): `lucid-node payroll export` writes one") from error
+        raise UsageError(f"the file is not a payroll ({error}): create one with `lucid-node payroll export`") from error
 
 
 def _facts(made: Payroll) -> Mapping[str, Any]:
-    """A payroll without its list; amounts in µUSDT."""
+    """Summarise a payroll without its rows. Amounts are in µUSDT."""
     close, paid = made.close(), made.entitlements()
     return {
         "network": made.network,

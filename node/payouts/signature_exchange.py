@@ -1,11 +1,15 @@
-"""Batches of payments passed between the nodes of those who sign them, until each has what the others have.
+"""The exchange of payout batches between the signers' nodes, until every node has all signatures.
 
     payout pass, attest, sign ─→ inbox ══ /lucid/payouts/1 ══→ inbox of another signer's node
-      1. who passes it proves his account, 65 B      2. yes, or why not      3. the batch      4. the same with all signatures there
 
-A node is let in whose account is a signer's or the compliance key's, which it proves, or that this node's owner has named
-(`payouts.partners`). Whom it passes a batch on to follows from the registry, where anybody can name any account: those get to see
-what every node can work out anyway.
+1. The sender proves its account (65 bytes).
+2. The receiver accepts, or gives a reason for refusing.
+3. The sender sends the batch.
+4. The receiver returns the batch with all the signatures it has.
+
+A node is admitted if it proves that its account is a signer or the compliance key, or if it is listed in
+`payouts.partners`. Recipients are taken from the registry, where any node can claim any account. That is harmless,
+because a batch contains only what every node can compute.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -30,30 +34,34 @@ from node.wallet.signers import suited
 
 PROTOCOL: Final = "/lucid/payouts/1"
 NODES_MAX: Final = 16
-"""To which a batch is passed on: the longest registered first."""
+"""The maximum number of recipients of a batch. Nodes that registered earliest come first."""
 STREAMS_A_PEER: Final = 4
-"""At once; of all that come, one is read at a time."""
+"""The maximum number of concurrent streams per peer. Only one incoming batch is read at a time."""
 AGAIN_S: Final = 300.0
-"""A node that was away is tried again so often."""
+"""The retry interval for nodes that were offline."""
 EXCHANGE_S: Final = 600.0
 REASON_CHARS_MAX: Final = 300
 YES, NO = b"\1", b"\0"
-"""How an answer begins; after a no comes its reason."""
+"""The first byte of a response. NO is followed by the reason."""
 STRANGER: Final = (
-    "only nodes whose accounts sign payouts pass batches on here, and those that config.toml names: payouts.partners"
+    "this node only accepts batches from the nodes of payout signers and from those under payouts.partners in "
+    "config.toml"
 )
 
 
 class BatchPassed(NamedTuple):
-    """What became of a batch at another node."""
+    """The outcome of sending a batch to one node."""
 
     node: NodeId
     problem: str | None
-    """Why it has not taken it."""
+    """The reason the node did not accept the batch, or None."""
 
 
 class Passing:
-    """One node's part. `registered` tells the accounts of the network's nodes, `may` whose accounts take part."""
+    """One node's side of the exchange.
+
+    `registered` returns the network's nodes with their accounts, and `may` returns the accounts allowed to take part.
+    """
 
     def __init__(
         self,
@@ -70,16 +78,16 @@ class Passing:
         self._me, self._keys, self._network, self._swarm, self._inbox = me, keys, network, swarm, inbox
         self._registered, self._may, self._partners, self._log = registered, may, partners, log
         self._told = dict[tuple[NodeId, str], tuple[Address, ...]]()
-        """By node and the batch's file, whose signatures both have."""
+        """The signers whose signatures both sides have, by node and batch file name."""
         self._stirred, self._room = trio.Event(), trio.CapacityLimiter(1)
         swarm.serve_streams(PROTOCOL, self._come, STREAMS_A_PEER)
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("pass_batch", self._asked)
 
     async def _asked(self, request: Request) -> Mapping[str, Any]:
-        """Keep a batch that was handed over, and pass it on to all who sign."""
+        """Store a batch and distribute it to all signers."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         if request.args.get("wait") is False:
             return await self.keep(file)
@@ -88,13 +96,13 @@ class Passing:
         return {"file": str(kept.place), "signers": _signers(kept.file), "nodes": [one._asdict() for one in passed]}
 
     async def keep(self, file: BatchFile) -> Mapping[str, Any]:
-        """Keep a batch, and have it passed on while nobody waits; raises Refuted, Unavailable."""
+        """Store a batch and distribute it in the background. Raises CheckFailedError or UnavailableError."""
         kept = await self._inbox.take(file)
         self._stirred.set()
         return {"file": str(kept.place), "signers": _signers(kept.file)}
 
     async def run(self) -> None:
-        """Pass on what came, and try again who was away, until cancelled."""
+        """Distribute new batches and retry offline nodes, until cancelled."""
         while True:
             self._stirred = trio.Event()
             batches = await self._inbox.batches()
@@ -105,10 +113,10 @@ class Passing:
             with trio.move_on_after(AGAIN_S):
                 await self._stirred.wait()
 
-    # ------------------------------------------------------------------ to others
+    # ------------------------------------------------------------------ sending
 
     async def _spread(self, kept: WaitingBatch, request: Request | None = None) -> list[BatchPassed]:
-        """Bring every other node that takes part up to date, and tell whoever asked for it how far that is."""
+        """Send a batch to every participating node that is behind, reporting progress to `request`."""
         may, problems = await self._may(), dict[NodeId, str | None]()
         over = list[NodeId]()
         nodes = [*self._partners, *(node for node, account in self._registered() if account in may)]
@@ -127,7 +135,7 @@ class Passing:
         return [BatchPassed(*one) for one in problems.items()]
 
     async def _pass(self, node: NodeId, kept: WaitingBatch) -> str | None:
-        """Exchange a batch with a node; why that did not work."""
+        """Exchange a batch with one node. Return None, or the reason it failed."""
         with trio.move_on_after(EXCHANGE_S):
             secret = self._keys[suited(self._keys, await self._may())]
             try:
@@ -143,18 +151,18 @@ class Passing:
                     with trio.CancelScope(shield=True), trio.move_on_after(1):
                         await stream.aclose()
             except (PeerUnreachableError, PeerRejectedError) as error:
-                return f"it cannot be reached now, and is tried again: {error}"
+                return f"the node is unreachable and will be retried: {error}"
             if said != YES:
                 words = rest[: 4 * REASON_CHARS_MAX].decode(errors="replace")
-                return "".join(filter(str.isprintable, words))[:REASON_CHARS_MAX] or "it went away"
+                return "".join(filter(str.isprintable, words))[:REASON_CHARS_MAX] or "the node closed the connection"
             _, problem = await self._taken(node, rest)
             return problem
-        return "it takes too long, and is tried again"
+        return "the exchange timed out and will be retried"
 
-    # ------------------------------------------------------------------ from others
+    # ------------------------------------------------------------------ receiving
 
     async def _come(self, stream: PeerStream) -> None:
-        """One who has a batch for this home."""
+        """Serve a peer that sends a batch."""
         with suppress(PeerUnreachableError), trio.move_on_after(EXCHANGE_S):
             if await self._is_let_in(stream.peer, await _read(stream, SIGNATURE_BYTES)):
                 await stream.write(YES)
@@ -178,7 +186,7 @@ class Passing:
             return False
 
     async def _taken(self, peer: NodeId, data: bytes) -> tuple[WaitingBatch | None, str | None]:
-        """Keep what a node has of a batch; or why not."""
+        """Merge a peer's copy of a batch into the inbox. Return the stored batch, or the reason it was rejected."""
         try:
             theirs = await trio.to_thread.run_sync(read_batch, data)
             kept = await self._inbox.take(theirs)
@@ -196,12 +204,12 @@ def _signers(file: BatchFile) -> tuple[Address, ...]:
 
 
 def _proof(network: Network, passes: NodeId, takes: NodeId) -> Digest:
-    """What an account signs so that its node is let in by another one."""
+    """Return the digest that an account signs so that its node is admitted by another node."""
     return digest("payout node", network, passes + takes)
 
 
 async def _read(stream: PeerStream, most: int) -> bytes:
-    """So many bytes, or fewer at the end."""
+    """Read `most` bytes, or fewer if the stream ends."""
     data = bytearray()
     while len(data) < most and (part := await stream.read(min(most - len(data), 1 << 16))):
         data += part

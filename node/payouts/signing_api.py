@@ -1,7 +1,8 @@
-"""What this node's accounts do for the payouts of its network, for the node's page: they attest, and sign.
+"""Handlers that let the web UI attest and sign payout batches with the node's accounts.
 
-The keys are the vault's, which the daemon has: who signs or attests by an account goes on doing so after its rotation. Whoever signs with a token or a Ledger does it by the command line. Nobody waits here until
-the others have what was added: nodes that are away get it later.
+They use the vault's keys, which the daemon holds, so an account can still sign or attest after it has been rotated.
+Signers with a hardware token or a Ledger use the command line instead. The handlers do not wait for the other signers'
+nodes: nodes that are offline receive the additions later.
 """
 
 import time
@@ -23,11 +24,13 @@ from node.tron.addresses import written
 from node.wallet.signers import VaultSigner, sign_all, suited
 
 LASTS_S: Final = 30 * 86_400
-"""So long an attestation holds."""
+"""The validity period of an attestation."""
 
 
 class Approving:
-    """Answers of a node with the keys of its accounts, that of now first; `signers` tells who signs now."""
+    """The handlers that attest and sign. `keys` has the current account first; `signers` returns the current
+    signers.
+    """
 
     def __init__(
         self,
@@ -41,37 +44,37 @@ class Approving:
         self._signers, self._keys = signers, keys
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("payout_duties", self._duties)
         control.add("attest_batch", self._attest)
         control.add("sign_batch", self._sign)
 
     async def _duties(self, _request: Request) -> Mapping[str, Any]:
-        """What is this account's to do."""
+        """Return whether this node's account is a signer or the compliance key."""
         signers, attests = await self._signers(), self._payouts.compliance in self._keys
         me = suited(self._keys, signers)
         return {"account": me, "signs": me in signers, "attests": attests, "signers": list(signers)}
 
     async def _attest(self, request: Request) -> Mapping[str, Any]:
-        """Say of whom papers were seen, by a list as `lucid-node payout attest` takes it."""
+        """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
         seen = people(request.text("people"), "the list")
         secret = self._keys.get(self._payouts.compliance)
         if secret is None:
             raise CheckFailedError(
-                f"the compliance key is {written(self._payouts.compliance)}, and not this node's account"
+                f"none of this node's accounts is the compliance key, {written(self._payouts.compliance)}"
             )
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         return await self._passing.keep(vouched(file, self._payouts, seen, secret, int(time.time()) + LASTS_S))
 
     async def _sign(self, request: Request) -> Mapping[str, Any]:
-        """Sign a batch, once this node has come to the same payments."""
+        """Sign a batch after checking that this node computes the same payments."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         orders = (await self._preparing.review(file)).orders
         check_payable(file.batch)
         signers = await self._signers()
         me = suited(self._keys, signers)
         if me not in signers:
-            raise CheckFailedError(f"{written(me)}, this node's account, is none of the three signers")
+            raise CheckFailedError(f"this node's account, {written(me)}, is not one of the three signers")
         raws = [one.raw for one in orders]
         signatures = await trio.to_thread.run_sync(sign_all, VaultSigner(self._keys[me]), raws, lambda _done: None)
         return await self._passing.keep(BatchFile(file.network, file.batch, (Approval(me, signatures),)))

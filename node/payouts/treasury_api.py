@@ -1,4 +1,4 @@
-"""The treasury's signers compared with the vote, and transactions of TRON sent that their owners have signed elsewhere."""
+"""Handlers that compare the treasury's signers with the elected ones, and send externally signed TRON transactions."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, Final
@@ -18,11 +18,11 @@ from node.tron.transactions import SignedTransaction, txid
 from node.tron.worker_client import Tron
 
 SIGNED: Final = "signed"
-"""What the outbox knows these transactions by, with their txid."""
+"""The prefix of the outbox keys of these transactions. The rest of the key is the transaction ID."""
 
 
 class TreasuryCalls:
-    """Answers by TRON, where it is asked; `signing` tells who shall sign."""
+    """The handlers of the treasury calls. `signing` returns the accounts that should be the signers."""
 
     def __init__(
         self,
@@ -34,19 +34,19 @@ class TreasuryCalls:
         self._payouts, self._tron, self._outbox, self._signing = payouts, tron, outbox, signing
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("treasury_signers", self._signers)
         control.add("send_signed", self._send)
 
     async def _signers(self, _request: Request) -> Mapping[str, Any]:
-        """Who opens the treasury, who was voted for, and what would bring the one to the other."""
+        """Return the treasury's current signers, the elected ones, and the transaction that would replace them."""
         if self._payouts is None:
-            raise UsageError("this network pays nothing out, and has no treasury")
+            raise UsageError("this network makes no payouts and has no treasury")
         tron, _ = asked(self._tron, self._outbox)
         return (await succession(self._payouts.treasury, tron, await self._signing()))._asdict()
 
     async def _send(self, request: Request) -> Mapping[str, Any]:
-        """Send a signed transaction, and wait until it counts for good or never can; the same one is sent once."""
+        """Send a signed transaction once, and wait until it is final or has failed permanently."""
         tron, outbox = asked(self._tron, self._outbox)
         said = request.args.get("signatures")
         try:
@@ -55,15 +55,17 @@ class TreasuryCalls:
             key = (SIGNED, txid(signed.raw))
             lacking = () if outbox.status(key) else await lacks(tron, signed)
         except (MalformedError, TypeError, ValueError) as error:
-            raise UsageError(f"this is no signed transaction of TRON ({error})") from error
-        if lacking:  # its first signatures would be those that are sent for ever
-            raise UnavailableError(f"this transaction needs more signatures, of {' or '.join(map(written, lacking))}")
+            raise UsageError(f"not a valid signed TRON transaction ({error})") from error
+        if lacking:  # the outbox would keep resending it with these incomplete signatures
+            raise UnavailableError(f"this transaction needs more signatures, from {' or '.join(map(written, lacking))}")
         await outbox.put({key: signed})
         await request.progress({"txid": key[1]})
         try:
             found = await outbox.settled(key)
         except BroadcastRefusedError as error:
-            raise UnavailableError(f"TRON does not take it: {error}") from error
+            raise UnavailableError(f"TRON rejected the transaction: {error}") from error
         if found.state is not OutcomeState.SOLID:
-            raise UnavailableError(f"TRON did not do it: {found.reason or 'it came too late, so make it anew'}")
+            raise UnavailableError(
+                f"TRON did not execute the transaction: {found.reason or 'it expired, so create a new one'}"
+            )
         return {"txid": found.txid, "block": found.block, "fee": found.fee}

@@ -1,8 +1,10 @@
-"""What this node's own accounts have on TRON, and have done there: USDT and TRX sent on, TRX staked for energy.
+"""Handlers for the node's own TRON accounts: balances, USDT and TRX transfers, and staking TRX for energy.
 
-    `look`: what it would take ──→ the owner says yes to that ──→ signed ──→ outbox ──→ in a block that stays
+    `look` reports the cost ──→ the owner confirms ──→ signed ──→ outbox ──→ in a solidified block
 
-Asked again by the same name it is the same transaction, whatever died meanwhile. Source: docs/protocol.md §8.
+Repeating an order with the same name refers to the same transaction, even after a crash.
+
+Source: docs/protocol.md §8.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -42,9 +44,9 @@ from node.wallet.describe_transaction import USDT as TOKEN
 from node.wallet.describe_transaction import meaning
 
 WALLET: Final = "wallet"
-"""What the outbox knows these transactions by, with a name that whoever asks has given."""
+"""The prefix of the outbox keys of these transactions. The rest of the key is the name chosen by the caller."""
 LIVES_MS: Final = 600_000
-"""So long a transaction may wait for a block; until then nothing else is sent in its place."""
+"""The lifetime of a transaction. No replacement is sent before it expires."""
 ORDERS_MAX: Final = 10
 STRANGER: Final = Address(keccak256(b"has never had USDT")[12:])
 USDT: Final = 1_000_000
@@ -52,28 +54,32 @@ _TRANSFER: Final = "transfer(address,uint256)"
 
 
 class _Order(NamedTuple):
-    """What is to be done, and what is said of it."""
+    """A TRON operation, with the figures needed to estimate and report its cost."""
 
     operation: Operation
     needs: int
-    """Sun that the account has to have besides the fee."""
+    """The balance in sun that the operation requires in addition to the fee."""
     amount: int
     energy: int = 0
     activates: bool = False
-    """Whether it brings an account to life, which costs more."""
+    """Whether the operation activates a new account, which costs extra."""
 
 
 def asked(tron: Tron | None, outbox: TronOutbox | None) -> tuple[Tron, TronOutbox]:
-    """What asks TRON and sends to it; raises Usage where the settings name no node of it."""
+    """Return the TRON client and outbox. Raises UsageError if no TRON node is configured."""
     if tron is None or outbox is None:
         raise UsageError(
-            "this node asks no node of TRON: name two, of different operators, under [tron] in config.toml, and start it anew"
+            "no TRON node is configured: list two, from different operators, under [tron] in config.toml, "
+            "then restart the node"
         )
     return tron, outbox
 
 
 class TronPurse:
-    """Accounts on TRON by their keys, that of now first; without TRON every call says what is missing."""
+    """The handlers for the node's TRON accounts. `keys` has the current account first.
+
+    If TRON or payouts are not configured, every call fails with a message that says so.
+    """
 
     def __init__(
         self, tron: Tron | None, outbox: TronOutbox | None, payouts: Payouts | None, keys: Mapping[Address, bytes]
@@ -87,24 +93,24 @@ class TronPurse:
         }
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("tron_account", self._account)
         control.add("tron_order", self._order)
 
     def _parts(self) -> tuple[Tron, TronOutbox, Payouts]:
         tron, outbox, payouts = self._known
         if payouts is None:
-            raise UsageError("this network pays nothing out: its file names no TRON")
+            raise UsageError("this network makes no payouts: its network file has no TRON settings")
         return *asked(tron, outbox), payouts
 
-    # ------------------------------------------------------------------ looking
+    # ------------------------------------------------------------------ queries
 
     async def _usdt(self, account: Address) -> int:
         tron, _, payouts = self._parts()
         return await balance(tron, payouts, account)
 
     async def _account(self, _request: Request) -> Mapping[str, Any]:
-        """What the account has, and what sending USDT would cost it now."""
+        """Return the account's balances and the current cost of sending USDT."""
         me, (tron, outbox, payouts) = self._me, self._parts()
         (has, prices, newest), usdt = await together(partial(tron.standing, me), partial(self._usdt, me))
         payer = me if usdt else payouts.treasury
@@ -131,25 +137,27 @@ class TronPurse:
         }
 
     async def _left(self) -> Mapping[str, Any] | None:
-        """What an account that was replaced still has; None for nothing."""
+        """Return the remaining balances of a former account, or None if it is empty."""
         has, usdt = await together(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
         staked = sum((*has.staked, *has.lent, *(sun for sun, _ in has.unfreezing)))
         found = {"address": written(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
         return found if usdt or has.sun or staked else None
 
-    # ------------------------------------------------------------------ doing
+    # ------------------------------------------------------------------ sending
 
     async def _order(self, request: Request) -> Mapping[str, Any]:
-        """Have something done, and wait until it is for good; with `look` only what it would take."""
+        """Carry out an order and wait until it is final. With `look`, only report the cost."""
         tron, outbox, _ = self._parts()
         if (account := request.args.get("from")) is not None and (chosen := parse(str(account))) != self._me:
             if chosen not in self._former:
-                raise UsageError(f"this node has no key of {written(chosen)}: `lucid-node wallet` shows its accounts")
+                raise UsageError(
+                    f"this node has no key for {written(chosen)}: run `lucid-node wallet` to list its accounts"
+                )
             return await self._former[chosen]._order(request)
         does, amount, to = (request.args.get(name) for name in ("do", "amount", "to"))
         order = self._orders.get(str(does))
         if order is None or not (amount is None or (isinstance(amount, int) and amount > 0)):
-            raise UsageError(f"an order does one of {', '.join(self._orders)}, with an amount above 0")
+            raise UsageError(f"an order must be one of {', '.join(self._orders)}, with an amount above 0")
         whom = None if to is None else parse(request.text("to"))
         name = (WALLET, request.text("name", ""))
         if request.args.get("look") is not True and outbox.status(name) is not None:
@@ -166,17 +174,17 @@ class TronPurse:
             return {**told, **a_day, "waiting": _waiting(outbox), "unfreeze_days": prices.unfreeze_days}
         most = request.args.get("most")
         if not isinstance(most, int) or not name[1]:
-            raise UsageError("an order has a name, and the most that it may cost, in sun")
+            raise UsageError("an order requires a name and a maximum fee in sun")
         if fee.sun > most:
             raise CheckFailedError(
-                f"it would cost {_trx(fee.sun)} TRX by now, and {_trx(most)} were agreed to: nothing was sent"
+                f"the fee has risen to {_trx(fee.sun)} TRX, above the {_trx(most)} you agreed to: nothing was sent"
             )
-        with suppress(AlreadySentError):  # somebody has asked for the same at the same time
+        with suppress(AlreadySentError):  # a concurrent request placed the same order
             await outbox.put({name: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
         return {**told, **await self._seen_to(request, name)}
 
     async def _seen_to(self, request: Request, name: tuple[str, str]) -> Mapping[str, Any]:
-        """What has become of a transaction, once that is certain."""
+        """Wait for the final outcome of a transaction and return it."""
         _, outbox, _ = self._parts()
         while (done := outbox.status(name)) is not None and done.state is OutcomeState.WAITING:
             await request.progress({"txid": done.txid, "refused": outbox.refusals.get(name)})
@@ -184,11 +192,11 @@ class TronPurse:
         assert done is not None
         match done.state:
             case OutcomeState.EXPIRED:
-                why = outbox.refusals.get(name, "no block took it in time")
+                why = outbox.refusals.get(name, "the transaction expired")
                 raise UnavailableError(f"nothing was sent, and nothing will be ({why}): try again")
             case OutcomeState.FAILED:
                 raise UnavailableError(
-                    f"TRON changed nothing, and took {_trx(done.fee)} TRX for trying ({done.reason})"
+                    f"the transaction failed on TRON and cost {_trx(done.fee)} TRX in fees ({done.reason})"
                 )
             case _:
                 return {"txid": done.txid, "block": done.block, "sun": done.fee, "energy": done.energy}
@@ -202,7 +210,7 @@ class TronPurse:
         lacks = wanted.needs + fee.sun - has.sun
         if lacks > 0:
             raise UnavailableError(
-                f"this takes {_trx(wanted.needs + fee.sun)} TRX, and the account has {_trx(has.sun)}: "
+                f"this requires {_trx(wanted.needs + fee.sun)} TRX, but the account has {_trx(has.sun)}: "
                 f"send {_trx(-(-lacks // TRX) * TRX)} TRX to {written(self._me)} first"
             )
 
@@ -211,34 +219,36 @@ class TronPurse:
     async def _withdraw(self, _has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         tron, _, payouts = self._parts()
         if to is None:
-            raise UsageError("USDT go to an address: name one that is yours")
+            raise UsageError("a withdrawal requires a destination: give an address that you control")
         if to in {self._me, payouts.usdt, payouts.router, payouts.kyc_router, payouts.treasury}:
             raise UsageError(
-                f"{written(to)} is no place to send your USDT: it is the account itself, or a contract of the payouts"
+                f"cannot send USDT to {written(to)}: it is this account itself or part of the payout contracts"
             )
         usdt = await self._usdt(self._me)
         amount = usdt if amount is None else amount
         if not 0 < amount <= usdt:
-            asked = "" if amount == usdt else f", and {amount / USDT:.6f} were asked for"
+            asked = "" if amount == usdt else f", but you requested {amount / USDT:.6f}"
             raise UnavailableError(f"{written(self._me)} has {usdt / USDT:.6f} USDT{asked}")
         data = routers.call(_TRANSFER, to, amount)
         tried = await tron.view(payouts.usdt, data, self._me)
         if tried.refusal is not None:
-            raise UnavailableError(f"the token refuses this transfer ({tried.refusal}): its issuer can freeze accounts")
+            raise UnavailableError(
+                f"the USDT contract rejects this transfer ({tried.refusal}): its issuer may have frozen an account"
+            )
         return _Order(ContractCall(self._me, payouts.usdt, data), 0, amount, tried.energy)
 
     async def _send_trx(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
-        """All of them are what is left once the fee is paid."""
+        """Build a TRX transfer. Without an amount, send the whole balance minus the fee."""
         tron, _, _ = self._parts()
         to = _whom(to)
         if to == self._me:
-            raise UsageError(f"{written(to)} is the account itself: name another one")
+            raise UsageError(f"{written(to)} is the sending account: give a different address")
         whole = _Order(TrxTransfer(self._me, to, has.sun), 0, has.sun, activates=not (await tron.account(to)).exists)
         if amount is None:
             amount = has.sun - self._drafted(whole, has, await tron.prices(), await tron.newest())[1].sun
         if amount <= 0:
             raise UnavailableError(
-                f"{written(self._me)} has {_trx(has.sun)} TRX: that is not more than sending them takes"
+                f"{written(self._me)} has {_trx(has.sun)} TRX, which does not exceed the transfer fee"
             )
         return whole._replace(operation=TrxTransfer(self._me, to, amount), needs=amount, amount=amount)
 
@@ -250,7 +260,9 @@ class TronPurse:
         staked = has.staked[Staked.ENERGY]
         amount = staked if amount is None else amount
         if not 0 < amount <= staked:
-            raise UnavailableError(f"{_trx(staked)} TRX are staked for energy, and not lent: that is the most")
+            raise UnavailableError(
+                f"you can unstake at most {_trx(staked)} TRX, the amount staked for energy and not lent"
+            )
         return _Order(UnfreezeTrx(self._me, amount, Staked.ENERGY), 0, amount)
 
     async def _claim(self, has: TronAccount, _amount: int | None, _to: Address | None) -> _Order:
@@ -259,35 +271,38 @@ class TronPurse:
         if ready := sum(sun for sun, at in has.unfreezing if at <= now):
             return _Order(WithdrawUnfrozen(self._me), 0, ready)
         raise UnavailableError(
-            f"no TRX are ready: {_trx(sum(sun for sun, _ in has.unfreezing))} are on their way back, as `lucid-node wallet` shows"
+            f"no TRX are ready to claim: {_trx(sum(sun for sun, _ in has.unfreezing))} are still being unstaked, "
+            "see `lucid-node wallet`"
         )
 
     async def _lend(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         amount, to = _given(amount), _whom(to)
         if amount > has.staked[Staked.ENERGY]:
             raise UnavailableError(
-                f"{_trx(has.staked[Staked.ENERGY])} TRX are staked for energy, and not lent: that is the most"
+                f"you can lend at most {_trx(has.staked[Staked.ENERGY])} TRX, the amount staked for energy and not lent"
             )
         if not (await self._parts()[0].account(to)).exists:
             raise UnavailableError(
-                f"{written(to)} can borrow nothing: an account begins on TRON when it first gets TRX"
+                f"cannot lend to {written(to)}, which is not activated on TRON: send it some TRX first"
             )
         return _Order(Delegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
     async def _take_back(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
         amount, to = _given(amount), _whom(to)
         if amount > has.lent[Staked.ENERGY]:
-            raise UnavailableError(f"{_trx(has.lent[Staked.ENERGY])} TRX of stakes are lent: that is the most")
+            raise UnavailableError(
+                f"you can take back at most {_trx(has.lent[Staked.ENERGY])} TRX, the amount that is lent"
+            )
         return _Order(Undelegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
 
 def _waiting(outbox: TronOutbox) -> list[Digest]:
-    """What the owner has asked for already, and may not have seen the end of."""
+    """Return the IDs of the owner's pending transactions."""
     return [one.txid for one in outbox.beginning((WALLET,)).values() if one.state is OutcomeState.WAITING]
 
 
 def _orders(outbox: TronOutbox, payouts: Payouts) -> list[Mapping[str, Any]]:
-    """What the owner asked for last, the youngest first, and what has become of it."""
+    """Return the owner's latest orders with their outcomes, newest first."""
     rows = sorted(outbox.beginning((WALLET,)).items(), key=lambda one: -read(one[1].raw).expires_ms)
     return [
         {
@@ -303,13 +318,13 @@ def _orders(outbox: TronOutbox, payouts: Payouts) -> list[Mapping[str, Any]]:
 
 def _given(amount: int | None) -> int:
     if amount is None:
-        raise UsageError("name an amount of TRX")
+        raise UsageError("this order requires an amount of TRX")
     return amount
 
 
 def _whom(to: Address | None) -> Address:
     if to is None:
-        raise UsageError("name the other account")
+        raise UsageError("this order requires the other account's address")
     return to
 
 

@@ -1,8 +1,9 @@
-"""What a sandbox answers under /wallet and, of its solid blocks alone, under /walletsolidity: java-tron's endpoints that clients need.
+"""The java-tron HTTP endpoints that the sandbox serves under /wallet and, for solidified blocks, /walletsolidity.
 
-Each public method is an endpoint of that name. Transactions are built by clients, which sign what they know; only
-tronweb still has a node write its calls, and reads them before it signs.
-Source: developers.tron.network/reference; what tronpy and tronweb ask for.
+Each public method is the endpoint of the same name. Clients build and sign their own transactions; only tronweb asks
+the node to build its contract calls, which it checks before signing.
+
+Source: developers.tron.network/reference, and the requests that tronpy and tronweb make.
 """
 
 from collections.abc import Mapping
@@ -27,7 +28,7 @@ from node.sandbox.wire import TRANSACTION, long, raw_from_json, raw_to_json, sha
 from node.tron.addresses import parse, written
 
 Asked = Mapping[str, Any]
-"""A request's fields. `visible`: addresses are in base58."""
+"""The fields of a request. If `visible` is true, addresses are in base58."""
 VIEW_ENERGY: Final = 100_000_000
 CALL_LIVES_MS: Final = 60_000
 
@@ -37,26 +38,26 @@ def _without_zeros(told: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _calldata(asked: Asked) -> bytes:
-    """What a contract is told: by the name of its function, or as bytes."""
+    """Return a request's call data, given either as a function selector with parameters or as raw bytes."""
     if selector := asked.get("function_selector"):
         return keccak256(str(selector).encode())[:4] + bytes.fromhex(str(asked.get("parameter") or ""))
     return bytes.fromhex(str(asked.get("data") or ""))
 
 
 def _unsigned(asked: Asked, raw: Any) -> dict[str, Any]:
-    """A transaction as java-tron writes it."""
+    """Format a transaction as java-tron does."""
     visible, data = bool(asked.get("visible")), raw.SerializeToString()
     told = {"txID": sha256(data).hex(), "raw_data": raw_to_json(raw, visible=visible), "raw_data_hex": data.hex()}
     return {"visible": visible, **told}
 
 
 class WalletApi:
-    """The endpoints, of the head or of what is solid."""
+    """The endpoints, serving either the head state or the solidified state."""
 
     def __init__(self, sandbox: Sandbox, *, is_solid: bool) -> None:
         self._sandbox, self._is_solid = sandbox, is_solid
         self.is_deaf = False
-        """Whether transactions are lost once they are said to be taken."""
+        """Whether to acknowledge broadcast transactions and then drop them."""
 
     @property
     def _head(self) -> SandboxBlock:
@@ -181,7 +182,7 @@ class WalletApi:
         return {} if found is None else to_json(found, visible=bool(asked.get("visible")))
 
     def _view(self, asked: Asked) -> tvm.CodeRun:
-        """Run a call that changes nothing; raises TransactionRefused."""
+        """Run a read-only contract call. Raises TransactionRefusedError."""
         owner, value = parse(str(asked["owner_address"])), int(asked.get("call_value") or 0)
         evm = self._world.evm(self._sandbox.moment())
         evm.factors = self._world.factors

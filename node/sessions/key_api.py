@@ -1,6 +1,6 @@
-"""The keys over the control socket, for the node's page: exported, tried, and renewed.
+"""Handlers that let the web UI export, test and rotate the node's keys.
 
-The daemon has the keys, and never the passphrase of its vault: who renews them gives it. Passphrases are in no log.
+The daemon holds the keys but never the vault's passphrase, so the caller must supply it. Passphrases are never logged.
 """
 
 import os
@@ -25,17 +25,17 @@ from node.wallet.vault import Secrets
 
 EXPORT_BYTES_MAX: Final = 1 << 17
 ONE: Final = trio.CapacityLimiter(1)
-"""A vault takes 128 MB for a moment."""
+"""Runs one vault operation at a time, because each briefly needs 128 MB of memory."""
 
 
 class Safekeeping:
-    """Answers of a node that has its vault open; `renewed` hears of the keys that it shall go on with."""
+    """The handlers of the key calls. `renewed` is called with the new keys after a rotation."""
 
     def __init__(self, desk: OpenHome, renewed: Callable[[Secrets], None]) -> None:
         self._desk, self._renewed = desk, renewed
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("export_keys", self._export)
         control.add("drill_keys", self._drill)
         control.add("rotate_keys", self._rotate)
@@ -44,7 +44,7 @@ class Safekeeping:
         return bool(self._desk.store.peek_rows(CATALOG, ("unreadable",), None, 1))
 
     async def _export(self, request: Request) -> Mapping[str, Any]:
-        """The keys, sealed by a passphrase of their own, for who has that of the vault: this socket alone opens none."""
+        """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
         phrase = chosen(request.text("passphrase"), request.text("again"))
         home, secrets = self._desk.home, self._desk.secrets
 
@@ -56,7 +56,7 @@ class Safekeeping:
         return {"export": b64encode(data).decode(), "lacks": lacks}
 
     async def _drill(self, request: Request) -> Mapping[str, Any]:
-        """Try an export that was handed over as an open file on this home's recordings."""
+        """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
         desk, fd = self._desk, request.take_fd()
         name, phrase, lacks_keys = request.text("name"), request.text("passphrase"), self._lacks_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
@@ -70,7 +70,7 @@ class Safekeeping:
             with os.fdopen(fd, "rb") as file:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
-                raise UsageError(f"an export of keys has {EXPORT_BYTES_MAX} bytes at most")
+                raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
             return asdict(
                 tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys)
             )
@@ -78,7 +78,7 @@ class Safekeeping:
         return {"drill": await trio.to_thread.run_sync(found, limiter=ONE)}
 
     async def _rotate(self, request: Request) -> Mapping[str, Any]:
-        """Add a master key, or with `account` a new account, to the vault that the passphrase opens; the node begins anew with it."""
+        """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
         home, of_account = self._desk.home, request.args.get("account") is True
         if not of_account and self._lacks_keys():
             raise UnavailableError(ROTATION_REFUSED)

@@ -1,4 +1,4 @@
-"""Calls about labels, notes, holds and deletions: the daemon answers them, or this process where none runs."""
+"""Runs annotation and deletion calls in the daemon or, if no daemon is running, in this process."""
 
 import time
 from collections.abc import Mapping
@@ -17,9 +17,9 @@ LOOK_S: Final = 0.2
 
 
 def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:
-    """What the call answers; the vault is opened where no daemon runs. Raises Ended.
+    """Return the result of a call, unlocking the vault if no daemon is running. Raises CommandError.
 
-    A daemon that starts just now has the store and does not answer yet: it is waited for.
+    A daemon that is starting holds the store but does not serve the call yet, so the call is retried.
     """
     from node.store import StoreBusyError
 

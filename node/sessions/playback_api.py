@@ -1,4 +1,4 @@
-"""The key of one session, for the page's process, which decrypts what its owner watches."""
+"""The handler that gives one session's key to the web UI process, which decrypts the recording for playback."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,22 +13,24 @@ from pipeline.proofs.manifest import Opening, Signed
 
 
 class Watching:
-    """Answers of a node that has its vault open."""
+    """The handler of `session_key`."""
 
     def __init__(self, store: Store, secrets: Secrets) -> None:
         self._store, self._secrets = store, secrets
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("session_key", self._key)
 
     async def _key(self, request: Request) -> Mapping[str, Any]:
-        """What opens one session and no other; whoever may ask here may ask for all of them."""
+        """Return the secret that decrypts only this session. Any client of the socket may request any session's
+        secret.
+        """
         try:
             session = SessionId(bytes.fromhex(request.text("session")))
         except ValueError as error:
-            raise UsageError("a session is named by 64 hex digits") from error
+            raise UsageError("a session ID must be 64 hex digits") from error
         if (found := await self._store.get("sessions", (session,))) is None:
-            raise UnavailableError("this home has no such session")
+            raise UnavailableError("this data directory has no such session")
         opening = unpack(Opening, unpack(Signed, found).body)
         return {"secret": self._secrets.session_secret(opening.key_generation, session)}

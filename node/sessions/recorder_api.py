@@ -1,12 +1,12 @@
-"""A recorder's ledger: each record is kept by whoever has the home's store, and is durable when it returns.
+"""The recorder's record sink. The process that holds the store writes each record durably before the call returns.
 
-    recorder ── Ledger ──→ HomeLedger ─┬═ keep_opening, keep_chunk, keep_head, keep_manifest ══→ Keeping (daemon) ─┬→ keep
-                                       └─ no daemon runs: the store opened for the length of this one commit ──────┘
+    recorder ──→ HomeLedger ─┬═ keep_opening, keep_chunk, keep_head, keep_manifest ══→ daemon ─┬→ keep
+                             └─ without a daemon: the store is opened for this one commit ─────┘
 
-So recorders and commands work beside each other, and a daemon may start and stop while they do. Whatever is in the way is
-tried again for a moment; then the record waits beside the journals (node/sessions/waiting), and recording goes on. With the next
-record those that wait are offered first, in their order, each until it is taken. What was kept and not confirmed is met again; the
-same bytes at the same place are a success.
+This lets recorders and commands run side by side, and the daemon start and stop meanwhile. A failed write is retried
+briefly. After that the record is queued next to the journals (node/sessions/waiting) and recording continues. Queued
+records are retried, in order, before the next record. A record that was stored but not acknowledged is sent again;
+writing the same bytes to the same key succeeds.
 """
 
 import time
@@ -34,43 +34,43 @@ from pipeline.stores import NoSpaceError
 
 PATIENCE_S: Final = 10
 HURRIED_S: Final = 1.0
-"""For the daemon to answer while records wait already: the recorder has more to do."""
+"""The daemon's response timeout while records are already queued, short so as not to delay the recorder."""
 RETRY_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class HomeLedger:
-    """The Ledger of one session of a home."""
+    """The record sink of one session in a data directory."""
 
     home: Home
     session: SessionId
     _turn: trio.Lock = field(default_factory=trio.Lock)
     tell: Callable[[str], None] = lambda _sentence: None
-    """Says that the records begin to wait, or wait no more."""
+    """Called with a message when records start to queue, and when the queue is empty again."""
     _waiting: deque[PutOff] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
         self._waiting.extend(waiting(self.home.journals(self.session)))
 
     async def opened(self, opening: Signed) -> None:
-        """Keep the opening."""
+        """Store the opening record."""
         await self._keep("keep_opening", pack(opening))
 
     async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote]) -> None:
-        """Keep a chunk."""
+        """Store a chunk record."""
         await self._keep("keep_chunk", pack(Row(chunk, tuple(gaps))))
 
     async def headed(self, head: Signed) -> None:
-        """Keep a head."""
+        """Store a signed head."""
         await self._keep("keep_head", pack(head))
 
     async def closed(self, manifest: Signed) -> None:
-        """Keep the manifest."""
+        """Store the manifest."""
         await self._keep("keep_manifest", pack(manifest))
 
     async def _keep(self, call: str, record: bytes) -> None:
         one, folder = PutOff(call, record), folder_of(self.home, self.session)
-        async with self._turn:  # LMDB opens a store once in each process
+        async with self._turn:  # LMDB allows a process to open a store only once at a time
             have_waited, why = bool(self._waiting), None
             while self._waiting and why is None:
                 if (why := await self._given(self._waiting[0], hurried=True)) is None:
@@ -81,13 +81,13 @@ class HomeLedger:
                 put_off(folder, one)
                 self._waiting.append(one)
                 if not have_waited:
-                    self.tell(f"recording goes on without the node ({why}); the records wait in {folder}")
+                    self.tell(f"recording continues without the node ({why}); the records are queued in {folder}")
             elif have_waited:
                 forget(folder)
-                self.tell("the node has the records of this session again")
+                self.tell("the node has received the queued records of this session")
 
     async def _given(self, one: PutOff, *, hurried: bool) -> str | None:
-        """Give a record to whoever has the store; why nobody takes it. Raises OSError for one that is refused."""
+        """Deliver a record to the store. Return None, or the reason it is unavailable. Raises OSError on rejection."""
         until = time.monotonic() + (0 if hurried else PATIENCE_S)
         while True:
             try:
@@ -97,7 +97,7 @@ class HomeLedger:
                     return str(error)
                 await trio.sleep(RETRY_S)
             except CommandError as error:
-                raise OSError(f"a record of this session is refused: {error}") from error
+                raise OSError(f"a record of this session was rejected: {error}") from error
             else:
                 return None
 
@@ -115,13 +115,13 @@ def _asked(home: Path, call: str, args: Mapping[str, Any], patience_s: float | N
 
 
 class Keeping:
-    """The daemon's side: `kept` is called after each record that is new."""
+    """The daemon's handlers for a recorder's records. `kept` is called after each new record."""
 
     def __init__(self, store: Store, kept: Callable[[SessionId], None]) -> None:
         self._store, self._kept = store, kept
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         for call in ("keep_opening", "keep_chunk", "keep_head", "keep_manifest"):
             control.add(call, partial(self._keep, call), early=True)
 
@@ -140,4 +140,4 @@ def _record(request: Request) -> tuple[SessionId, bytes]:
     try:
         return SessionId(bytes.fromhex(request.text("session"))), bytes.fromhex(request.text("record"))
     except ValueError:
-        raise UsageError("session and record are hex digits") from None
+        raise UsageError("the arguments session and record must be in hex") from None

@@ -1,4 +1,4 @@
-"""Has the running daemon replace a session's damaged or missing chunks from their replicas."""
+"""Asks the running daemon to replace a session's damaged or missing chunks from their replicas."""
 
 from typing import Final
 
@@ -8,12 +8,15 @@ from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
 
 FROM_BACKUP: Final = (
-    "this home is in no network, so restore a backup made with --chunks: `lucid-node backup restore DIR`"
+    "this node has not joined a network, so restore a backup made with --chunks: `lucid-node backup restore DIR`"
 )
 
 
 def repair_session(home: Home, session: SessionId) -> str:
-    """Ask for the repair and wait for it. Return why it may have failed; the caller checks the chunks again in any case."""
+    """Request a repair and wait for it.
+
+    The caller checks the chunks again, and shows the returned message if they are still damaged.
+    """
     try:
         ask(home.path, "restore", {"session": session.hex(), "verify": True})
     except NoDaemonError:

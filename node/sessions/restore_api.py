@@ -1,4 +1,4 @@
-"""The call `restore`: restores records and chunks from the network, reports progress, and says what is still missing."""
+"""The handler that restores records and chunks from the network, and reports its progress and anything missing."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import asdict
@@ -20,11 +20,11 @@ from pipeline.stores import NoSpaceError
 
 PROGRESS_S: Final = 0.5
 MEETING_S: Final = 90.0
-"""How long a node that has just started may take to compare its logs with peers: a dial over Tor, and an exchange."""
+"""The time a newly started node gets to synchronise its logs with peers: one dial over Tor and one exchange."""
 
 
 class RestoreApi:
-    """Answers `restore` for one daemon."""
+    """The handler of `restore`."""
 
     def __init__(
         self, store: Store, restoration: Restoration, index: IndexLog, annotations: Annotations, presence: Presence
@@ -33,11 +33,11 @@ class RestoreApi:
         self._annotations, self._presence = annotations, presence
 
     def register(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("restore", self._restore)
 
     async def _restore(self, request: Request) -> Mapping[str, Any]:
-        """Restore the records of all sessions; with `all` their chunks too; or the chunks of one `session`."""
+        """Restore the records of all sessions (with `all`, their chunks too), or the chunks of one `session`."""
         progress = RestoreProgress()
         work: Callable[[Request, RestoreProgress], Awaitable[Mapping[str, Any]]]
         work = self._everything if request.args.get("session") is None else self._one
@@ -92,12 +92,14 @@ class RestoreApi:
     async def _one(self, request: Request, progress: RestoreProgress) -> Mapping[str, Any]:
         digits = request.text("session")
         if not is_beginning(digits):
-            raise UsageError(f"{digits} is not the beginning of a session id: `lucid-node sessions` lists them")
+            raise UsageError(
+                f"{digits} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
+            )
         found = await self._annotations.matching(digits)
         if not found or not all(map(self._is_here, found)):
             await self._records(progress)
             found = await self._annotations.matching(digits)
-        absent = f"neither this home nor its owner's index has a session that begins with {digits}"
+        absent = f"no session in this data directory or in the session index has an ID that starts with {digits}"
         session = begun_by(digits, found, absent)
         if self._is_here(session):
             await self._restoration.chunks(session, progress, read_moved=bool(request.args.get("verify")))
@@ -105,7 +107,7 @@ class RestoreApi:
             progress.deleted += 1
         else:
             raise UnavailableError(
-                f"the records of session {session.hex()[:12]} could not be fetched: its holders are offline, "
+                f"the records of session {session.hex()[:12]} could not be fetched: its storage nodes are offline, "
                 "another of your devices recorded it, or it had not been replicated when the disk was lost"
             )
         if progress.incomplete:

@@ -1,6 +1,8 @@
-"""The desktops that are shared at this home, for their owner's page and programs: each `share` answers on a socket of its own.
+"""Handlers that let the web UI and API clients list and control the desktops shared from this data directory.
 
-page ── `desks`, `desk` ──→ daemon ── a line each, as on the control socket ──→ journals/SESSION/owner
+Each `share` process has its own socket, which uses the protocol of the control socket:
+
+    web UI ── `desks`, `desk` ──→ daemon ──→ journals/SESSION/owner
 """
 
 import json
@@ -22,30 +24,30 @@ from node.sharing.protocol import OWNER, DeskMessages, Said
 from pipeline.video.boxes import at, time_of
 
 ANSWER_S: Final = 3.0
-"""A desktop answers at once, unless its program was stopped."""
+"""The response timeout. A `share` process responds immediately unless it is suspended."""
 FRAME_BYTES_MAX: Final = 16 << 20
-OVER: Final = "this desktop is not shared any more: `lucid-node share` begins a new session"
+OVER: Final = "this desktop is no longer shared: run `lucid-node share` to start a new session"
 
 
 class SharedDesks:
-    """Asks them."""
+    """The handlers that forward calls to the `share` processes."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         control.add("desks", self._all, early=True)
         control.add("desk", self._tell, early=True)
 
     async def _all(self, _request: Request) -> Mapping[str, Any]:
-        """How each is now, the newest first."""
+        """Return the state of each shared desktop, newest first."""
         found = list[dict[str, Any]]()
 
         async def look(place: Path) -> None:
             try:
                 found.append(await _asked(place, "desk", {}) | {"answers": True})
-            except UsageError:  # it ends just now
+            except UsageError:  # the session is just ending
                 pass
             except CommandError:
                 found.append({"session": place.parent.name, "since": 0, "answers": False})
@@ -56,10 +58,10 @@ class SharedDesks:
         return {"desks": sorted(found, key=lambda one: (-one["since"], one["session"]))}
 
     async def _tell(self, request: Request) -> Mapping[str, Any]:
-        """Have one do what its owner would type there; an invitation, if that was to be made."""
+        """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""
         session = request.text("session").strip().lower()
         if not is_beginning(session):
-            raise UsageError("a session is named by its id, or the beginning of it")
+            raise UsageError("the session must be given by ID or ID prefix")
         shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._places()}
         if not any(one.hex().startswith(session) for one in shared):
             raise UsageError(OVER)
@@ -70,10 +72,10 @@ class SharedDesks:
 
 
 async def film(home: Home, session: str) -> AsyncGenerator[bytes, None]:
-    """A shared desktop as it is recorded, from now on: MP4 that begins at 0, and has no end but that of the session."""
+    """Stream a shared desktop's recording as MP4, from now until the session ends, with timestamps starting at 0."""
     began = 0
     place = home.journals(SessionId(bytes.fromhex(session))) / OWNER
-    with suppress(OSError, trio.BrokenResourceError):  # it is over
+    with suppress(OSError, trio.BrokenResourceError):  # the session has ended
         with short_name(place) as path:
             stream = await trio.open_unix_socket(path)
         async with stream:
@@ -99,7 +101,7 @@ async def film(home: Home, session: str) -> AsyncGenerator[bytes, None]:
 
 
 async def _asked(place: Path, call: str, args: Mapping[str, Any]) -> dict[str, Any]:
-    """What the process of one answers; raises Usage where there is none any more, and whatever it ends with."""
+    """Call a `share` process. Raise the call's error, or UsageError if the process has exited."""
     answer = b""
     with trio.move_on_after(ANSWER_S) as patience:
         try:
@@ -113,7 +115,8 @@ async def _asked(place: Path, call: str, args: Mapping[str, Any]) -> dict[str, A
             raise UsageError(OVER) from error
     if patience.cancelled_caught:
         raise UnavailableError(
-            "the program that shares this desktop does not answer: if Ctrl-Z stopped it, type fg there"
+            "the process that shares this desktop does not respond: if you suspended it with Ctrl-Z, "
+            "type fg in its terminal"
         )
     if not answer:
         raise UsageError(OVER)

@@ -1,6 +1,7 @@
-"""Where a shared session is met: who has its id and its host's finds it in the DHT after the host has moved.
+"""Rendezvous through the DHT: a guest who knows the session and host IDs can find a host whose address has changed.
 
-share ── `meet`, every 15 s ──→ the host's daemon ── signed, for an hour ──→ DHT ──→ the guest's, whose dial failed
+share ── `meet`, every 15 s ──→ host's daemon ── signed record, valid for an hour ──→ DHT
+guest's daemon, after a failed dial ── lookup ──→ DHT
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +20,7 @@ SESSIONS_MAX: Final = 256
 
 
 class Rendezvous:
-    """Both sides of it in one node."""
+    """The publisher and resolver of rendezvous records."""
 
     def __init__(self, host: Host, keys: KeyPair, network: Network, book: AddressBook) -> None:
         self._host, self._keys, self._network, self._book = host, keys, network, book
@@ -27,15 +28,15 @@ class Rendezvous:
         self._sought = dict[SessionId, Millis]()
 
     def offer(self, control: Control) -> None:
-        """Add the call of `share` to a control."""
+        """Register the handler."""
         control.add("meet", self.meet)
 
     async def meet(self, request: Request) -> Mapping[str, Any]:
-        """Say where a session is met, unless that was said and holds; answers how many nodes keep it now."""
+        """Publish a session's addresses unless the last record is still current. Return how many nodes stored it."""
         try:
             session = SessionId(bytes.fromhex(request.text("session")))
         except ValueError as error:
-            raise UsageError("session has 64 hex digits") from error
+            raise UsageError("the argument session must be 64 hex digits") from error
         now, addresses = self._host.clock.now(), tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
         if not rendezvous.is_due(self._told.get(session), addresses, now):
             return {"kept": None}
@@ -45,7 +46,7 @@ class Rendezvous:
         return {"kept": kept}
 
     async def find(self, host: NodeId, session: SessionId) -> bool:
-        """Look up where a session is met; whether that is a place of which the address book did not know."""
+        """Look up a session's addresses, and return whether any of them is new to the address book."""
         now = self._host.clock.now()
         if now - self._sought.get(session, -rendezvous.SOUGHT_MS) < rendezvous.SOUGHT_MS:
             return False

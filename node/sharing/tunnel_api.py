@@ -1,9 +1,9 @@
-"""Guests on their way through this daemon: those who come to a desktop of this home, and its owner on a visit elsewhere.
+"""The tunnel between a guest and a shared desktop, through both daemons, and the signatures that guests provide.
 
-    connect ── socket ──→ `visit` ══ swarm stream ══→ the host's daemon ── who it is 32 B, then all of it ──→ share
-                                   session 32 B first                       HOME/journals/SESSION/guests
+    connect ── socket ──→ `visit` ══ swarm stream ══→ host's daemon ── guest ID (32 B), then data ──→ share
+                                   session ID (32 B) first             HOME/journals/SESSION/guests
 
-Both ends of a visit are programs of their own, so that neither a picture nor a guest is any business of the daemon.
+Both ends are separate processes, so the daemon neither handles video nor decides which guests are admitted.
 """
 
 import json
@@ -34,20 +34,20 @@ from node.sharing.view_receipts import SeenFrames
 from pipeline.proofs.manifest import consent
 
 PROTOCOLS: Final = {GUESTS: "/lucid/desk/1", AGAIN: "/lucid/again/1"}
-"""By the socket of the session to which it leads."""
+"""The stream protocols, by the name of the session socket that they lead to."""
 ANY: Final = bytes(32)
-"""Instead of a session's id: the newest that is shared."""
+"""A wildcard session ID that selects the newest shared session."""
 STREAMS_A_PEER: Final = 4
 READ_BYTES: Final = 1 << 16
 HELLO_S: Final = 30.0
 OVER: Final = {
-    GUESTS: "this session is over: ask the desktop's owner for another invitation",
-    AGAIN: "the desktop's owner does not share it now: come when he does",
+    GUESTS: "this session has ended: ask the desktop's owner for a new invitation",
+    AGAIN: "the desktop is not being shared at the moment: reconnect when its owner shares it",
 }
 
 
 class Visiting:
-    """The passage both ways."""
+    """The tunnel's outgoing and incoming ends."""
 
     def __init__(self, home: Home, keys: KeyPair, swarm: Swarm, book: AddressBook, rendezvous: Rendezvous) -> None:
         self._home, self._keys, self._swarm, self._book, self._rendezvous = home, keys, swarm, book, rendezvous
@@ -56,7 +56,7 @@ class Visiting:
             swarm.serve_streams(protocol, partial(self._come, door), STREAMS_A_PEER)
 
     def offer(self, control: Control) -> None:
-        """Add the calls of `connect` to a control, and those about the desktops of this home."""
+        """Register the handlers used by `connect`, and those for locally shared desktops."""
         SharedDesks(self._home).offer(control)
         control.add("visit", self.visit)
         control.add("consent", self.consent)
@@ -64,32 +64,30 @@ class Visiting:
         control.add("agree", self.agree)
 
     async def visit(self, request: Request) -> Mapping[str, Any]:
-        """Carry what goes through an open socket to and from a desktop elsewhere, until one side ends it."""
+        """Relay data between the caller's socket and a remote desktop until either side closes."""
         node, session = (_id(request, name) for name in ("node", "session"))
         if node == self._keys.public:
             raise CheckFailedError(
-                "this is your own desktop: the invitation is for somebody else, or for a second device of yours"
+                "this is your own desktop: use the invitation on another device, or give it to your guest"
             )
         protocol = PROTOCOLS[AGAIN if request.args.get("again") else GUESTS]
         addresses = request.args.get("addresses", [])
         if not isinstance(addresses, list) or not all(isinstance(one, str) for one in addresses):
-            raise UsageError("addresses are texts")
+            raise UsageError("the argument addresses must be a list of strings")
         ours = trio.SocketStream(trio.socket.from_stdlib_socket(socket.socket(fileno=request.take_fd())))
         async with ours:
             self._book.heard(NodeId(node), [bytes.fromhex(one) for one in addresses])
             try:
                 stream = await self._reach(NodeId(node), SessionId(session), protocol)
             except (PeerUnreachableError, PeerRejectedError) as error:
-                raise UnavailableError(
-                    f"the desktop's node {node.hex()[:12]} cannot be reached now: {error}"
-                ) from error
+                raise UnavailableError(f"the desktop's node {node.hex()[:12]} is unreachable: {error}") from error
             with suppress(PeerUnreachableError):
                 await stream.write(session)
             await _carry(ours, stream)
         return {}
 
     async def _reach(self, node: NodeId, session: SessionId, protocol: str) -> PeerStream:
-        """A stream to the host, if need be where the DHT says that the session is met."""
+        """Open a stream to the host, looking up its address in the DHT if the known ones fail."""
         try:
             return await self._swarm.open_stream(node, protocol)
         except PeerUnreachableError:
@@ -97,39 +95,39 @@ class Visiting:
                 raise
         try:
             return await self._swarm.open_stream(node, protocol)
-        except PeerUnreachableError:  # a dial to where the host was had begun meanwhile
+        except PeerUnreachableError:  # a dial to the old address had started meanwhile
             return await self._swarm.open_stream(node, protocol)
 
     async def consent(self, request: Request) -> Mapping[str, Any]:
-        """A signature by this node that it knows of a recording, made when its owner goes to that desktop."""
+        """Sign this node's consent to being recorded, when its owner connects to a desktop."""
         session, network, policy = (_id(request, name) for name in ("session", "network", "policy"))
         started = request.args.get("started")
         if not isinstance(started, int) or started < 0:
-            raise UsageError("started is a time in milliseconds")
+            raise UsageError("the argument started must be a time in milliseconds")
         said = consent(SessionId(session), policy, Millis(started))
         return {"signature": self._keys.sign("consent", Network(network), said)}
 
     async def seen(self, request: Request) -> Mapping[str, Any]:
-        """A signature by this node for frames that its owner has seen."""
+        """Sign a receipt for frames that this node's owner has seen."""
         session, network, digest = (_id(request, name) for name in ("session", "network", "digest"))
         first, last, frames = (request.args.get(name) for name in ("first", "last", "frames"))
         if not (isinstance(first, int) and isinstance(last, int) and isinstance(frames, int) and 0 <= first <= last):
-            raise UsageError("first, last and frames are whole numbers")
+            raise UsageError("the arguments first, last and frames must be integers, with 0 <= first <= last")
         said = pack(SeenFrames(SessionId(session), first, last, frames, Digest(digest)))
         return {"signature": self._keys.sign("seen", Network(network), said)}
 
     async def agree(self, request: Request) -> Mapping[str, Any]:
-        """A signature by this node under an agreement in which it is the host or the guest."""
+        """Sign a standing access agreement in which this node is the host or the guest."""
         try:
             agreement = unpack(GuestAgreement, bytes.fromhex(request.text("agreement")))
         except (ValueError, MalformedError) as error:
-            raise UsageError(f"this is no agreement to come again: {error}") from error
+            raise UsageError(f"not a valid standing access agreement: {error}") from error
         if self._keys.public not in {agreement.host, agreement.guest}:
-            raise UsageError("this node signs no agreement of others")
+            raise UsageError("this node only signs agreements in which it is the host or the guest")
         return {"signature": self._keys.sign(DOMAIN, agreement.network, pack(agreement))}
 
     async def _come(self, door: str, stream: PeerStream) -> None:
-        """One who comes to a desktop of this home; whether he may is the desktop's affair."""
+        """Connect an incoming guest to a local desktop. The `share` process decides whether to admit the guest."""
         session = bytearray()
         with trio.move_on_after(HELLO_S), suppress(PeerUnreachableError):
             while len(session) < 32 and (part := await stream.read(32 - len(session))):
@@ -144,14 +142,14 @@ class Visiting:
                 async with self._room, await trio.open_unix_socket(path) as desk:
                     await desk.send_all(stream.peer)
                     await _carry(desk, stream)
-        except OSError:  # nobody listens there
+        except OSError:  # no process is listening on the socket
             with suppress(PeerUnreachableError):
                 await stream.write(DeskMessage(Said.NO, json.dumps(OVER[door]).encode()).pack())
         await stream.aclose()
 
 
 async def _carry(ours: trio.SocketStream, theirs: PeerStream) -> None:
-    """Everything both ways, until one side has no more to say."""
+    """Relay data in both directions until either side closes."""
     async with trio.open_nursery() as nursery:
 
         async def out() -> None:
@@ -176,4 +174,4 @@ def _id(request: Request, name: str) -> bytes:
             return found
     except ValueError:
         pass
-    raise UsageError(f"{name} has 64 hex digits")
+    raise UsageError(f"the argument {name} must be 64 hex digits")

@@ -1,6 +1,6 @@
-"""Whether a node that was just switched to another version does well: it stays up, answers, and comes back into the Tor network.
+"""The health check after an update: the node must stay up, respond, and reconnect to the Tor network.
 
-A node that never reached the network again could never be told of the release that mends it. So that counts like a crash.
+A node that cannot reconnect could never download the release that fixes it, so that counts as a crash.
 """
 
 import time
@@ -18,27 +18,29 @@ from node.updates.rollback import OFFLINE, ProgramAlone
 
 LOOK_S: Final = 2.0
 WELL_S: Final = 60.0
-"""So long it has to do well without a break."""
+"""The time for which the node must stay healthy without interruption."""
 TOR_S: Final = 1200.0
-"""So long it may take to come back into the Tor network."""
+"""The timeout for reconnecting to the Tor network."""
 
 
 class ServedNode(ProgramAlone):
-    """The node that systemd runs."""
+    """A node that runs as a systemd service."""
 
     def __init__(self, home: Home, versions: Versions, well_s: float = WELL_S, tor_s: float = TOR_S) -> None:
         super().__init__(versions)
         self._home, self._well_s, self._tor_s = home, well_s, tor_s
 
     def restart(self) -> None:
-        """Without waiting for it: a node that has to execute its chain anew takes hours, and systemd knows whether it does."""
+        """Restart the service without waiting. Re-executing the chain can take hours, and systemd tracks that
+        progress.
+        """
         service.run("systemctl", "stop", NAME)
-        with suppress(UnavailableError):  # of a unit that systemd has forgotten as a whole
-            service.run("systemctl", "reset-failed", NAME)  # or it goes on counting the crashes of the version before
+        with suppress(UnavailableError):  # fails if systemd has unloaded the unit
+            service.run("systemctl", "reset-failed", NAME)  # do not count the previous version's crashes
         service.run("systemctl", "--no-block", "start", NAME)
 
     def trouble(self, version: str) -> str:
-        """The program by itself first, then the node."""
+        """Check the program on its own, then the running node. Return the problem, or an empty string."""
         return super().trouble(version) or watched(
             service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
         )
@@ -58,17 +60,18 @@ def watched(
     now: Callable[[], float],
     sleep: Callable[[float], None],
 ) -> str:
-    """What is wrong with the service, empty once it has done well for so long."""
+    """Watch the service. Return its problem, or an empty string once it has been healthy for `well_s` seconds."""
     up = well = None
     while True:
         sleep(LOOK_S)
         facts = state()
-        is_down = facts.get("ActiveState") in {"failed", "inactive"} and not facts.get("Job")  # or waits for its turn
+        # with a queued job, the unit is only waiting to start
+        is_down = facts.get("ActiveState") in {"failed", "inactive"} and not facts.get("Job")
         if is_down or int(facts.get("NRestarts") or 0):
-            result = facts.get("Result", "success")  # of a start that was tried again, there is none yet
-            return "the node ended by itself" + (f": {result}" if result != "success" else "")
+            result = facts.get("Result", "success")  # a restarted unit has no result yet
+            return "the node exited unexpectedly" + (f": {result}" if result != "success" else "")
         if facts.get("ActiveState") != "active":
-            up = well = None  # it starts, which systemd gives an end
+            up = well = None  # still starting; systemd enforces the timeout
             continue
         up = up or now()
         said = answer()
@@ -76,7 +79,7 @@ def watched(
         if said is None or (tor is not None and tor["state"] != "up"):
             well = None
             if now() - up > tor_s:
-                state_of_tor = "it does not answer" if tor is None else f"its tor is {tor['state']}"
+                state_of_tor = "it does not respond" if tor is None else f"its tor is {tor['state']}"
                 return f"{OFFLINE} within {tor_s / 60:g} minutes: {state_of_tor}"
             continue
         well = well or now()

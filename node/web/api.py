@@ -1,4 +1,5 @@
-"""The API for programs: calls of the daemon (docs/formats.md, "Control socket") by address, each behind the right that it takes.
+"""The API for programs: calls of the daemon (docs/formats.md, "Control socket") by address, each behind the right that
+it takes.
 
     GET /api/v1/sessions?limit=50     POST /api/v1/label {"session": …, "text": …}     GET /api/v1/events
 
@@ -73,7 +74,7 @@ async def _program(who: Signed) -> None:
     """Only a token moves money here: a browser's login would be without a second look."""
     if who.csrf:
         raise CheckFailedError(
-            "money moves by this page's forms, which ask for a code, or by a token with the right pay"
+            "payments require a token with the scope pay, or the web UI's forms, which ask for a TOTP code"
         )
 
 
@@ -130,14 +131,16 @@ async def proof(ask: Asked, session: str, chunks: bool = False, page: bool = Fal
 
 @router.get("/events", dependencies=[needs(Scope.READ_SESSIONS)], operation_id="events")
 async def events(request: Request, who: Signed, since: str = "", only: str = "") -> Response:
-    """Server-sent events: each session and shared desktop as soon as it changes, after all there are now, or with `since=now` without those.
+    """Server-sent events: each session and shared desktop as soon as it changes, after all there are now, or with
+    `since=now` without those.
 
-    `only` names the kinds that are wanted, with a comma between them. A client that brings the `id` of the last one that it saw as Last-Event-ID misses nothing.
+    `only` names the kinds that are wanted, with a comma between them. A client that brings the `id` of the last one
+    that it saw as Last-Event-ID misses nothing.
     """
     changes: Changes = request.app.state.changes
     last = request.headers.get("last-event-id") or since
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
-        raise UsageError(f"only names kinds of events: {', '.join(sorted(KINDS))}")
+        raise UsageError(f"only must list kinds of events: {', '.join(sorted(KINDS))}")
     told = changes.told(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
     return EventStream(told, changes.watching, named(who))

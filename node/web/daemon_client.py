@@ -1,4 +1,4 @@
-"""How a page asks the daemon: the command line's own client, in a thread."""
+"""The web UI's client of the daemon: runs the blocking control socket client in a thread."""
 
 from collections.abc import Callable
 from functools import partial
@@ -12,23 +12,23 @@ from node.control.client import ask, in_memory
 
 _Found = TypeVar("_Found")
 THREADS_MAX: Final = 16
-"""Questions at once: the daemon takes 64 connections, and commands want some too."""
+"""The maximum number of concurrent calls. The daemon accepts 64 connections, and commands need some of them."""
 
 
 class Asking:
-    """Asks the daemon of one home."""
+    """An asynchronous client of one daemon."""
 
     def __init__(self, home: Home) -> None:
         self.home = home
         self._limit = trio.CapacityLimiter(THREADS_MAX)
 
     async def __call__(self, call: str, **arguments: Any) -> dict[str, Any]:
-        """What the daemon answers to a call of docs/formats.md, "Control socket"; raises Ended."""
+        """Send a call to the daemon and return its result (see docs/api.md). Raises CommandError."""
         asked = partial(ask, self.home.path, call, arguments)
         return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
 
     async def with_file(self, data: bytes, call: str, **arguments: Any) -> dict[str, Any]:
-        """The same of a call that takes an open file: it is given one with these bytes."""
+        """Send a call that takes a file descriptor, passing a file that contains `data`."""
 
         def asked() -> dict[str, Any]:
             with in_memory(data) as fd:
@@ -37,7 +37,7 @@ class Asking:
         return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
 
     async def gathered(self, facts: Callable[..., _Found], *arguments: Any) -> _Found:
-        """What a blocking function finds out of the home."""
+        """Run a blocking function of the data directory in a thread, and return its result."""
         return await trio.to_thread.run_sync(partial(facts, self.home, *arguments), abandon_on_cancel=True)
 
 
@@ -47,4 +47,4 @@ def _asking(request: Request) -> Asking:
 
 
 Asked = Annotated[Asking, Depends(_asking)]
-"""The type of a route's argument that asks the daemon."""
+"""The annotation that injects the daemon client into a route."""

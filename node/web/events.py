@@ -1,8 +1,10 @@
-"""What has changed, told to all who watch, as server-sent events that go on where a lost connection ended.
+"""Server-sent events that report changes of sessions, shared desktops and the node, and resume after a disconnect.
 
-The daemon is asked once for all of them, and only while there are any. Each poll reads the newest sessions; older ones are read
-in rotation, a page at a time. Recent changes are kept with their numbers, so a client that names the last number it saw gets what has
-changed since, or all sessions if that is too long ago. Source: HTML, "Server-sent events".
+The daemon is polled once for all clients, and only while there are any. Each poll reads the newest sessions; older ones
+are read in rotation, a page at a time. Recent changes are numbered and kept, so a client that sends the last number it
+saw gets the changes since then, or all sessions if that is too long ago.
+
+Source: HTML, "Server-sent events".
 """
 
 import json
@@ -23,29 +25,29 @@ from node.web.daemon_client import Asking
 KINDS: Final = frozenset({"session", "node", "desk"})
 LOOK_S: Final = 2.0
 BEAT_S: Final = 15.0
-"""A line that says nothing, so that a connection that is lost is noticed."""
+"""The interval of the keep-alive comments that detect a lost connection."""
 REST: Final = 9
-"""So many times as long as the last look took nobody looks: with thousands of sessions that takes the daemon a while."""
+"""The pause after a poll, as a multiple of its duration. With thousands of sessions a poll is expensive."""
 PAGE: Final = 100
-"""Sessions in one request to the daemon."""
+"""The number of sessions in one request to the daemon."""
 ROTATION_REST: Final = 199
-"""Like REST, for the older sessions: they take half a percent of a core at most."""
+"""Like REST, for the older sessions. It limits their polling to half a percent of a CPU core."""
 CHANGES_KEPT: Final = 4_096
-"""Sessions whose last change stays in memory."""
+"""The number of sessions whose last change is kept in memory."""
 STREAMS_MAX: Final = 16
-"""Open at once for one account or token."""
+"""The maximum number of open streams per account or token."""
 NODE_FACTS: Final = ("peers", "sessions", "sessions_replicated", "sessions_missing", "replicas_held", "failures")
-"""What is told of the node itself: what does not change with each look."""
+"""The status fields in `node` events. Fields that change with every poll are left out."""
 
 
 class _Look:
-    """One way to see what has changed, which nobody takes while another is at it or has just been."""
+    """A throttle that runs one poll at a time and skips a poll that follows another too closely."""
 
     def __init__(self) -> None:
         self._rests_until, self._one = -float("inf"), trio.Lock()
 
     async def take(self, look: Callable[[], Awaitable[None]], rest_s: float, rest: int = 0) -> None:
-        """Do it, unless its result is still good: for `rest_s`, and `rest` times as long as it took."""
+        """Poll unless the last result is fresh: younger than `rest_s`, or than `rest` times the poll's duration."""
         async with self._one:
             began = trio.current_time()
             if began >= self._rests_until:
@@ -55,29 +57,37 @@ class _Look:
 
 
 class Changes:
-    """Those of one node; `look_s` is how long a look at it holds, and half of that one at its shared desktops, where people wait."""
+    """The change feed of one node.
+
+    `look_s` is the polling interval. Shared desktops are polled twice as often, because guests wait for a response.
+    """
 
     def __init__(self, ask: Asking, look_s: float = LOOK_S) -> None:
         self._ask, self._look_s = ask, look_s
         self._life = secrets.token_hex(4)
         self._number = 0
         self._latest = dict[tuple[str, str], tuple[int, Any]]()
-        """By kind and name: the last change."""
+        """The last change of each object, by kind and name."""
         self._dropped = 0
-        """A client that has seen fewer changes needs sessions that are not in `_latest`."""
+        """The number of the last change dropped from `_latest`. A client that is further behind needs a full
+        listing.
+        """
         self._hashes = dict[int, int]()
-        """The hash of each session's last row, by the hash of its id."""
+        """The hash of each session's last row, by the hash of its ID."""
         self._oldest_new: str | None = None
-        """The oldest of the newest PAGE sessions; None while that page holds them all."""
+        """The oldest of the newest PAGE sessions, or None while all sessions fit into that page."""
         self._rotated_to: str | None = None
         self._knows_all = False
-        """Whether every session was read once, so that an unknown one is news."""
+        """Whether every session has been read once, so that an unknown session is a new one."""
         self._desks, self._node, self._older = _Look(), _Look(), _Look()
         self.watching = Counter[str]()
-        """Open streams, by whose they are."""
+        """The number of open streams, by account or token."""
 
     async def told(self, last: str, may: Callable[[], bool], kinds: frozenset[str] = KINDS) -> AsyncIterator[str]:
-        """Events after the one of that id, for as long as whoever watches may; after `now` only what comes; after any other all there is."""
+        """Yield the events after the ID `last`, for as long as `may` returns true.
+
+        If `last` is "now", yield only future changes. If it is unknown, start with the current state of everything.
+        """
         life, _, number = last.partition("-")
         seen = int(number) if life == self._life and number.isdecimal() else 0
         await self._look(kinds)
@@ -88,7 +98,7 @@ class Changes:
         listed = 0
         while may():
             if "session" in kinds and max(listed, seen) < self._dropped:
-                with suppress(CommandError):  # the listing starts again when the daemon answers
+                with suppress(CommandError):  # the listing restarts when the daemon responds again
                     dropped = self._dropped
                     async for row in self._unchanged(may):
                         yield self._event(seen, "session", row)
@@ -113,7 +123,7 @@ class Changes:
         return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(facts, ensure_ascii=False)}\n\n"
 
     async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[Mapping[str, Any]]:
-        """Yield the sessions that have no change in `_latest`, the newest first."""
+        """Yield the sessions that have no change in `_latest`, newest first."""
         before = dict[str, str]()
         while self._oldest_new is not None and may():
             rows = (await self._ask("sessions", limit=PAGE, **before))["sessions"]
@@ -126,7 +136,7 @@ class Changes:
             before = {"before": rows[0]["session"]}
 
     async def _look(self, kinds: frozenset[str]) -> None:
-        """See what has changed, unless somebody just did."""
+        """Poll for changes, unless another stream just did."""
         if "desk" in kinds:
             await self._desks.take(self._look_at_desks, self._look_s / 4)
         if kinds - {"desk"}:
@@ -135,7 +145,7 @@ class Changes:
             await self._older.take(self._look_at_older, self._look_s / 2, ROTATION_REST)
 
     async def _look_at_desks(self) -> None:
-        with suppress(CommandError):  # the node's own look tells of that
+        with suppress(CommandError):  # the node poll reports this error
             self._note_all("desk", {one["session"]: _steady(one) for one in (await self._ask("desks"))["desks"]})
 
     async def _look_at_node(self) -> None:
@@ -157,7 +167,7 @@ class Changes:
 
     async def _look_at_older(self) -> None:
         before, self._rotated_to = self._rotated_to or self._oldest_new, None
-        with suppress(CommandError):  # the node's own look reports that
+        with suppress(CommandError):  # the node poll reports this error
             rows = (await self._ask("sessions", limit=PAGE, before=before))["sessions"]
             for row in rows:
                 self._note_session(row, is_news=self._knows_all)
@@ -167,7 +177,7 @@ class Changes:
                 self._rotated_to = rows[0]["session"]
 
     def _note_session(self, row: Mapping[str, Any], *, is_news: bool) -> None:
-        """Note a session's row if it has changed; `is_news` says whether an unknown session counts as a change."""
+        """Record a session's row if it has changed. `is_news` says whether an unknown session counts as a change."""
         name, now = hash(row["session"]), hash(json.dumps(row))
         known, self._hashes[name] = self._hashes.get(name), now
         if known == now or (known is None and not is_news):
@@ -188,29 +198,27 @@ class Changes:
         _, known = self._latest.get((kind, name), (0, None))
         if known != facts:
             self._number += 1
-            self._latest.pop((kind, name), None)  # keeps the dict in the order of the numbers
+            self._latest.pop((kind, name), None)  # keeps the dict ordered by change number
             self._latest[kind, name] = self._number, facts
 
 
 def _steady(desk: Mapping[str, Any]) -> Mapping[str, Any]:
-    """A desktop without what changes all the time: its guests' lines to 100 ms, and not how many frames they signed for."""
+    """Remove a desktop's volatile fields: round guests' latency to 100 ms and drop their counts of signed frames."""
     guests = [one | {"ms": round(one["ms"], -2)} for one in desk.get("guests", ())]
     return {**desk, "guests": [{name: fact for name, fact in one.items() if name != "signed"} for one in guests]}
 
 
 class EventStream(StreamingResponse):
-    """The events for one of those who watch; counted while it is open."""
+    """The event stream of one client, which counts towards the client's limit while it is open."""
 
     def __init__(self, told: AsyncIterator[str], watching: Counter[str], whose: str) -> None:
         super().__init__(told, media_type="text/event-stream")
         self._watching, self._whose = watching, whose
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """ASGI's own way to answer; raises TooMany."""
+        """Send the response as an ASGI application. Raises RateLimitError if too many streams are open."""
         if self._watching[self._whose] >= STREAMS_MAX:
-            raise RateLimitError(
-                LOOK_S, f"{STREAMS_MAX} event streams are open for you already: close one of them first"
-            )
+            raise RateLimitError(LOOK_S, f"you already have {STREAMS_MAX} event streams open: close one first")
         self._watching[self._whose] += 1
         try:
             await super().__call__(scope, receive, send)

@@ -1,6 +1,6 @@
-"""The calls that delete sessions: `deletion_plan` tells what would go, `delete` does it, one session after the other.
+"""Handlers that delete sessions: `deletion_plan` previews a deletion, and `delete` deletes one session.
 
-A command makes them of itself where no daemon runs. `freed` is called when replicas elsewhere are to be released.
+Commands run them directly when no daemon is running.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,7 +20,7 @@ from pipeline.stores import NoSpaceError
 
 
 class Deleting:
-    """Answers about one home."""
+    """The handlers of the deletion calls. `freed` is called when replicas on other nodes should be released."""
 
     def __init__(self, deletions: Deletions, freed: Callable[[], None] = lambda: None) -> None:
         self._deletions, self._freed = deletions, freed
@@ -31,43 +31,43 @@ class Deleting:
         }
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         for name, call in self.calls.items():
             control.add(name, call)
 
     async def _plan(self, request: Request) -> Mapping[str, Any]:
-        """What would go of each session that is named; raises for the first that cannot be deleted."""
+        """Return the deletion plan of each given session. Fail at the first session that cannot be deleted."""
         named = request.args.get("sessions")
         if not isinstance(named, list) or not all(isinstance(one, str) and is_beginning(one) for one in named):
-            raise UsageError("a session is named by the first digits of its id: `lucid-node sessions` lists them")
+            raise UsageError("sessions must be given by ID or ID prefix: run `lucid-node sessions` to list them")
         wanted = dict.fromkeys([begun_by(one, await self._deletions.annotations.matching(one)) for one in named])
         return {"sessions": [_told(await self._deletions.plan(session)) for session in wanted]}
 
     async def _delete(self, request: Request) -> Mapping[str, Any]:
-        """Delete one session, named by its whole id."""
+        """Delete one session, given by its full ID."""
         reason = request.text("reason", "")
         if len(reason) > REASON_MAX or not reason.isprintable():
-            raise UsageError(f"a reason is one line of at most {REASON_MAX} characters")
+            raise UsageError(f"the reason must be one line of at most {REASON_MAX} characters")
         try:
             session = SessionId(bytes.fromhex(request.text("session")))
             done = await self._deletions.delete(session, Cause.OWNER, reason)
         except ValueError:
-            raise UsageError("a session is named by 64 hex digits") from None
+            raise UsageError("a session ID must be 64 hex digits") from None
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
         self._freed()
         return {"session": session.hex(), "deletion": told_deletion(done)}
 
     async def _delete_unknown(self, request: Request) -> Mapping[str, Any]:
-        """Free the room of the sealed files that no record names, or with `look` tell of them alone.
+        """Delete the sealed files that no record refers to. With `look`, only report them.
 
-        `confirmed` is the result of the look that the user agreed to. Nothing is deleted if that has changed since.
+        `confirmed` is the report that the user agreed to. Nothing is deleted if the files have changed since.
         """
         desk = self._deletions.desk
         _, found = await reclaim(desk)
         spared = await held_sessions(desk.store)
         for session in {one.session for one in found if one.session is not None}:
-            # Closing an interrupted session, or taking in records that wait, gives its files their records.
+            # These files get their records when the interrupted session is closed or its queued records are stored.
             is_open = desk.store.peek("sessions", (session,)) and not desk.store.peek("manifests", (session,))
             if is_open or is_waiting(desk.home.journals(session)):
                 spared.add(session)
@@ -75,7 +75,7 @@ class Deleting:
         if not request.args.get("look"):
             if request.args.get("confirmed", told(free)) != told(free):
                 raise UnavailableError(
-                    "the files without a record have changed meanwhile, so nothing was deleted: try again"
+                    "the files without a record have changed since you confirmed, so nothing was deleted: try again"
                 )
             for one in free:
                 desk.chunks.delete(one.file)

@@ -1,6 +1,6 @@
-"""The calls that say something of a session, and tell what was said: label, note, hold, release, annotations, devices.
+"""Handlers that read and change the labels, notes and legal holds of sessions, and list the owner's devices.
 
-A command makes them of itself where no daemon runs: they need an opened home and nothing of the network.
+They need an open data directory but no network, so commands run them directly when no daemon is running.
 """
 
 from collections import Counter
@@ -22,7 +22,7 @@ from pipeline.stores import NoSpaceError
 
 
 class Annotating:
-    """Answers about one home's annotations; `now` stamps what is said."""
+    """The handlers of the annotation calls. `now` supplies the timestamps of changes."""
 
     def __init__(self, store: Store, annotations: Annotations, now: Callable[[], Millis]) -> None:
         self._store, self._annotations, self._now = store, annotations, now
@@ -36,7 +36,7 @@ class Annotating:
         }
 
     def offer(self, control: Control) -> None:
-        """Add the calls to the table."""
+        """Register the handlers."""
         for name, call in self.calls.items():
             control.add(name, call, early=True)
 
@@ -73,31 +73,35 @@ class Annotating:
         return {"changed": replace(now, started=entry.started) != entry, **told(now)}
 
     async def _start(self, entry: IndexEntry) -> Change:
-        """When the session was started, said once: devices that do not have its records list it by that."""
+        """Return a change that records the session's start time once, so that devices without its records can list
+        it.
+        """
         opening = await self._store.get("sessions", (entry.session,)) if entry.started is None else None
         started = None if opening is None else _started(opening)
         return lambda index: None if started is None else index.start(entry.session, started)
 
     async def _which(self, wanted: str) -> SessionId:
-        """The session of this disk or of the index whose id begins with the digits; raises Usage, Unavailable."""
+        """Find a session on this disk or in the index by ID prefix. Raises UsageError or UnavailableError."""
         if not is_beginning(wanted):
-            raise UsageError(f"{wanted} is not the beginning of a session id: `lucid-node sessions` lists them")
+            raise UsageError(
+                f"{wanted} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
+            )
         return begun_by(wanted, await self._annotations.matching(wanted))
 
     async def _all(self, request: Request) -> Mapping[str, Any]:
-        """Return what is said of all sessions, or of the named `sessions`."""
+        """Return the annotations of all sessions, or of the given `sessions`."""
         named = request.args.get("sessions")
         if named is None:
             return {"sessions": [told(entry) for entry in (await self._annotations.entries()).values()]}
         if not isinstance(named, list) or not all(
             isinstance(one, str) and len(one) == 64 and is_beginning(one) for one in named
         ):
-            raise UsageError("the argument sessions is a list of session ids, each of 64 hex digits")
+            raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each")
         entries = [await self._annotations.entry(SessionId(bytes.fromhex(one))) for one in named]
         return {"sessions": [told(entry) for entry in entries if entry is not None]}
 
     async def _devices(self, _request: Request) -> Mapping[str, Any]:
-        """The owner's devices, and those of them that came by one offer: it was to be used once."""
+        """List the owner's devices, marking those that were paired with the same single-use offer."""
         devices = await self._annotations.devices()
         uses = Counter(device.offer for device in devices if device.offer)
         rows = []
@@ -115,7 +119,7 @@ def _started(opening: bytes) -> Millis | None:
 
 
 async def answered(call: Callable[[Request], Awaitable[Mapping[str, Any]]], args: Mapping[str, Any]) -> dict[str, Any]:
-    """What a call answers where there is no daemon to ask."""
+    """Run a handler in this process, without a daemon, and return its result."""
 
     async def nobody(_facts: Mapping[str, Any]) -> None:
         pass

@@ -1,4 +1,4 @@
-"""Asks a running daemon what the owner's devices say of sessions."""
+"""Queries a running daemon for the annotations of sessions."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -8,6 +8,6 @@ from node.control.client import ask
 
 
 def annotations_of(home: Home, sessions: Sequence[str] | None) -> dict[str, Any]:
-    """Return labels, notes and holds by session id, of the named sessions or of all. Raises what `ask` raises."""
+    """Return the labels, notes and holds of the given sessions, or of all, by session ID. Raises CommandError."""
     answer = ask(home.path, "annotations", {} if sessions is None else {"sessions": [*sessions]})
     return {one["session"]: one for one in answer["sessions"]}

@@ -1,4 +1,4 @@
-"""The call by which a node leaves for good, stays after all, or tells how far it is."""
+"""The handler that starts, cancels or reports a node's permanent departure from the network."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,25 +10,25 @@ from node.sessions.review import SessionReview
 
 
 class Leaving:
-    """Answers about one node."""
+    """The handler of `leave`."""
 
     def __init__(self, offering: Offering, review: SessionReview) -> None:
         self._offering, self._review = offering, review
 
     def offer(self, control: Control) -> None:
-        """Add the call to the table."""
+        """Register the handler."""
         control.add("leave", self._leave)
 
     async def _leave(self, request: Request) -> Mapping[str, Any]:
-        """With `for_good` as true or false begin or end it; in any case tell how it stands."""
+        """Start leaving if `for_good` is true, or cancel if it is false. Always return the progress."""
         wanted = request.args.get("for_good")
         if not isinstance(wanted, bool | None):
-            raise UsageError("the argument for_good is true or false, or not there")
+            raise UsageError("the argument for_good must be true or false")
         if wanted is not None:
             try:
                 await self._offering.leave(for_good=wanted)
             except OSError as error:
-                raise UnavailableError(f"it cannot be written down that this node leaves: {error}") from error
+                raise UnavailableError(f"cannot record that this node is leaving: {error}") from error
         totals = await self._review.totals()
         return {
             **self._offering.departure(),

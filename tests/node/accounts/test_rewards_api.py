@@ -87,5 +87,5 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
         assert Path(said.csv).read_bytes() == file.read_bytes()
 
     for wrong in (-1, "0", None):
-        with pytest.raises(UsageError, match="block's number"):
+        with pytest.raises(UsageError, match="block number"):
             ask(tmp_path, "rewards", {"first": wrong})

@@ -70,7 +70,7 @@ def test_each_rule_fires_and_ends_at_the_look_at_which_the_node_says_so_by_itsel
             "exp_labels": {"node": "ab", "severity": rule.severity},
             "exp_annotations": {
                 "summary": f"ab: {rule.says}",
-                "description": "`lucid-node doctor` on its machine says more, and how to mend it",
+                "description": "run `lucid-node doctor` on the node's machine for details and a fix",
             },
         }
         expect(rule.alert, {fires - 1: [], fires: [alert], is_over - 1: [alert], is_over: []})
@@ -78,7 +78,7 @@ def test_each_rule_fires_and_ends_at_the_look_at_which_the_node_says_so_by_itsel
         all_series.append({"series": series, "values": f"0 1x{ends - 2} 0x9"})
     off = {
         "exp_labels": {"node": "ab", "severity": "warning"},
-        "exp_annotations": {**alert["exp_annotations"], "summary": "ab: the node is off, or cannot be asked"},
+        "exp_annotations": {**alert["exp_annotations"], "summary": "ab: the node is off or unreachable"},
     }
     all_series.append({"series": 'lucid_look_timestamp_seconds{node="ab"}', "values": "1x3 _x20 1x9"})
     expect("NodeDown", {3: [], 15: [], 18: [off], 29: []})

@@ -156,7 +156,7 @@ async def served(
 
 async def test_who_may_not_vote_is_told_why_and_nothing_is_sent() -> None:
     voter = Voter(Hall())
-    with pytest.raises(CheckFailedError, match="registered for three complete MONTHs"):
+    with pytest.raises(CheckFailedError, match="registered for three complete payout periods"):
         await voter.does(do="propose", parameter="cooldownSlots", value=24)
     assert voter.outbox.subjects() == ()
     facts = await voter.listed()
@@ -182,16 +182,16 @@ async def test_a_proposal_is_made_voted_on_and_listed() -> None:
     (listed,) = (await voter.listed())["proposals"]
     assert (listed["for"], listed["carries"], listed["voted"]) == (1, True, True)
     for wrong, why, args in (
-        (CheckFailedError, "a vote is for good", {"do": "vote", "proposal": begins, "support": "against"}),
+        (CheckFailedError, "votes cannot be changed", {"do": "vote", "proposal": begins, "support": "against"}),
         (CheckFailedError, "cannot be executed now: it is active", {"do": "execute", "proposal": begins}),
-        (CheckFailedError, "an account has one at a time", {"do": "propose", "parameter": "dMinPpm", "value": 50_000}),
+        (CheckFailedError, "one open proposal at a time", {"do": "propose", "parameter": "dMinPpm", "value": 50_000}),
         (
             UsageError,
             "cooldownSlots can be 8 to 64, and not 65",
             {"do": "propose", "parameter": "cooldownSlots", "value": 65},
         ),
         (UsageError, "there is no parameter 'slots'", {"do": "propose", "parameter": "slots", "value": 1}),
-        (UsageError, "is named twice", {"do": "propose", "signers": [ME.hex(), ME.hex(), "ab" * 20]}),
+        (UsageError, "is listed twice", {"do": "propose", "signers": [ME.hex(), ME.hex(), "ab" * 20]}),
         (UsageError, "no proposal begins with 'ff00ff'", {"do": "vote", "proposal": "ff00ff", "support": "for"}),
         (UsageError, "for, against or abstain", {"do": "vote", "proposal": begins, "support": "yes"}),
     ):
@@ -243,7 +243,7 @@ def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.Mo
     ):
         with pytest.raises(UsageError, match="PARAMETER N"):
             propose(*wrong)
-    with pytest.raises(UsageError, match="is no account"):
+    with pytest.raises(UsageError, match="is not an account address"):
         propose("signers", "x", "y", "z")
 
 

@@ -86,7 +86,7 @@ async def test_an_open_file_can_be_handed_over(tmp_path: Path) -> None:
     async with served(tmp_path, reads=reads):
         with (tmp_path / "file").open() as file:
             assert await asked(tmp_path, "reads", fd=file.fileno()) == {"text": "content"}
-        with pytest.raises(UsageError, match="none was handed over"):
+        with pytest.raises(UsageError, match="none was sent"):
             await asked(tmp_path, "reads")
 
 
@@ -156,7 +156,7 @@ async def test_a_daemon_that_answers_nobody_is_told_from_one_that_works(
         frozen.bind(str(tmp_path / "control"))
         frozen.listen(0)
         for _ in range(3):  # the kernel takes the first for it; then nobody is let in any more
-            with pytest.raises(DaemonUnresponsiveError, match=r"is frozen, it answers nobody: `kill -KILL"):
+            with pytest.raises(DaemonUnresponsiveError, match=r"is frozen and does not respond: run `kill -KILL"):
                 await asked(tmp_path, "works")
         with pytest.raises(TimeoutError):
             await asked(tmp_path, "works", patience_s=0.1)

@@ -52,7 +52,7 @@ def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, par
     assert facts["justified_hour"] >= facts["final_hour"]
     assert (facts["registered"], facts["voters"], facts["doubled"]) == (3, 3, False)
     assert facts["leader"] in {node.hex() for node in town.village.nodes}
-    assert "sortition by the seed of slot" in facts["why"]
+    assert "selected by sortition with the seed of slot" in facts["why"]
     assert "among 3" in facts["why"]
     first, second, third, fourth = _chain(facts)
     assert f"head {head.id.hex()[:8]} of slot {head.slot}" in first

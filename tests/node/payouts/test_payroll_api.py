@@ -115,7 +115,7 @@ def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch:
     shell, file = Shell(tmp_path, monkeypatch), tmp_path / "other.payroll"
     for data, sentence in (
         (b"", "is empty"),
-        (b"month,account\r\n", "is no payroll"),
+        (b"month,account\r\n", "is not a payroll"),
         (pack(months()[0]), "the payroll of another network"),
     ):
         file.write_bytes(data)

@@ -109,7 +109,7 @@ async def test_who_was_away_gets_it_later_and_what_is_no_batch_is_not_kept(tmp_p
         one, two = await stage.home(1, SIGNERS[0]), await stage.home(2, SIGNERS[1])
         address = stage.rig.known.pop(two.node.id)
         (problem,) = (await one.give(FILE)).values()
-        assert problem.startswith("it cannot be reached now, and is tried again")
+        assert problem.startswith("the node is unreachable and will be retried")
         stage.rig.known[two.node.id] = address
         nursery.start_soon(one.passing.run)
         await until(two.has, "the batch at a node that was away")

@@ -114,7 +114,10 @@ async def test_a_signer_who_was_voted_out_is_replaced_by_two_signatures(
     assert (code, said["signer"], said["signatures"]) == (0, accounts[1].hex(), 1)
     assert (await run(people[1][0], "sign", str(file), "--yes"))[0] == 1
     code, said = await run(desk.home, "send", str(file))
-    assert (code, f"more signatures, of {written(accounts[0])} or {written(accounts[2])}" in said["error"]) == (3, True)
+    assert (code, f"more signatures, from {written(accounts[0])} or {written(accounts[2])}" in said["error"]) == (
+        3,
+        True,
+    )
     assert (await run(people[0][0], "sign", str(file), "--yes"))[0] == 0
     code, said = await run(desk.home, "send", str(file))
     assert (code, said["fee"] > 100 * TRX) == (0, True)

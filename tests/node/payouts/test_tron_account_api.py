@@ -124,10 +124,10 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
         assert await on.usdt(PAYEE) == 20 * USDT
 
         assert (await on.order("withdraw", to=written(PAYEE), look=True))["waiting"] == []
-        with pytest.raises(CheckFailedError, match="were agreed to: nothing was sent"):
+        with pytest.raises(CheckFailedError, match="you agreed to: nothing was sent"):
             await on.order("withdraw", to=written(PAYEE), most=1, name="b")
         for wrong in (ME, on.payouts.usdt, on.payouts.treasury):
-            with pytest.raises(UsageError, match="no place to send"):
+            with pytest.raises(UsageError, match="cannot send USDT to"):
                 await on.order("withdraw", to=written(wrong), look=True)
         with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, and 31.000000 were asked for"):
             await on.order("withdraw", amount=31 * USDT, to=written(PAYEE), look=True)
@@ -142,15 +142,15 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
         assert (await on.paid("withdraw", to=written(PAYEE)))["amount"] == 30 * USDT
         assert await on.usdt(ME) == 0
 
-        with pytest.raises(UnavailableError, match="can borrow nothing"):
+        with pytest.raises(UnavailableError, match="not activated on TRON"):
             await on.order("lend", amount=100 * TRX, to=written(PAYEE), look=True)
         await on.done(TrxTransfer(faucet, PAYEE, TRX))
         await on.paid("lend", amount=100 * TRX, to=written(PAYEE))
         await on.paid("take_back", amount=100 * TRX, to=written(PAYEE))
-        with pytest.raises(UnavailableError, match="0 TRX of stakes are lent"):
+        with pytest.raises(UnavailableError, match="at most 0 TRX, the amount that is lent"):
             await on.order("take_back", amount=1, to=written(PAYEE), look=True)
         assert (await on.paid("unstake"))["amount"] == 400 * TRX
-        with pytest.raises(UnavailableError, match="no TRX are ready: 400 are on their way back"):
+        with pytest.raises(UnavailableError, match="no TRX are ready to claim: 400 are still being unstaked"):
             await on.order("claim", look=True)
         await on.box.warp(14 * DAY + 1)
         await on.box.mine(4)
@@ -171,7 +171,7 @@ async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> N
     sent = await now.order("send_trx", name="its TRX", **former)
     assert sent["amount"] > 400 * TRX
     assert (await on.tron.account(ME)).sun < TRX // 100, "all but what fewer bytes have spared"
-    with pytest.raises(UsageError, match="has no key of"):
+    with pytest.raises(UsageError, match="has no key for"):
         await now.order("withdraw", look=True, **{**former, "from": written(OTHER)})
 
 
@@ -234,8 +234,8 @@ def names(on: Bank) -> list[str]:
 async def test_without_tron_each_call_says_what_is_missing() -> None:
     payouts = Payouts(Digest(bytes(32)), OTHER, ME, PAYEE, OTHER, OTHER, (ME, PAYEE, OTHER), 0)
     for purse, says in (
-        (TronPurse(None, None, None, {ME: SECRET}), "names no TRON"),
-        (TronPurse(None, None, payouts, {ME: SECRET}), "name two"),
+        (TronPurse(None, None, None, {ME: SECRET}), "has no TRON settings"),
+        (TronPurse(None, None, payouts, {ME: SECRET}), "list two"),
     ):
         for call in (purse._account, purse._order):
             with pytest.raises(CommandError, match=says):

@@ -67,9 +67,9 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
             for session, kind, said in (
                 (SESSIONS[0], CheckFailedError, "never allows it"),
                 (SESSIONS[2], UnavailableError, "type fg there"),
-                (SESSIONS[3], UsageError, "is not shared any more"),
-                ("dd" * 32, UsageError, "is not shared any more"),
-                ("x", UsageError, "named by its id"),
+                (SESSIONS[3], UsageError, "is no longer shared"),
+                ("dd" * 32, UsageError, "is no longer shared"),
+                ("x", UsageError, "by ID or ID prefix"),
             ):
                 with pytest.raises(kind, match=said):
                     await asked("desk", session=session, do="allow")

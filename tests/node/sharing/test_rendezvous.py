@@ -93,7 +93,7 @@ async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
         where = {"node": host.me.hex(), "session": SESSION.hex(), "addresses": [b"elsewhere".hex()]}
         asked = request(**where)
         asked.fd = socket.socket().detach()
-        with pytest.raises(UnavailableError, match="cannot be reached"):  # nobody has said where the session is
+        with pytest.raises(UnavailableError, match="is unreachable"):  # nobody has said where the session is
             await guest.visiting.visit(asked)
         meets = [(await host.rendezvous.meet(request(session=SESSION.hex())))["kept"] for _ in range(2)]
         assert (meets[0] > 0, meets[1]) == (True, None)
