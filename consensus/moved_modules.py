@@ -366,6 +366,19 @@ MOVED: Final = {
     "node.web.guard": "node.web.middleware",
     "node.web.pages.wording": "node.web.pages.i18n",
     "node.web.visits": "node.web.auth",
+    "node.words.backups": "node.commands.backup",
+    "node.words.deleting": "node.commands.delete",
+    "node.words.home": "node.commands.init",
+    "node.words.keys": "node.commands.keys",
+    "node.words.machines": "node.commands.image",
+    "node.words.money": "node.commands.payout",
+    "node.words.networks": "node.commands.network",
+    "node.words.proofs": "node.commands.verify",
+    "node.words.recording": "node.commands.record",
+    "node.words.releasing": "node.commands.release",
+    "node.words.running": "node.commands.run",
+    "node.words.sessions": "node.commands.sessions",
+    "node.words.stores": "node.commands.store",
     "pipeline.archive": "pipeline.proofs.archive",
     "pipeline.audit": "pipeline.sources.audit",
     "pipeline.breaks": "pipeline.pauses",
@@ -388,5 +401,7 @@ MOVED: Final = {
 }
 """The current name of each module, by its old name."""
 
-REMOVED_PACKAGES: Final = frozenset({"node.appliance.updates", "node.hosting", "node.payroll", "node.terms"})
+REMOVED_PACKAGES: Final = frozenset(
+    {"node.appliance.updates", "node.hosting", "node.payroll", "node.terms", "node.words"}
+)
 """Packages whose modules have all moved. They stay importable as empty packages."""

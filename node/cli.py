@@ -1,6 +1,7 @@
-"""The command line: its words stand in node/words, what they do in node/commands.
+"""The `lucid-node` command line: the table of commands, and the code that runs one.
 
-Exit codes: 0 done, 1 the answer is no, 2 usage or configuration, 3 could not be done now, 4 a fault of the program.
+Each command's options, help and examples are defined by `define_COMMAND` in its module of node/commands. Only the
+module of the command that was typed is imported, because importing them all takes over a second of CPU time.
 """
 
 import argparse
@@ -8,37 +9,89 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Final
 
 from node import config, entrypoint, value_parsers
+from node.commands.options import CommandParser
 from node.console import Console, shell_word
-from node.exits import EPILOG, UsageError
+from node.exits import UsageError
 from node.shutdown import quit_as_terminate
-from node.words import (
-    Add,
-    backups,
-    deleting,
-    home,
-    keys,
-    machines,
-    money,
-    networks,
-    proofs,
-    recording,
-    releasing,
-    running,
-    sessions,
-    stores,
-)
 
-if TYPE_CHECKING:
-    _Commands = argparse._SubParsersAction["_Parser"]
+COMMANDS: Final = {
+    # By group, in the order of `--help`: the command, its summary, and its module in node/commands.
+    "getting started": (
+        ("init", "create a data directory with new keys and a configuration file", "init"),
+        ("record", "record a desktop, a file or a pipe as a session", "record"),
+        ("share", "record a desktop and share it live with guests", "share"),
+        ("connect", "view or control a desktop that you were invited to", "connect"),
+        ("sessions", "list recorded sessions", "sessions"),
+        ("verify", "verify a session or a proof bundle", "verify"),
+        ("status", "show the state of the node and of its newest sessions", "status"),
+        ("doctor", "diagnose problems and suggest a fix for each", "doctor"),
+    ),
+    "recording and sharing": (
+        ("pause", "pause a recording", "record"),
+        ("resume", "resume a paused recording", "record"),
+        ("recover", "close sessions that were interrupted by a crash", "recover"),
+        ("grants", "list or revoke the grants that let guests reconnect", "again"),
+        ("policy", "check a policy file that limits what guests can do", "policy"),
+    ),
+    "managing sessions": (
+        ("extract", "decrypt a recording to a video or audit trail file", "play"),
+        ("export", "write a proof bundle that a third party can verify", "export"),
+        ("label", "set or remove the label of a session", "label"),
+        ("note", "add a note to a session", "label"),
+        ("hold", "place or release a legal hold on a session", "label"),
+        ("delete", "delete recordings, locally and on storage nodes", "delete"),
+        ("scrub", "check all stored chunks for corruption", "scrub"),
+    ),
+    "keys, backups and storage": (
+        ("keys", "show, export, import, check or rotate keys", "keys"),
+        ("pair", "share your keys with another device of yours", "pair"),
+        ("backup", "create and manage encrypted backups", "backup"),
+        ("restore", "fetch your sessions from the network's storage nodes", "restore"),
+        ("store", "move the record store between local disk and MongoDB", "store"),
+    ),
+    "running a node": (
+        ("network", "create, inspect or join a network", "network"),
+        ("run", "run the node in the foreground", "run_options"),
+        ("service", "run the node as a systemd service", "service"),
+        ("web", "manage access to the web UI and the HTTP API", "web"),
+        ("alerts", "show active and recent alerts", "alerts"),
+        ("report", "summarise the node's recent activity", "report"),
+        ("metrics", "print the node's metrics in Prometheus text format", "metrics"),
+        ("update", "manage automatic updates", "update"),
+        ("onion", "show or rotate the node's onion address", "onion"),
+        ("checkpoint", "start a node from a finalised checkpoint instead of the genesis", "checkpoint"),
+        ("leave", "hand over stored replicas and leave the network permanently", "leave"),
+    ),
+    "rewards, payouts and governance": (
+        ("earnings", "show the LUCID that this node earned and the USDT it was paid", "earnings"),
+        ("explain", "explain a node's credits and its weight in leader election", "explain"),
+        ("account", "create accounts and transfer coins on the network's chain", "account"),
+        ("wallet", "show and manage this node's TRON account", "wallet_account"),
+        ("withdraw", "send USDT or TRX from this node's TRON account", "wallet_account"),
+        ("payroll", "calculate and compare the payroll of a payout period", "payroll"),
+        ("payout", "pay a payroll in USDT from the 2-of-3 multisig treasury", "payout"),
+        ("governance", "list, create and vote on proposals", "governance"),
+    ),
+    "installation and development": (
+        ("completion", "install shell completions and man pages", "completion"),
+        ("image", "prepare a Raspberry Pi card or a container image", "image"),
+        ("release", "publish signed releases of Lucid", "release"),
+        ("devnet", "run a local test network", "devnet"),
+        ("sandbox", "run a local TRON simulator for testing payouts", "sandbox"),
+    ),
+}
+ALIASES: Final = {"grants": ("again",), "extract": ("play",)}
+"""The names that commands had in earlier releases."""
 
 
 class _Version(argparse.Action):
-    """Prints the version; looked up only when asked for, since that takes as long as all other imports together."""
+    """The `--version` option. The version is looked up on demand, because that is as slow as all other imports."""
 
     def __call__(self, parser: argparse.ArgumentParser, *_: object) -> None:
         from importlib.metadata import version
@@ -47,169 +100,52 @@ class _Version(argparse.Action):
         parser.exit()
 
 
-class _Parser(argparse.ArgumentParser):
-    """Reads each argument as its kind asks for, which is what the help calls it, before its type looks at it."""
-
-    def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
-        read = value_parsers.KINDS.get(action.metavar)
-        if read is not None and not arg_string and action.default is not argparse.SUPPRESS:
-            raise argparse.ArgumentError(action, "is empty: a shell's variable may have no value")
-        try:
-            text = arg_string if read is None else read(arg_string)
-        except argparse.ArgumentTypeError as error:
-            raise argparse.ArgumentError(action, str(error)) from error
-        return super()._get_value(action, text)
-
-    def error(self, message: str) -> NoReturn:
-        """What is wrong with the words, and where the right ones stand."""
-        raise UsageError(f"{message.removeprefix('argument ')} (`{self.prog} --help` lists what there is)")
+def _define(module: str, command: CommandParser) -> None:
+    getattr(import_module(f"node.commands.{module}"), f"define_{command.name}")(command)
 
 
-def _common() -> _Parser:
-    """The options that every command takes."""
-    common = _Parser(add_help=False)
-    add = common.add_argument
-    add("--home", metavar="DIR", default=argparse.SUPPRESS, help="this node's directory (LUCID_HOME, ~/.lucid)")
-    add("--json", action="store_true", default=argparse.SUPPRESS, help="one JSON object on the last line")
-    opens = "its first line opens the key vault (LUCID_PASSPHRASE_FILE)"
-    add("--passphrase-file", metavar="FILE", default=argparse.SUPPRESS, help=opens)
-    return common
-
-
-def _adder(common: _Parser, commands: "_Commands") -> Add:
-    """Adds a command: its name, what it does, and the function behind it as "module:function"."""
-
-    def add(name: str, does: str, target: str) -> argparse.ArgumentParser:
-        made = commands.add_parser(name, help=does, description=does, parents=[common], epilog=EPILOG)
-        made.set_defaults(target=target)
-        return made
-
-    return add
-
-
-def _machines(common: _Parser, commands: "_Commands") -> None:
-    """Add what has this machine run a node by itself, and others."""
-    units = commands.add_parser("service", help="have systemd start the node on boot", epilog=EPILOG)
-    running.service(_adder(common, units.add_subparsers(metavar="install|status|uninstall", required=True)))
-    made = commands.add_parser("image", help="have another machine become a node at its first start", epilog=EPILOG)
-    machines.images(_adder(common, made.add_subparsers(metavar="seed|oci", required=True)))
-
-
-def _releases(common: _Parser, commands: "_Commands") -> None:
-    """Add what takes releases, and what publishes them."""
-    newer = commands.add_parser("update", help="have this node take new releases by itself", epilog=EPILOG)
-    running.updates(_adder(common, newer.add_subparsers(metavar="status|check|now|pin|unpin|follow", required=True)))
-    made = commands.add_parser(
-        "release", help="publish releases of this program, signed by several people", epilog=EPILOG
+def _lazy_parser() -> CommandParser:
+    """Return a parser that imports a command's module when it parses that command."""
+    program = CommandParser(prog="lucid-node")
+    program.summary = "share and record desktops over Tor, with encrypted recordings that anyone can verify"
+    program.describe(
+        None,
+        "Run `lucid-node COMMAND --help` for the options and examples of a command.",
+        examples=["lucid-node init", "lucid-node record --duration 10s", "lucid-node verify last"],
     )
-    releasing.releasing(
-        _adder(
-            common, made.add_subparsers(metavar="begin|publish|sign|show|renew|withdraw|key|replace-key", required=True)
-        )
-    )
+    program.add_argument("--version", action=_Version, nargs=0, help="print the version and exit")
+    program.add_global_options()
+    program.set_defaults(full_parser=parser, keeps_root=False)
+    for group, commands in COMMANDS.items():
+        for name, summary, module in commands:
+            program.add_command(name, summary, partial(_define, module), aliases=ALIASES.get(name, ()), group=group)
+    return program
 
 
-def _safekeeping(common: _Parser, commands: "_Commands", add: Add) -> None:
-    """Add what looks after a home, and what copies it."""
-    told = running.alerts(add)
-    running.alerting(_adder(common, told.add_subparsers(metavar="test|rules", parser_class=_Parser)))
-    copied = backups.backup(add)
-    backups.copies(
-        _adder(common, copied.add_subparsers(metavar="list|restore|drill|forget|unlock", parser_class=_Parser))
-    )
-    places = commands.add_parser("store", help="where the records are: in this home, or in MongoDB", epilog=EPILOG)
-    stores.stores(_adder(common, places.add_subparsers(metavar="status|move|adopt|drop|cluster", required=True)))
-    home.checking(add)
-
-
-def parser() -> argparse.ArgumentParser:
-    """The whole command line."""
-    common = _common()
-    whole = _Parser(
-        prog="lucid-node",
-        parents=[common],
-        description="Record remote-desktop sessions into sealed chunks that anyone can verify and nobody can quietly change.",
-        epilog=EPILOG,
-    )
-    whole.add_argument("--version", action=_Version, nargs=0, help="print the version")
-    commands = whole.add_subparsers(metavar="COMMAND", required=True)
-    add = _adder(common, commands)
-    home.making(add)
-    files = commands.add_parser("network", help="make, show or join a network by its file", epilog=EPILOG)
-    networks.networks(_adder(common, files.add_subparsers(metavar="create|revise|show|join|update", required=True)))
-    onion = add("onion", "show the onion under which this node is met, and how old it is", "onion:show")
-    networks.onions(_adder(common, onion.add_subparsers(metavar="rotate", parser_class=_Parser)))
-    votes = commands.add_parser("governance", help="see and take part in what the nodes vote on", epilog=EPILOG)
-    networks.voting(_adder(common, votes.add_subparsers(metavar="list|propose|vote|execute", required=True)))
-    shares = commands.add_parser("payroll", help="what a MONTH pays to whom, and whether others agree", epilog=EPILOG)
-    money.payrolls(_adder(common, shares.add_subparsers(metavar="show|export|check", required=True)))
-    paying = commands.add_parser("payout", help="pay a MONTH's payroll in USDT, signed by two of three", epilog=EPILOG)
-    money.payouts(
-        _adder(
-            common, paying.add_subparsers(metavar="found|prepare|pass|attest|sign|send|elsewhere|pause", required=True)
-        )
-    )
-    points = commands.add_parser("checkpoint", help="begin at a final checkpoint from a file", epilog=EPILOG)
-    networks.checkpoints(_adder(common, points.add_subparsers(metavar="save|show|load", required=True)))
-    running.running(add)
-    _machines(common, commands)
-    _releases(common, commands)
-    pages = commands.add_parser("web", help="who may open this node's page, and its API", epilog=EPILOG)
-    parts = pages.add_subparsers(metavar="link|account|token", required=True)
-    running.page(_adder(common, parts))
-    who = parts.add_parser("account", help="people who sign in", epilog=EPILOG)
-    running.page_accounts(_adder(common, who.add_subparsers(metavar="add|remove|list", required=True)))
-    programs = parts.add_parser("token", help="programs that ask the API", epilog=EPILOG)
-    running.page_tokens(_adder(common, programs.add_subparsers(metavar="add|revoke|list", required=True)))
-    recording.recording(add)
-    recording.sharing(add)
-    rules = commands.add_parser("policy", help="check what a file allows guests of a shared desktop", epilog=EPILOG)
-    recording.policies(_adder(common, rules.add_subparsers(metavar="check", required=True)))
-    sessions.sessions(add)
-    deleting.deleting(add)
-    proofs.proofs(add)
-    _safekeeping(common, commands, add)
-    pairs = commands.add_parser("pair", help="offer this home's keys to another device, or list them", epilog=EPILOG)
-    keys.pairing(_adder(common, pairs.add_subparsers(metavar="offer|devices", required=True)))
-    exports = commands.add_parser("keys", help="show, export, import, rotate or try the keys of a home", epilog=EPILOG)
-    coins = commands.add_parser(
-        "account", help="make an account for people, send coins, collect what former accounts have", epilog=EPILOG
-    )
-    keys.accounts(_adder(common, coins.add_subparsers(metavar="create|send|collect", required=True)))
-    money.withdrawing(add)
-    held = add("wallet", "show what this node's account has on TRON, and what a payment costs now", "tron:wallet")
-    more = _adder(
-        common,
-        held.add_subparsers(metavar="stake|unstake|claim|lend|keys|read|sign|send|signers", parser_class=_Parser),
-    )
-    money.stakes(more)
-    shown = money.wallet(more)
-    money.tokens(_adder(common, shown.add_subparsers(metavar="new", parser_class=_Parser)))
-    whole.set_defaults(parser=whole)
-    keys.keys(
-        _adder(common, exports.add_subparsers(metavar="show|export|import|rotate|drill|seal-tpm|reader", required=True))
-    )
-    return whole
+def parser() -> CommandParser:
+    """Return the complete parser, for shell completion, man pages and the reference. This imports every command."""
+    program, *_commands = _lazy_parser().walk()
+    return program
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code; what ends it early becomes one sentence on stderr."""
+    """Run one command and return its exit code. An error is reported as one line on stderr."""
     entrypoint.open_streams()
-    words, folders = sys.argv[1:] if argv is None else argv, list[Path]()
+    words = sys.argv[1:] if argv is None else argv
+    crash_directories = list[Path]()
     console = Console(as_json="--json" in words)
-
     other_home: config.Home | None = None
 
-    def tell(sentence: str, code: int) -> None:
-        console.warn(f"lucid-node: {sentence}")
-        console.result({"error": sentence, "code": code})
+    def report_error(message: str, code: int) -> None:
+        console.warn(f"lucid-node: {message}")
+        console.result({"error": message, "code": code})
 
     def work() -> int:
         nonlocal other_home
         try:
-            args = parser().parse_args(words)
+            args = _lazy_parser().parse_args(words)
         except UsageError as error:
-            tell(str(error), error.code)
+            report_error(str(error), error.code)
             raise SystemExit(error.code) from None
         for name in ("home", "json", "passphrase_file"):
             if not hasattr(args, name):
@@ -217,16 +153,15 @@ def main(argv: Sequence[str] | None = None) -> int:
         console.as_json = bool(args.json)
         home = config.home(args.home)
         other_home = home if args.home and not _is_default(home) else None
-        module, _, function = args.target.partition(":")
-        if os.geteuid() == 0 and module not in {"service", "update"}:
+        if os.geteuid() == 0 and not args.keeps_root:
             _work_as_owner(home, console)
-        folders.extend([home.path] if home.path.is_dir() else [])
-        _name_last(args, home)
-        with quit_as_terminate():
-            code: int = getattr(import_module(f"node.commands.{module}"), function)(args, home, console)
+        if home.path.is_dir():
+            crash_directories.append(home.path)
+        _resolve_last(args, home)
+        code: int = args.handler(args, home, console)
         return code
 
-    code = entrypoint.run(work, tell, folders)
+    code = entrypoint.run(quit_as_terminate()(work), report_error, crash_directories)
     if other_home is not None and console.has_suggested and console.err.isatty():
         console.warn(f"To run a suggested command on this node, add --home {shell_word(other_home.path)}")
     return code
@@ -239,7 +174,7 @@ def _is_default(home: config.Home) -> bool:
     return False
 
 
-def _name_last(args: argparse.Namespace, home: config.Home) -> None:
+def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
     """Put the id of the youngest session where it is called `last`."""
     for argument in ("session", "what"):
         said = getattr(args, argument, None)

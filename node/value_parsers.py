@@ -211,6 +211,15 @@ def count(text: str) -> int:
     return whole(text, 1, 10**9, "a number of sessions")
 
 
+def payout_period(text: str) -> int:
+    """Parse the number of a payout period. The error explains the numbering, because users often type a date."""
+    try:
+        return whole(text, 0, 10**9, "the number of a payout period")
+    except ArgumentTypeError as error:
+        hint = "Periods are numbered from the start of the network; `lucid-node payroll show` shows the last one"
+        raise ArgumentTypeError(f"{error}. {hint}") from None
+
+
 def port(text: str) -> int:
     """A port of this machine; 0 takes any that is free."""
     return whole(text, 0, 65_535, "a port")

@@ -43,7 +43,6 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
         "node/testbed/",
         "node/tor/network.py",
         "node/web/pages/",
-        "node/words/",
     ),
     # FFmpeg's libraries: only in the processes that may die of them
     "av": ("pipeline/sources/screen.py", "pipeline/video/reencode.py"),

@@ -6,7 +6,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from node import value_parsers
 from node.commands.keys import put
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import answers, ask
@@ -76,3 +78,47 @@ def _sent(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool)
     block: int = ask(home.path, "send_coins", says)["block"]
     console.say(f"Sent, in block {block}.")
     return block
+
+
+def define_account(parser: CommandParser) -> None:
+    """Define `lucid-node account`."""
+    parser.add_command("create", "create an account as a keystore file that wallets can import", _define_create)
+    parser.add_command("send", "send coins from the node's account and wait for the block", _define_send)
+    parser.add_command("collect", "move the balances of former accounts to the current account", _define_collect)
+
+
+def _define_create(parser: CommandParser) -> None:
+    parser.describe(
+        create,
+        "The account is for your own use: the node never signs with it.",
+        examples=["lucid-node account create --out ann.json"],
+    )
+    parser.add_argument("--out", metavar="FILE", required=True, help="the keystore file to write")
+    parser.add_argument(
+        "--export-passphrase-file",
+        metavar="FILE",
+        help="read the keystore's passphrase from this file (default: the vault passphrase file, else prompt)",
+    )
+    parser.add_argument(
+        "--coins",
+        metavar="N",
+        type=value_parsers.coins,
+        default=10**16,
+        help="the number of coins that the running node sends to the account; 0 sends none (default: 0.01)",
+    )
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(send, examples=["lucid-node account send 0x52908400098527886e0f7030069857d2e4169ee7 0.05"])
+    parser.add_argument("to", metavar="ACCOUNT", type=value_parsers.account, help="the recipient: 0x and 40 hex digits")
+    parser.add_argument("amount", metavar="N", type=value_parsers.coins, help="the amount, such as 0.05")
+    parser.add_argument("--lucid", action="store_true", help="send LUCID instead of coins")
+
+
+def _define_collect(parser: CommandParser) -> None:
+    parser.describe(
+        collect,
+        "A former account is one that `lucid-node keys rotate --account` replaced. It keeps earning until the new registration takes effect at the start of an era (one week on mainnet), so collect again after that.",
+        examples=["lucid-node account collect --dry-run"],
+    )
+    parser.add_argument("--dry-run", action="store_true", help="show the balances without moving them")

@@ -9,6 +9,7 @@ from typing import Any
 import trio
 
 from consensus.records import pack
+from node.commands.options import CommandParser
 from node.commands.recover import now
 from node.config import Home
 from node.console import Console, moment
@@ -131,3 +132,19 @@ def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreem
             return await come_again(door, of, both)
 
     return trio.run(come)
+
+
+def define_grants(parser: CommandParser) -> None:
+    """Define `lucid-node grants`."""
+    parser.describe(
+        again,
+        "A grant lets a guest reconnect to a desktop without a new invitation. The owner offers one by typing `again NODE` in `share` while the guest is connected. Either side can revoke it.",
+        examples=["lucid-node grants", "lucid-node grants --revoke 1"],
+    )
+    parser.add_argument(
+        "--revoke",
+        "--end",
+        metavar="NUMBER",
+        dest="end",
+        help="revoke a grant: its number in the list, or a prefix of the other party's node ID",
+    )

@@ -10,6 +10,7 @@ from consensus.ids import Millis
 from node.alerts import Alert, KeptAlert, Severity, kept
 from node.alerts.channels import AlertChannel, channels_of, facts
 from node.alerts.state import watched
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.exits import DONE, UNAVAILABLE, CommandError, UsageError
@@ -84,3 +85,22 @@ def _line(one: KeptAlert) -> str:
     alert = one.alert
     waits = "" if one.told else "  (waits)"
     return f"  {moment(alert.until or alert.since)}  {alert.alert}, {alert.severity}{waits}: {alert.says}"
+
+
+def define_alerts(parser: CommandParser) -> None:
+    """Define `lucid-node alerts`."""
+    parser.describe(
+        alerts,
+        "A running node checks its health every five minutes, and sends alerts to the file and the webhook that are set under [alerts] in config.toml.",
+        examples=["lucid-node alerts"],
+    )
+    parser.add_command("test", "send a test alert to the configured file and webhook", _define_test)
+    parser.add_command("rules", "print the alerts as Prometheus alerting rules", _define_rules)
+
+
+def _define_test(parser: CommandParser) -> None:
+    parser.describe(test, "Exits with 3 if a delivery fails.", examples=["lucid-node alerts test"])
+
+
+def _define_rules(parser: CommandParser) -> None:
+    parser.describe(rules, examples=["lucid-node alerts rules"])

@@ -8,6 +8,7 @@ from functools import partial, wraps
 from pathlib import Path
 
 from consensus.ids import Millis
+from node import value_parsers
 from node.alerts import Alert, Severity, told
 from node.backup.cache import KnownCopies
 from node.backup.create import accounted, alone, wish_of
@@ -17,6 +18,7 @@ from node.backup.locks import DestinationLocks
 from node.backup.repository import CopySeries, ObjectChangedError
 from node.backup.snapshots import RestoreChoice, SnapshotCatalog, choose, no_snapshot, snapshot_id
 from node.backup.vaults import OpenedSeries, opened, vault_names
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted, moment, size
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -268,3 +270,163 @@ def _progress(console: Console, what: str) -> Callable[[int, int], None]:
             line.end()
 
     return tell
+
+
+def _add_destination(parser: CommandParser, *names: str) -> None:
+    """Add the options that select a destination. They have no defaults, so they also work before a subcommand."""
+    unset = argparse.SUPPRESS
+    parser.add_argument(
+        *names,
+        metavar="DEST",
+        dest="to",
+        default=unset,
+        help="the backup location: a directory, or an S3 bucket such as http://ADDRESS.onion/BUCKET (default: backup.to in config.toml)",
+    )
+    parser.add_argument(
+        "--keys-file",
+        metavar="FILE",
+        default=unset,
+        help="a file with the bucket's access key and secret key (default: backup.keys_file)",
+    )
+    parser.add_argument(
+        "--region",
+        metavar="REGION",
+        default=unset,
+        help="the bucket's region (default: backup.region, else from the URL or the server)",
+    )
+    parser.add_argument(
+        "--addressing",
+        choices=("auto", "path", "virtual"),
+        default=unset,
+        help="virtual sends requests to BUCKET.HOST, path to HOST/BUCKET (default: backup.addressing, else auto)",
+    )
+    parser.add_argument(
+        "--append-only",
+        action=argparse.BooleanOptionalAction,
+        default=unset,
+        help="never delete at the destination, for credentials that may not delete (default: backup.append_only)",
+    )
+
+
+def _add_source(parser: CommandParser) -> None:
+    _add_destination(parser, "--from", "--to")
+    parser.add_argument(
+        "--keys", metavar="FILE", help="decrypt the backup with these exported keys instead of the vault passphrase"
+    )
+
+
+def _add_node(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--node",
+        "--of",
+        metavar="ID",
+        dest="of",
+        default="",
+        help="if the location holds backups of several nodes: a prefix of the ID that `backup list` shows",
+    )
+
+
+def define_backup(parser: CommandParser) -> None:
+    """Define `lucid-node backup`."""
+    parser.describe(
+        backup,
+        "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
+        examples=["lucid-node backup --to /media/disk/lucid --chunks"],
+    )
+    _add_destination(parser, "--to")
+    parser.add_argument("--chunks", action="store_true", help="include the recordings, not only their records")
+    parser.add_argument(
+        "--chain", action="store_true", help="include the network's chain, which the other nodes also have"
+    )
+    parser.add_argument(
+        "--init",
+        action="store_true",
+        help="start over at a destination that has lost this node's earlier backups, such as a new disk",
+    )
+    parser.add_command("list", "list the snapshots", _define_list)
+    parser.add_command("restore", "restore a snapshot to a new data directory", _define_restore)
+    parser.add_command(
+        "check", "test-restore the newest snapshot and compare it with this node", _define_check, aliases=["drill"]
+    )
+    parser.add_command("forget", "remove snapshots by date or by ID", _define_forget)
+    parser.add_command("unlock", "remove stale locks from the destination", _define_unlock)
+
+
+def _define_list(parser: CommandParser) -> None:
+    parser.describe(copies, examples=["lucid-node backup list --from /media/disk/lucid"])
+    _add_source(parser)
+    _add_node(parser)
+
+
+def _define_restore(parser: CommandParser) -> None:
+    parser.describe(
+        restoring,
+        "Exits with 1 if sessions or recordings that the snapshot should contain are missing.",
+        examples=["lucid-node backup restore restored --from /media/disk/lucid"],
+    )
+    parser.add_argument("folder", metavar="DIR", help="the data directory to create")
+    _add_source(parser)
+    _add_node(parser)
+    snapshot = parser.add_mutually_exclusive_group()
+    snapshot.add_argument(
+        "--at",
+        metavar="DATE",
+        type=value_parsers.since,
+        help="restore the newest snapshot from before this date (default: the newest that has every session)",
+    )
+    snapshot.add_argument("--snapshot", metavar="ID", help="restore this snapshot, as `backup list` shows it")
+    recordings = parser.add_mutually_exclusive_group()
+    recordings.add_argument(
+        "--no-chunks", action="store_true", help="skip the recordings, for example to fetch them from the network later"
+    )
+    recordings.add_argument(
+        "--all-here",
+        action="store_true",
+        help="also restore the recordings that were at store.chunks_to, if that location is lost too",
+    )
+
+
+def _define_check(parser: CommandParser) -> None:
+    parser.describe(
+        drill,
+        "Exits with 1 if the backup would not restore everything.",
+        examples=["lucid-node backup check --from /media/disk/lucid"],
+    )
+    _add_source(parser)
+    parser.add_argument("--all", action="store_true", help="check every recording (default: one for each master key)")
+
+
+def _define_forget(parser: CommandParser) -> None:
+    parser.describe(
+        forgetting,
+        "Exits with 1 if something was kept because it may hold the only record of a session.",
+        examples=['lucid-node backup forget --before "90 days"'],
+    )
+    _add_destination(parser, "--to")
+    parser.add_argument(
+        "--before",
+        metavar="DATE",
+        type=value_parsers.since,
+        help='remove the snapshots from before this date, except the newest: 2026-12-31, 2026-12, "90 days"',
+    )
+    parser.add_argument(
+        "--snapshot",
+        metavar="ID",
+        nargs="+",
+        action="extend",
+        default=[],
+        help="remove these snapshots, as `backup list` shows them, whatever they contain",
+    )
+    parser.add_argument(
+        "--force",
+        action="store_true",
+        help="also remove snapshots and leftover records with sessions that are missing from the newest snapshot",
+    )
+
+
+def _define_unlock(parser: CommandParser) -> None:
+    parser.describe(unlocking, "Exits with 1 if a lock remains.", examples=["lucid-node backup unlock"])
+    _add_destination(parser, "--to")
+    parser.add_argument(
+        "--all", action="store_true", help="remove all locks; a backup that is still running then stops"
+    )

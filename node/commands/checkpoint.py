@@ -17,6 +17,7 @@ from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import ChainRows, MemoryRows
 from node.chain.execution.index import HEAD
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
@@ -225,3 +226,32 @@ def _show(offered: Offered, console: Console, file: Path, taken: int) -> int:
         }
     )
     return DONE
+
+
+def define_checkpoint(parser: CommandParser) -> None:
+    """Define `lucid-node checkpoint`."""
+    parser.add_command("save", "write this node's newest provable checkpoint to a file", _define_save)
+    parser.add_command("show", "verify a checkpoint file from the genesis and print what it proves", _define_show)
+    parser.add_command("load", "verify a checkpoint file and make this node start from it", _define_load)
+
+
+def _define_save(parser: CommandParser) -> None:
+    parser.describe(save, examples=["lucid-node checkpoint save club.checkpoint"])
+    parser.add_argument("file", metavar="FILE", nargs="?", help="the file to write (default: NETWORK-EPOCH.checkpoint)")
+
+
+def _define_show(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node checkpoint show club.checkpoint"])
+    parser.add_argument("file", metavar="FILE", help="the checkpoint file")
+    parser.add_argument(
+        "--network", metavar="FILE", help="the network file (default: the network that this node has joined)"
+    )
+
+
+def _define_load(parser: CommandParser) -> None:
+    parser.describe(
+        load_file,
+        "Stop the node first. Its keys and sessions are kept.",
+        examples=["lucid-node checkpoint load club.checkpoint"],
+    )
+    parser.add_argument("file", metavar="FILE", help="the checkpoint file")

@@ -9,6 +9,7 @@ from typing import Final
 
 import shtab
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, UnavailableError, UsageError
@@ -31,7 +32,7 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
         console.result({"removed": [str(place) for place in gone]})
         return DONE
     if args.install:
-        places = install(args.parser)
+        places = install(args.full_parser())
         for place in places.values():
             console.say(f"Wrote {place}.")
         if os.geteuid():
@@ -40,7 +41,7 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
         return DONE
     if args.shell is None:
         raise UsageError(f"name a shell, {', '.join(PLACES)}, or --install for all of them")
-    text = script(args.parser, args.shell)
+    text = script(args.full_parser(), args.shell)
     console.say(text.rstrip("\n"))
     console.result({"shell": args.shell, "script": text})
     return DONE
@@ -94,3 +95,21 @@ def _actions(parser: argparse.ArgumentParser) -> Iterator[argparse.Action]:
         if isinstance(action, argparse._SubParsersAction):
             for inner in action.choices.values():
                 yield from _actions(inner)
+
+
+def define_completion(parser: CommandParser) -> None:
+    """Define `lucid-node completion`."""
+    parser.describe(
+        complete,
+        "Prints the completion script for one shell, or installs the scripts for bash, zsh and fish together with the man pages.",
+        examples=["lucid-node completion --install", "lucid-node completion bash"],
+    )
+    parser.add_argument(
+        "shell", choices=("bash", "zsh", "fish"), nargs="?", help="print the completion script for this shell"
+    )
+    parser.add_argument(
+        "--install",
+        action="store_true",
+        help="install under ~/.local/share, or as root under /usr/local/share for all users",
+    )
+    parser.add_argument("--remove", action="store_true", help="remove the installed scripts and man pages")

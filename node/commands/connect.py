@@ -4,11 +4,13 @@ import argparse
 import os
 import signal
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
 import trio
 
+from node import value_parsers
 from node.commands.again import agreeing, agreement_to_use, invited, wait_until_ended
+from node.commands.options import CommandParser
 from node.config import Home, display
 from node.console import Console
 from node.control.client import NoDaemonError, answers, ask, start_hint
@@ -20,6 +22,8 @@ from node.sharing.reconnect_grants import GuestAgreement
 from node.sharing.viewer import Visit, visit
 from node.value_parsers import decoded
 from pipeline.session import cause
+
+NAME_CHARACTERS_MAX: Final = 40
 
 
 def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -84,3 +88,46 @@ def _given(text: str) -> Invitation:
         with suppress(ValueError):  # it is no text, and no invitation
             text = decoded(data)
     return read(text)
+
+
+def _display_name(text: str) -> str:
+    name = value_parsers.line(text)
+    if not 0 < len(name) <= NAME_CHARACTERS_MAX or not name.isprintable():
+        raise argparse.ArgumentTypeError(f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters on one line")
+    return name
+
+
+def define_connect(parser: CommandParser) -> None:
+    """Define `lucid-node connect`."""
+    parser.describe(
+        connect,
+        "Opens the desktop in your browser. Your own node must be running. Exits with 1 if the owner refuses or ends the connection.",
+        examples=["lucid-node connect invitation.txt --name Ann", "lucid-node connect --grant"],
+    )
+    parser.add_argument(
+        "invitation",
+        metavar="INVITATION",
+        nargs="?",
+        help="the invitation that `share` printed, or a file that contains it",
+    )
+    parser.add_argument(
+        "--grant",
+        "--again",
+        metavar="HOST",
+        dest="again",
+        nargs="?",
+        const="",
+        help="reconnect with a grant and its phrase instead of an invitation; if you have several, give its number or a prefix of the host's node ID",
+    )
+    parser.add_argument(
+        "--rdp", action="store_true", help="open a local port for your RDP client instead of using a browser"
+    )
+    parser.add_argument(
+        "--name",
+        metavar="NAME",
+        type=_display_name,
+        help="show this name to the owner, as unverified text (default: none)",
+    )
+    parser.add_argument(
+        "--no-browser", dest="browser", action="store_false", help="print the viewer's URL without opening a browser"
+    )

@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, counted, moment, size
 from node.exits import DONE, NO, UsageError
@@ -66,3 +67,20 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
         )
     console.result(found)
     return NO if kept else DONE
+
+
+def define_delete(parser: CommandParser) -> None:
+    """Define `lucid-node delete`."""
+    parser.describe(
+        delete,
+        "Deletes the video and the audit trail permanently. The signed and anchored records remain and can still be verified, and the deletion is itself a signed record. To delete old sessions automatically, set `retention` under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm.",
+        examples=['lucid-node delete last --reason "requested by the customer"'],
+    )
+    parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)
+    parser.add_argument("--reason", metavar="TEXT", default="", help="the reason, which is signed with the deletion")
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    parser.add_argument(
+        "--unknown",
+        action="store_true",
+        help="delete the sealed files that no record refers to, as reported by `recover`",
+    )

@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 import trio
 
 from consensus.replicas.placement import REPLICAS
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word
 from node.exits import DONE, CommandError, UnavailableError, UsageError
@@ -90,3 +91,30 @@ async def _stop(scope: trio.CancelScope) -> None:
         async for _ in signals:
             scope.cancel()
             return
+
+
+def define_devnet(parser: CommandParser) -> None:
+    """Define `lucid-node devnet`."""
+    parser.describe(
+        run,
+        "Starts several real daemons on this machine and runs until you press Ctrl-C.",
+        examples=["lucid-node devnet --nodes 3 --transport loopback"],
+    )
+    parser.add_argument("--nodes", metavar="N", type=int, default=5, help="the number of nodes, 2 to 50 (default: 5)")
+    parser.add_argument(
+        "--transport",
+        choices=("tor", "loopback"),
+        default="tor",
+        help="connect the nodes through a private Tor network or directly (default: tor)",
+    )
+    parser.add_argument(
+        "--dir",
+        metavar="DIR",
+        help="keep the data directories here, and reuse existing ones (default: a temporary directory)",
+    )
+    parser.add_argument("--once", action="store_true", help="stop as soon as all nodes are connected")
+    parser.add_argument(
+        "--drill",
+        action="store_true",
+        help="demonstrate recovery: record on one node, erase its disk, restore the recording from the others, and stop",
+    )

@@ -5,6 +5,7 @@ from dataclasses import asdict
 from functools import partial
 
 from node.alerts.findings import Check
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.exits import DONE, NO
@@ -42,3 +43,13 @@ def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _checks(screen: str | None) -> dict[str, Check]:
     return {**of_machine(), "video encoder": check_system.encoder, "display": partial(check_system.screen, screen)}
+
+
+def define_doctor(parser: CommandParser) -> None:
+    """Define `lucid-node doctor`."""
+    parser.describe(
+        doctor,
+        "Checks this machine and the data directory, and contacts only the local daemon and tor. Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
+        examples=["lucid-node doctor"],
+    )
+    parser.add_argument("--display", metavar=":N", help="the X display to check (default: $DISPLAY)")

@@ -8,8 +8,10 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
+from node import value_parsers
 from node.accounts.monthly_earnings import month_of, months, rewards_of
 from node.commands.keys import put
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
@@ -109,3 +111,19 @@ def _csv(rewards: Sequence[Mapping[str, Any]], payouts: Sequence[Mapping[str, An
         says = one["month"], usdt(one["due"]), fee, paid, one["txid"] or "", "yes" if one["rolls_on"] else "no"
         writer.writerow([*when(one["time"] or one["ends"]), "", "", "", "0x" + one["account"], 0, *says])
     return out.getvalue()
+
+
+def define_earnings(parser: CommandParser) -> None:
+    """Define `lucid-node earnings`."""
+    parser.describe(
+        earnings,
+        "Lists LUCID by calendar month (UTC), then the USDT that each payroll owes this node, the fees, and the TRON transaction that paid it.",
+        examples=["lucid-node earnings --since 2026-01 --csv earnings.csv"],
+    )
+    parser.add_argument(
+        "--since",
+        metavar="DATE",
+        type=value_parsers.since,
+        help='only earnings from this date on: 2026-12-31, 2026-12, "90 days"',
+    )
+    parser.add_argument("--csv", metavar="FILE", help="also write every reward and payout to a new CSV file")

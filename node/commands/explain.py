@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
@@ -46,3 +47,9 @@ def _explained(facts: Mapping[str, Any]) -> Iterator[str]:
 
 def _listed(hours: Sequence[int]) -> str:
     return f" (HOURs {', '.join(map(str, hours[-8:]))})" if hours else ""
+
+
+def define_explain(parser: CommandParser) -> None:
+    """Define `lucid-node explain`."""
+    parser.describe(explain, "Exits with 1 if the node is not registered.", examples=["lucid-node explain"])
+    parser.add_argument("node", metavar="NODE", nargs="?", help="a node ID of 64 hex digits (default: this node)")

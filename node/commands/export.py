@@ -5,6 +5,8 @@ import contextlib
 import sys
 from functools import partial
 
+from node import value_parsers
+from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
 from node.exits import DONE, CheckFailedError, UnavailableError, UsageError
@@ -124,3 +126,44 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
                 )
         recipients = (to_passphrase(opening.session, secret, phrase),)
     return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
+
+
+def define_export(parser: CommandParser) -> None:
+    """Define `lucid-node export`."""
+    parser.describe(
+        export,
+        "A bundle cannot be played unless you use `--playable` or `--to`. The auditor then runs `lucid-node extract BUNDLE --out FILE`, and can decrypt this session only. For `--to`, the auditor gets the key from `lucid-node keys show`.",
+        "`--page` also writes FILE.html for auditors without Lucid. They open it in any browser and drop the bundle on it, with the network file if they have one. It makes the same checks as `verify`, except that it cannot start from a checkpoint, and it loads and sends nothing. Get the page from a source that you trust: anyone who sends a forged bundle can send a forged page with it.",
+        "`--in-page` writes one HTML file that contains the bundle (at most 50 MB), verifies it when opened, and can save it for checking by other means.",
+        examples=[
+            "lucid-node export last --with-chunks --page --out proof.tar",
+            "lucid-node export last --in-page --out proof.html",
+            "lucid-node export last --playable --out review.tar",
+        ],
+    )
+    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+    parser.add_argument("--with-chunks", action="store_true", help="include the sealed chunks")
+    parser.add_argument(
+        "--anchored", action="store_true", help="exit with 3 unless the session's anchors are final and can be included"
+    )
+    page = parser.add_mutually_exclusive_group()
+    page.add_argument("--page", action="store_true", help="also write a web page that verifies the bundle offline")
+    page.add_argument(
+        "--in-page", action="store_true", help="write a single web page that contains the bundle and verifies it"
+    )
+    parser.add_argument(
+        "--playable",
+        action="store_true",
+        help="include the chunks and the session key, encrypted with a separate passphrase",
+    )
+    parser.add_argument(
+        "--playable-passphrase-file", metavar="FILE", help="read that passphrase from the first line of this file"
+    )
+    parser.add_argument(
+        "--to",
+        metavar="KEY",
+        type=value_parsers.signer,
+        action="append",
+        help="encrypt the session key to this auditor's identity instead of a passphrase; can be repeated",
+    )

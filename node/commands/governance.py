@@ -4,6 +4,8 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from node import value_parsers
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
@@ -145,3 +147,56 @@ def _state(one: Mapping[str, Any]) -> str:
             return f"carried; anybody can execute it until {until}"
         case state:
             return str(state)
+
+
+def _add_proposal(parser: CommandParser) -> None:
+    parser.add_argument(
+        "proposal", metavar="PROPOSAL", type=value_parsers.session, help="a prefix of the proposal's ID"
+    )
+
+
+def _add_dry_run(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--dry-run",
+        action="store_true",
+        help="check whether this is allowed and show the cost, without sending anything",
+    )
+
+
+def define_governance(parser: CommandParser) -> None:
+    """Define `lucid-node governance`."""
+    parser.describe(
+        None, "`propose`, `vote` and `execute` show the cost, then wait until the transaction is in a final block."
+    )
+    parser.add_command(
+        "list", "list the proposals, their deadlines, and the parameters with their limits", _define_list
+    )
+    parser.add_command("propose", "propose a parameter value or new payout signers", _define_propose)
+    parser.add_command("vote", "vote on a proposal", _define_vote)
+    parser.add_command("execute", "execute a proposal that has passed, after its waiting period", _define_execute)
+
+
+def _define_list(parser: CommandParser) -> None:
+    parser.describe(list_all, examples=["lucid-node governance list"])
+
+
+def _define_propose(parser: CommandParser) -> None:
+    parser.describe(propose, examples=['lucid-node governance propose cooldownSlots 24 --why "spread the rewards"'])
+    parser.add_argument(
+        "change", metavar="CHANGE", nargs="+", help="`PARAMETER N`, or `signers ACCOUNT ACCOUNT ACCOUNT`"
+    )
+    parser.add_argument("--why", metavar="TEXT", default="", help="a description that other voters see")
+    _add_dry_run(parser)
+
+
+def _define_vote(parser: CommandParser) -> None:
+    parser.describe(vote, "A vote cannot be changed.", examples=["lucid-node governance vote 3dac3c75 for"])
+    _add_proposal(parser)
+    parser.add_argument("support", choices=("for", "against", "abstain"), type=str.lower, help="your vote")
+    _add_dry_run(parser)
+
+
+def _define_execute(parser: CommandParser) -> None:
+    parser.describe(execute, examples=["lucid-node governance execute 3dac3c75"])
+    _add_proposal(parser)
+    _add_dry_run(parser)

@@ -12,9 +12,11 @@ from pathlib import Path
 from typing import Final
 
 import consensus
+from node import value_parsers
 from node.appliance.cloud_init import SSID_BYTES_MAX, Seed, hashed
 from node.appliance.oci import image
 from node.appliance.partitions import copy_into
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, size
 from node.exits import DONE, UnavailableError, UsageError, reason
@@ -166,3 +168,67 @@ def _keys(name: str) -> list[str]:
     if not found or not all(_KEY.fullmatch(row) for row in found):
         raise UsageError(f"{name} has no public SSH key: `ssh-keygen` makes one, in ~/.ssh/id_ed25519.pub")
     return found
+
+
+def define_image(parser: CommandParser) -> None:
+    """Define `lucid-node image`."""
+    parser.add_command("seed", "write the files that turn a Raspberry Pi into a node on first boot", _define_seed)
+    parser.add_command("oci", "build a container image as an OCI archive (for maintainers)", _define_oci)
+
+
+def _define_seed(parser: CommandParser) -> None:
+    parser.describe(
+        seed,
+        "The card must already contain Ubuntu Server.",
+        examples=["lucid-node image seed /media/system-boot --network club.network --package lucid-node_arm64.deb"],
+    )
+    parser.add_argument(
+        "place", metavar="FILE", help="the card's mounted boot partition, a card image, or a new directory"
+    )
+    parser.add_argument("--network", metavar="FILE", required=True, help="the file of the network to join")
+    parser.add_argument(
+        "--package", metavar="FILE", required=True, help="the lucid-node Debian package for that machine"
+    )
+    parser.add_argument("--wifi", metavar="NAME", help="the Wi-Fi network name (SSID); not needed with Ethernet")
+    parser.add_argument(
+        "--wifi-passphrase-file",
+        metavar="FILE",
+        help="read the Wi-Fi passphrase from the first line of this file (default: prompt)",
+    )
+    parser.add_argument("--country", metavar="CC", help="the two-letter country code for Wi-Fi, such as DE")
+    parser.add_argument(
+        "--quota-gb",
+        metavar="N",
+        type=value_parsers.quota,
+        help="gigabytes of disk for your own chunks, and the same amount for other nodes'",
+    )
+    parser.add_argument("--time-zone", metavar="ZONE", help="the time zone, such as Europe/Berlin (default: UTC)")
+    parser.add_argument(
+        "--ssh-key",
+        metavar="FILE",
+        action="append",
+        default=[],
+        help="a public SSH key that may log in; can be repeated (default: no logins)",
+    )
+    parser.add_argument("--name", metavar="NAME", default="lucid", help="the host name (default: lucid)")
+    parser.add_argument(
+        "--releases", metavar="URL", help="the release repository for automatic updates: http://ADDRESS.onion"
+    )
+    parser.add_argument(
+        "--root", metavar="FILE", help="with --releases: the root.json that lists the trusted signing keys"
+    )
+
+
+def _define_oci(parser: CommandParser) -> None:
+    parser.describe(
+        oci,
+        "The image contains no shell. podman and docker can load the archive.",
+        examples=["lucid-node image oci lucid-node.tar"],
+    )
+    parser.add_argument("out", metavar="FILE", help="the archive to write")
+    parser.add_argument(
+        "--package",
+        metavar="FILE",
+        action="append",
+        help="a Debian package for Python 3.11; can be repeated (default: build the packages from this checkout)",
+    )

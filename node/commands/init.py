@@ -3,8 +3,10 @@
 import argparse
 from typing import TYPE_CHECKING
 
+from node import value_parsers
 from node.commands.keys import put, say_keys
 from node.commands.network import check_file, room_to_offer
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE
@@ -62,3 +64,37 @@ def _taken_offer(args: argparse.Namespace) -> "TakenOffer | None":
     from node.commands.pair import take
 
     return take(args)
+
+
+def define_init(parser: CommandParser) -> None:
+    """Define `lucid-node init`."""
+    parser.describe(
+        init,
+        "The keys are stored in a vault that is encrypted with a passphrase. An existing data directory is never overwritten.",
+        examples=[
+            "lucid-node init",
+            "lucid-node init --network club.network --quota-gb 20",
+            "lucid-node init --pair offer.txt",
+        ],
+    )
+    parser.add_argument(
+        "--insecure-plaintext-keys", action="store_true", help="store the keys without a passphrase (for tests only)"
+    )
+    parser.add_argument("--network", metavar="FILE", help="join the network that this file defines")
+    parser.add_argument(
+        "--pair",
+        metavar="FILE|TEXT",
+        help="set this device up from a pairing offer: its file, or the text of its QR code",
+    )
+    parser.add_argument(
+        "--code-file", metavar="FILE", help="read the pairing code from the first line of this file (default: prompt)"
+    )
+    parser.add_argument(
+        "--name", metavar="NAME", help="the name that your other devices show for this one (default: the host name)"
+    )
+    parser.add_argument(
+        "--quota-gb",
+        metavar="N",
+        type=value_parsers.quota,
+        help="gigabytes of disk for your own chunks, and the same amount for other nodes' (default with --network: a fifth of the free space, at most 50)",
+    )

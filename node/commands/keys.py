@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from node.appliance import recovery
+from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
 from node.console import Console, counted, shell_word
 from node.control.client import answers
@@ -241,3 +242,99 @@ def drill_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(f"{counted(found.opened, 'chunk was', 'chunks were')} opened with it alone.")
     console.result({"ok": not found.faults, "drill": asdict(found)})
     return NO if found.faults else DONE
+
+
+def _add_export_passphrase(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--export-passphrase-file",
+        metavar="FILE",
+        help="read the export's passphrase from this file (default: the vault passphrase file, else prompt)",
+    )
+
+
+def define_keys(parser: CommandParser) -> None:
+    """Define `lucid-node keys`."""
+    parser.add_command("show", "show this node's public identity key and account", _define_show)
+    parser.add_command("export", "write the keys to a passphrase-protected file", _define_export)
+    parser.add_command("import", "create a data directory from exported keys", _define_import)
+    parser.add_command(
+        "check", "test whether an export alone can decrypt your recordings", _define_check, aliases=["drill"]
+    )
+    parser.add_command("rotate", "use a new master key for future recordings", _define_rotate)
+    parser.add_command("seal-tpm", "let this machine's TPM unlock the vault", _define_seal_tpm)
+    parser.add_command(
+        "client-auth", "generate an onion client authorisation key", _define_client_auth, aliases=["reader"]
+    )
+
+
+def _define_show(parser: CommandParser) -> None:
+    parser.describe(show_keys, examples=["lucid-node keys show"])
+
+
+def _define_export(parser: CommandParser) -> None:
+    parser.describe(
+        export_keys,
+        "The export decrypts all your recordings and lets a restored node vote again. Store the file and its passphrase separately: anyone who has both can play every recording and vote as this node.",
+        "With `--passphrase-file`, the export gets the vault's passphrase unless you give `--export-passphrase-file`, and a warning is printed. Keep a copy of that passphrase away from this machine. Exits with 1 if the voting keys could not be included.",
+        examples=["lucid-node keys export --out keys.backup"],
+    )
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+    _add_export_passphrase(parser)
+
+
+def _define_import(parser: CommandParser) -> None:
+    parser.describe(
+        import_keys,
+        "To replace a lost machine, import the keys, then run `lucid-node network join FILE`, `lucid-node run` and `lucid-node restore --all`.",
+        examples=["lucid-node keys import keys.backup"],
+    )
+    parser.add_argument("file", metavar="FILE", help="the exported keys")
+    parser.add_argument(
+        "--vault-passphrase-file",
+        metavar="FILE",
+        help="read the vault's passphrase from this file, if it differs from the export's",
+    )
+    parser.add_argument(
+        "--update", action="store_true", help="add the keys of a newer export to an existing data directory"
+    )
+
+
+def _define_check(parser: CommandParser) -> None:
+    parser.describe(
+        drill_keys,
+        "Also reports an export that is too old to restore the voting keys, as those of the first release are. `doctor` reminds you to run this check. Exits with 1 if the export would not restore everything.",
+        examples=["lucid-node keys check --from keys.backup"],
+    )
+    parser.add_argument("--from", metavar="FILE", dest="file", required=True, help="the exported keys")
+    _add_export_passphrase(parser)
+
+
+def _define_rotate(parser: CommandParser) -> None:
+    parser.describe(
+        rotate_keys,
+        "Existing recordings keep their keys. Stop the node first, and export the keys again afterwards.",
+        examples=["lucid-node keys rotate"],
+    )
+    parser.add_argument(
+        "--account", action="store_true", help="replace the key of the chain account instead of the master key"
+    )
+    parser.add_argument("--force", action="store_true", help="rotate although the session index needs a missing key")
+
+
+def _define_seal_tpm(parser: CommandParser) -> None:
+    parser.describe(
+        seal_by_tpm,
+        "The node can then start without a passphrase being typed. The passphrase continues to work.",
+        examples=["lucid-node keys seal-tpm"],
+    )
+    parser.add_argument(
+        "--remove", action="store_true", help="stop using the TPM, so that only the passphrase unlocks the vault"
+    )
+
+
+def _define_client_auth(parser: CommandParser) -> None:
+    parser.describe(
+        make_reader,
+        "The key gives access to a node's web UI or JSON-RPC through its onion service. It is printed and not stored.",
+        examples=["lucid-node keys client-auth"],
+    )

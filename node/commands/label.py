@@ -3,6 +3,7 @@
 import argparse
 from typing import Any
 
+from node.commands.options import SESSION_HELP, CommandParser
 from node.config import Home
 from node.console import Console, counted
 from node.exits import DONE
@@ -36,3 +37,29 @@ def _told(console: Console, facts: dict[str, Any], words: str) -> int:
 
 def _say(args: argparse.Namespace, home: Home, call: str, more: dict[str, str]) -> dict[str, Any]:
     return ask_or_do(home, call, {"session": args.session, **more}, args.passphrase_file)
+
+
+def define_label(parser: CommandParser) -> None:
+    """Define `lucid-node label`."""
+    parser.describe(label, "Your paired devices see the label too.", examples=['lucid-node label last "Monday shift"'])
+    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    parser.add_argument("text", metavar="TEXT", help="the label; an empty string removes it")
+
+
+def define_note(parser: CommandParser) -> None:
+    """Define `lucid-node note`."""
+    parser.describe(note, examples=['lucid-node note last "the printer was replaced"'])
+    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    parser.add_argument("text", metavar="TEXT", help="the note")
+
+
+def define_hold(parser: CommandParser) -> None:
+    """Define `lucid-node hold`."""
+    parser.describe(
+        hold,
+        "A session on legal hold cannot be deleted, either by `delete` or by the retention period.",
+        examples=['lucid-node hold last --reason "case 17"', "lucid-node hold last --release"],
+    )
+    parser.add_argument("session", metavar="SESSION", help=SESSION_HELP)
+    parser.add_argument("--reason", metavar="TEXT", default="", help="the reason for the hold, such as a case number")
+    parser.add_argument("--release", action="store_true", help="release the holds that this device knows about")

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted, moment, size
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
@@ -90,3 +91,18 @@ def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
     if facts["done"]:
         yield "Your own recordings stay with their holders: `lucid-node keys export --out FILE` is what brings them back elsewhere."
         yield "`lucid-node service uninstall` takes the service out, `./lucid uninstall` the program."
+
+
+def define_leave(parser: CommandParser) -> None:
+    """Define `lucid-node leave`."""
+    parser.describe(
+        leave,
+        "Transfers the replicas that this node stores to other nodes, and waits until it is safe to switch the node off.",
+        examples=["lucid-node leave", "lucid-node leave --no-wait"],
+    )
+    parser.add_argument(
+        "--no-wait",
+        action="store_true",
+        help="start leaving or show the progress, without waiting; exit with 1 until the node can be switched off",
+    )
+    parser.add_argument("--stay", action="store_true", help="cancel leaving and offer storage again")

@@ -3,6 +3,7 @@
 import argparse
 
 from node.alerts.state import watched
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.control.client import ask
@@ -17,3 +18,12 @@ def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(text.rstrip("\n"))
     console.result({"metrics": text})
     return DONE
+
+
+def define_metrics(parser: CommandParser) -> None:
+    """Define `lucid-node metrics`."""
+    parser.describe(
+        metrics,
+        "The running node also serves them on its control socket: `curl --unix-socket ~/.lucid/control http://lucid/metrics`.",
+        examples=["lucid-node metrics"],
+    )

@@ -12,6 +12,8 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule
 from consensus.records import pack
+from node import value_parsers
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment, shell_word
 from node.exits import DONE, UsageError
@@ -37,6 +39,10 @@ from node.output_files import output
 from node.tron.addresses import written
 from node.wallet.passphrases import unlock
 from pipeline.proofs.manifest import Signed
+
+_BOOTSTRAP_HELP: Final = (
+    "addresses that new nodes contact first: /onion3/ADDRESS:PORT for this node, or NODE@MULTIADDR for another"
+)
 
 QUOTA_GB_MAX: Final = 50
 """Offered at most, and a fifth of what is free."""
@@ -259,3 +265,95 @@ def _picture(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
 
     first = [where for one in terms.bootstrap for where in one.addresses][:1]
     return drawn(qr_text(signed), columns) or drawn(" ".join([f"lucid-network:{terms.network.hex()}", *first]), columns)
+
+
+def define_network(parser: CommandParser) -> None:
+    """Define `lucid-node network`."""
+    parser.add_command("create", "create a network file, signed by this node", _define_create)
+    parser.add_command("join", "join a network", _define_join)
+    parser.add_command("show", "verify a network file and print its contents", _define_show)
+    parser.add_command("revise", "sign a new revision of a network file that this node created", _define_revise)
+    parser.add_command("update", "install a newer revision of the joined network's file", _define_update)
+
+
+def _define_create(parser: CommandParser) -> None:
+    parser.describe(
+        create,
+        "Give the file to everyone who should join. A mainnet is for real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few seconds.",
+        examples=["lucid-node network create club --mode mainnet"],
+    )
+    parser.add_argument(
+        "name", metavar="NAME", help="the network's name: 1 to 32 lower-case letters, digits and hyphens"
+    )
+    parser.add_argument("--mode", choices=("mainnet", "sandbox", "devnet"), required=True, help="the kind of network")
+    parser.add_argument(
+        "--bootstrap", metavar="MULTIADDR", nargs="+", action="extend", help=f"{_BOOTSTRAP_HELP} (default: this node)"
+    )
+    parser.add_argument(
+        "--founder",
+        metavar="KEY",
+        type=value_parsers.signer,
+        nargs="+",
+        action="extend",
+        help="node IDs of the initial voters; the first is the fallback proposer (default: this node)",
+    )
+    parser.add_argument(
+        "--transport",
+        choices=("tor", "loopback"),
+        default="tor",
+        help="how nodes connect; loopback is for devnets only (default: tor)",
+    )
+    parser.add_argument(
+        "--leader-rule",
+        choices=("sortition", "rank", "bands"),
+        default="sortition",
+        help="how leaders are elected (default: sortition)",
+    )
+    parser.add_argument(
+        "--admission-bits",
+        metavar="N",
+        type=int,
+        help="require 2^N hashes of proof of work to register (default: depends on the mode)",
+    )
+    parser.add_argument(
+        "--set",
+        metavar="NAME=N",
+        type=value_parsers.setting,
+        action="append",
+        help="override a timing parameter, such as slot_s=60; can be repeated",
+    )
+    parser.add_argument("--out", metavar="FILE", help="the file to write (default: NAME.network)")
+
+
+def _define_join(parser: CommandParser) -> None:
+    parser.describe(
+        join,
+        "A data directory can join only one network, and stays in it permanently.",
+        examples=["lucid-node network join club.network"],
+    )
+    parser.add_argument("file", metavar="FILE", help="the network file")
+    parser.add_argument(
+        "--replicas-gb",
+        metavar="N",
+        type=value_parsers.quota,
+        help="gigabytes of disk for other nodes' chunks (default: store.replicas_gb if config.toml sets it, else a fifth of the free space, at most 50)",
+    )
+
+
+def _define_show(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node network show club.network"])
+    parser.add_argument("file", metavar="FILE", help="the network file")
+
+
+def _define_revise(parser: CommandParser) -> None:
+    parser.describe(revise, examples=["lucid-node network revise club.network --out club-2.network"])
+    parser.add_argument("file", metavar="FILE", help="the newest revision of the network file")
+    parser.add_argument(
+        "--bootstrap", metavar="MULTIADDR", nargs="+", action="extend", help=f"{_BOOTSTRAP_HELP} (default: unchanged)"
+    )
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+
+
+def _define_update(parser: CommandParser) -> None:
+    parser.describe(update, examples=["lucid-node network update club-2.network"])
+    parser.add_argument("file", metavar="FILE", help="the network file")

@@ -4,6 +4,7 @@ import argparse
 import time
 from typing import Any, Final
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted, moment
 from node.control.client import ask
@@ -63,3 +64,22 @@ def _facts(home: Home) -> dict[str, Any]:
         old = {"onion": onion_of(keys.old) + SUFFIX, "until": keys.old_until}
     days = max(0, now - since) // DAY_MS
     return {"onion": onion_of(keys.current) + SUFFIX, "since": since, "days": days, "old": old}
+
+
+def define_onion(parser: CommandParser) -> None:
+    """Define `lucid-node onion`."""
+    parser.describe(
+        show, "Without a subcommand, shows the current onion address and its age.", examples=["lucid-node onion"]
+    )
+    parser.add_command("rotate", "move this node to a new onion address", _define_rotate)
+
+
+def _define_rotate(parser: CommandParser) -> None:
+    parser.describe(
+        rotate,
+        "The peer directory announces the new address, and the old one keeps working for 14 days. This can take several minutes. To rotate automatically, set `rotate_days` under [tor] in config.toml; that does not apply to a node that the network file lists as a bootstrap node.",
+        examples=["lucid-node onion rotate"],
+    )
+    parser.add_argument(
+        "--emergency", action="store_true", help="shut down the old address immediately, because its key is compromised"
+    )

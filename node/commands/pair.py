@@ -14,6 +14,7 @@ from consensus.encoding import MalformedError
 from consensus.ids import Millis, NodeId
 from consensus.records import pack, unpack
 from node.commands.network import text_of
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -164,3 +165,25 @@ def _name(chosen: str | None) -> str:
 
 def _now() -> Millis:
     return Millis(time.time_ns() // 1_000_000)
+
+
+def define_pair(parser: CommandParser) -> None:
+    """Define `lucid-node pair`."""
+    parser.add_command("offer", "create a pairing offer for a new device", _define_offer)
+    parser.add_command("devices", "list your paired devices", _define_devices)
+
+
+def _define_offer(parser: CommandParser) -> None:
+    parser.describe(
+        offer,
+        "The offer contains your master keys, encrypted with a code. It is valid for one hour and one device. On the new device, run `lucid-node init --pair FILE` and enter the code.",
+        examples=["lucid-node pair offer --out offer.txt"],
+    )
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
+    parser.add_argument(
+        "--name", metavar="NAME", help="the name that your other devices show for this one (default: the host name)"
+    )
+
+
+def _define_devices(parser: CommandParser) -> None:
+    parser.describe(devices, "Exits with 1 if two devices used the same offer.", examples=["lucid-node pair devices"])

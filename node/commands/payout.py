@@ -5,6 +5,7 @@ import time
 from base64 import b64decode
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,8 +13,10 @@ from consensus.encoding import MalformedError
 from consensus.ids import Address, Millis
 from consensus.records import pack, unpack
 from consensus.rewards.revenue import USDT
+from node import value_parsers
 from node.commands.keys import put
 from node.commands.network import write_terms
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment, shell_word
 from node.control.client import ask, in_memory
@@ -45,6 +48,8 @@ from node.value_parsers import decoded
 from node.wallet.passphrases import unlock
 from node.wallet.signers import sign_all, signer
 from pipeline import durable
+
+_BATCH_HELP: Final = "the batch file (default: the next batch that was distributed to this node)"
 
 SHOWN: Final = 40
 APPROVED_BYTES_MAX: Final = 4 << 20
@@ -319,3 +324,178 @@ def _shown(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) ->
 
 def _tron(account: str) -> str:
     return written(Address(bytes.fromhex(account)))
+
+
+def define_payout(parser: CommandParser) -> None:
+    """Define `lucid-node payout`."""
+    parser.describe(
+        None,
+        "The network's author runs `setup` once. For each payout period, one node runs `prepare` and `distribute`, the holder of the compliance key runs `attest`, and two of the three signers run `sign`. `send` then makes the payments.",
+    )
+    parser.add_command(
+        "setup", "create the network's treasury and payout routers on TRON", _define_setup, aliases=["found"]
+    )
+    parser.add_command("prepare", "write a period's payments to a batch file for signing", _define_prepare)
+    parser.add_command(
+        "distribute", "send a batch to the nodes that attest and sign it", _define_distribute, aliases=["pass"]
+    )
+    parser.add_command("attest", "attest recipients' KYC status with the compliance key", _define_attest)
+    parser.add_command("sign", "recalculate a batch on this node, review it and sign it", _define_sign)
+    parser.add_command("send", "broadcast a batch with two signatures and wait until it is final", _define_send)
+    parser.add_command(
+        "set-address",
+        "request that this node's USDT go to another TRON address",
+        _define_set_address,
+        aliases=["elsewhere"],
+    )
+    parser.add_command("pause", "stop all payouts immediately", _define_pause)
+
+
+def _define_setup(parser: CommandParser) -> None:
+    parser.describe(
+        found,
+        "Only the network's author can do this. It writes a new revision of the network file that names these accounts.",
+        examples=[
+            "lucid-node payout setup --usdt USDT_CONTRACT --signer SIGNER_1 SIGNER_2 SIGNER_3 --compliance KYC_ACCOUNT"
+        ],
+    )
+    parser.add_argument("--usdt", metavar="TRON-ACCOUNT", required=True, help="the address of the USDT contract")
+    parser.add_argument(
+        "--signer",
+        metavar="TRON-ACCOUNT",
+        nargs=3,
+        required=True,
+        help="the three signers of the 2-of-3 multisig, until a vote replaces them",
+    )
+    parser.add_argument(
+        "--compliance",
+        metavar="TRON-ACCOUNT",
+        required=True,
+        help="the account that attests the identity (KYC) checks of node operators",
+    )
+    parser.add_argument(
+        "--max-payment",
+        "--most-payment",
+        metavar="USDT",
+        dest="most_payment",
+        type=value_parsers.dollars,
+        default=100_000 * USDT,
+        help="a router's permanent limit for one payment (default: 100,000)",
+    )
+    parser.add_argument(
+        "--max-daily",
+        "--most-day",
+        metavar="USDT",
+        dest="most_day",
+        type=value_parsers.dollars,
+        default=1_000_000 * USDT,
+        help="a router's permanent limit for one day (default: 1,000,000)",
+    )
+    parser.add_argument(
+        "--first-period",
+        "--first-month",
+        metavar="PERIOD",
+        dest="first_month",
+        type=value_parsers.payout_period,
+        default=0,
+        help="the first payout period whose income is shared (default: 0)",
+    )
+    parser.add_argument("--out", metavar="FILE", help="the network file to write (default: NAME.network)")
+
+
+def _define_prepare(parser: CommandParser) -> None:
+    parser.describe(prepare, examples=["lucid-node payout prepare 3 --trx-price 0.30"])
+    parser.add_argument(
+        "month", metavar="PERIOD", type=value_parsers.payout_period, help="the number of the payout period"
+    )
+    parser.add_argument(
+        "--trx-price",
+        metavar="USDT",
+        type=value_parsers.dollars,
+        required=True,
+        help="the price of one TRX, used to deduct the transaction fee from each payment",
+    )
+    parser.add_argument(
+        "--address-file",
+        "--elsewhere",
+        metavar="FILE",
+        dest="elsewhere",
+        nargs="+",
+        help="payout address overrides that recipients wrote with `payout set-address`",
+    )
+    parser.add_argument("--out", metavar="FILE", help="the file to write (default: payouts-PERIOD.batch)")
+
+
+def _define_distribute(parser: CommandParser) -> None:
+    parser.describe(
+        pass_on,
+        "No other node receives the batch. Exits with 1 if it reached none of them.",
+        examples=["lucid-node payout distribute payouts-3.batch"],
+    )
+    parser.add_argument("file", metavar="FILE", help="the batch file")
+
+
+def _define_attest(parser: CommandParser) -> None:
+    parser.describe(
+        attest, "Do this before anyone signs the batch.", examples=["lucid-node payout attest --approved approved.txt"]
+    )
+    parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
+    parser.add_argument(
+        "--approved",
+        metavar="FILE",
+        required=True,
+        help="a file with one line per person: the account, and your reference for the identity documents",
+    )
+    parser.add_argument(
+        "--days",
+        metavar="N",
+        type=partial(value_parsers.whole, low=1, high=365, what="a number of days"),
+        default=30,
+        help="how many days the attestation is valid (default: 30)",
+    )
+
+
+def _define_sign(parser: CommandParser) -> None:
+    parser.describe(sign, examples=["lucid-node payout sign", "lucid-node payout sign payouts-3.batch --by ledger"])
+    parser.add_argument("file", metavar="FILE", nargs="?", help=_BATCH_HELP)
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="the key to sign with: vault, pkcs11:TOKEN/KEY or ledger (default: vault)",
+    )
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(
+        send, "Exits with 1 if some payments were not made.", examples=["lucid-node payout send payouts-3.batch"]
+    )
+    parser.add_argument(
+        "file", metavar="FILE", nargs="*", help=f"{_BATCH_HELP}; copies with one signature each are merged"
+    )
+
+
+def _define_set_address(parser: CommandParser) -> None:
+    parser.describe(
+        elsewhere,
+        "Writes a signed payout address override, for example for an account at an exchange. Give the file to the person who prepares the payouts.",
+        examples=["lucid-node payout set-address TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"],
+    )
+    parser.add_argument(
+        "account",
+        metavar="TRON-ACCOUNT",
+        help="the address to pay (T…); the node's own address cancels an earlier override",
+    )
+    parser.add_argument(
+        "--out", metavar="FILE", default="elsewhere.wish", help="the file to write (default: elsewhere.wish)"
+    )
+
+
+def _define_pause(parser: CommandParser) -> None:
+    parser.describe(
+        pause,
+        "Only the network's author can do this.",
+        examples=["lucid-node payout pause", "lucid-node payout pause --resume"],
+    )
+    parser.add_argument("--resume", "--end", dest="end", action="store_true", help="resume payouts")

@@ -10,6 +10,7 @@ from typing import Any, Final
 from consensus.encoding import MalformedError
 from consensus.rewards.revenue import PAYABLE_MIN, USDT
 from node.commands.keys import put
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask, in_memory
@@ -17,6 +18,7 @@ from node.exits import DONE, NO, UsageError
 from node.input_files import contents
 from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, PayrollRow, name_of, read_payroll, usdt
 from node.tron.addresses import written
+from node.value_parsers import payout_period
 
 COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on")
 """Of the CSV file: decimals with a point. None of it is text that somebody wrote."""
@@ -130,3 +132,45 @@ def _csv(month: int, rows: list[PayrollRow]) -> str:
         says = ("yes" if one.is_worker else "no"), usdt(one.due), ("yes" if 0 < one.due < PAYABLE_MIN else "no")
         writer.writerow([month, "0x" + one.account.hex(), written(one.account), lucid, *says])
     return out.getvalue()
+
+
+def _add_period(parser: CommandParser) -> None:
+    parser.add_argument(
+        "month",
+        metavar="PERIOD",
+        nargs="?",
+        type=payout_period,
+        help="the number of the payout period (default: the last one that has ended)",
+    )
+
+
+def define_payroll(parser: CommandParser) -> None:
+    """Define `lucid-node payroll`."""
+    parser.describe(
+        None,
+        "A payout period lasts 30 days on mainnet. Calculating its payroll requires two TRON nodes, set under [tron] in config.toml.",
+    )
+    parser.add_command("show", "show a period's income and the amount due to each account", _define_show)
+    parser.add_command("export", "write a period's payroll to a file for others to check", _define_export)
+    parser.add_command("check", "compare an exported payroll with this node's own calculation", _define_check)
+
+
+def _define_show(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node payroll show", "lucid-node payroll show 3 --csv payroll.csv"])
+    _add_period(parser)
+    parser.add_argument("--csv", metavar="FILE", help="also write every account to a new CSV file")
+
+
+def _define_export(parser: CommandParser) -> None:
+    parser.describe(export, examples=["lucid-node payroll export 3 --out club-3.payroll"])
+    _add_period(parser)
+    parser.add_argument("--out", metavar="FILE", help="the file to write (default: NETWORK-PERIOD.payroll)")
+
+
+def _define_check(parser: CommandParser) -> None:
+    parser.describe(
+        check,
+        "Prints the first difference, and exits with 1 if there is one.",
+        examples=["lucid-node payroll check club-3.payroll"],
+    )
+    parser.add_argument("file", metavar="FILE", help="the exported payroll")

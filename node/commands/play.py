@@ -9,6 +9,8 @@ from dataclasses import replace
 from functools import partial
 from typing import BinaryIO, Final
 
+from node import value_parsers
+from node.commands.options import CommandParser
 from node.commands.restore import bring
 from node.config import Home
 from node.console import Console, clock, moment, size
@@ -190,3 +192,43 @@ def _span(args: argparse.Namespace) -> tuple[int, int] | None:
     if since >= until:
         raise UsageError("--from has to be before --to: both count from the beginning of the video")
     return since, until
+
+
+def define_extract(parser: CommandParser) -> None:
+    """Define `lucid-node extract`."""
+    parser.describe(
+        play,
+        "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
+        "`--from` and `--to` write a clip of exactly that length, which contains nothing from before or after it. The times refer to the file that the same command writes without them. Frames up to the next keyframe are re-encoded and the rest is copied. Up to 22 ms of sound at the start and 43 ms at the end are replaced by silence, and a clip that starts in a gap starts black. A clip has no audit trail and carries no proof.",
+        examples=[
+            "lucid-node extract last --out video.mp4",
+            "lucid-node extract last --from 1:30 --to 2:00 --out clip.mp4",
+            "lucid-node extract last --stream audit --out trail.jsonl",
+        ],
+    )
+    parser.add_argument(
+        "session", metavar="SESSION|BUNDLE", help="a session ID, a unique prefix of one, `last`, or a bundle file"
+    )
+    parser.add_argument("--out", metavar="FILE", required=True, help="the file to write; - is standard output")
+    parser.add_argument(
+        "--stream",
+        choices=("video", "audit", "sound"),
+        default="video",
+        help="the stream to write; video includes any sound (default: video)",
+    )
+    parser.add_argument(
+        "--from",
+        metavar="TIME",
+        dest="since",
+        type=value_parsers.duration,
+        help="start at this position, such as 1:30:00 or 90m",
+    )
+    parser.add_argument("--to", metavar="TIME", dest="until", type=value_parsers.duration, help="end at this position")
+    form = parser.add_mutually_exclusive_group()
+    form.add_argument(
+        "--index", action="store_true", help="always write a seekable MP4, even for an old recording without gaps"
+    )
+    form.add_argument("--raw", action="store_true", help="write the bytes exactly as they were recorded")
+    parser.add_argument(
+        "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
+    )

@@ -4,6 +4,7 @@ import argparse
 from dataclasses import replace
 
 from consensus.ids import NodeId
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, clock
 from node.exits import DONE, UsageError
@@ -66,3 +67,15 @@ def _visit_seconds(args: argparse.Namespace, policy: Policy) -> int:
 def _print_warnings(file: str, warnings: list[str], console: Console) -> None:
     for warning in warnings:
         console.warn(f"warning: {file}: {warning}")
+
+
+def define_policy(parser: CommandParser) -> None:
+    """Define `lucid-node policy`."""
+    parser.add_command("check", "validate a policy file and print what it allows", _define_check)
+
+
+def _define_check(parser: CommandParser) -> None:
+    parser.describe(
+        check, "Each error is reported with its line number.", examples=["lucid-node policy check support.toml"]
+    )
+    parser.add_argument("file", metavar="FILE", help="the policy file")

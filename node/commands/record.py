@@ -10,6 +10,8 @@ from pathlib import Path
 import trio
 
 from consensus.ids import SessionId
+from node import value_parsers
+from node.commands.options import CommandParser, SingleValue
 from node.commands.recover import guarded, keep_retention, tell_closed, tell_restored
 from node.commands.recover import now as wall_clock
 from node.config import Home, display
@@ -274,3 +276,106 @@ def _asked(what: str, args: argparse.Namespace, home: Home, console: Console) ->
         console.say(f"Session {name} is being recorded{' again' if changed else ', and was not paused'}.")
     console.result({"session": session, "state": "paused" if what == PAUSE else "recording", "changed": changed})
     return DONE
+
+
+def define_record(parser: CommandParser) -> None:
+    """Define `lucid-node record`."""
+    parser.describe(
+        run_record,
+        "Recording continues until you press Ctrl-C, the process receives SIGTERM or the input ends. Ctrl-Z or `lucid-node pause` pauses it; `fg` or `lucid-node resume` resumes it. A pause, a system suspend and a lost screen are recorded as signed gaps.",
+        "X11 sessions can be recorded, and so can Wayland sessions with a wlroots compositor (labwc, sway, wayfire). With GNOME or KDE Plasma, choose the X11 session when you log in.",
+        "The window, monitor and sound device are selected once, when the recording starts. While one is unavailable the recording has a gap, and nothing else is recorded in its place.",
+        "`--window` selects the window with this ID, else with exactly this title, else with this part of a title or this class. Several matches are refused and listed with their IDs. The recording follows the window if its title changes. Minimising the window causes a gap, and after it closes the gap lasts until the recording ends. Windows in front of it, their titles, and its own menus and dialogs are not recorded. Parts that the program has not painted yet appear as stripes.",
+        "`--monitor` follows the selected connector, such as HDMI-1, even if the numbering or the primary monitor changes. `--sound` stays with the device that was the default at the start: to record a headset that you plug in later, start a new recording.",
+        examples=[
+            "lucid-node record --duration 10s",
+            "lucid-node record --monitor 1 --sound",
+            "lucid-node record --window Firefox",
+            "lucid-node record --input server.log",
+        ],
+    )
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument(
+        "--display", metavar=":N", action=SingleValue, help="the X display to record (default: $DISPLAY)"
+    )
+    source.add_argument(
+        "--input",
+        metavar="FILE",
+        action=SingleValue,
+        help="record the bytes of this file instead of a screen; - is standard input",
+    )
+    area = parser.add_mutually_exclusive_group()
+    area.add_argument(
+        "--monitor",
+        metavar="NAME",
+        action=SingleValue,
+        help="record one monitor: its name, its number starting at 1, or `primary`",
+    )
+    area.add_argument(
+        "--window",
+        metavar="TITLE",
+        action=SingleValue,
+        help="record one window: its title, a part of its title, or its ID",
+    )
+    parser.add_argument(
+        "--duration",
+        metavar="TIME",
+        type=value_parsers.duration,
+        help="stop after this time, such as 90s, 5m, 1:30 or 2h (default: no limit)",
+    )
+    parser.add_argument(
+        "--fps",
+        metavar="N",
+        type=value_parsers.fps,
+        help="frames per second, 1 to 60 (default: record.fps in config.toml, else 15)",
+    )
+    parser.add_argument(
+        "--encoder",
+        metavar="NAME",
+        action=SingleValue,
+        help="the FFmpeg H.264 encoder; `auto` uses the first that works (default: record.encoder in config.toml, else auto)",
+    )
+    parser.add_argument(
+        "--audit",
+        action=argparse.BooleanOptionalAction,
+        help="record an audit trail of key classes, focus changes and clipboard owners (default: record.audit in config.toml, else on)",
+    )
+    parser.add_argument(
+        "--chunk-bytes",
+        metavar="LOW:HIGH",
+        type=value_parsers.chunk_bytes,
+        help="the minimum and maximum size of a chunk (default: 8000000:16000000)",
+    )
+    add_sound_option(parser)
+    parser.set_defaults(policy=None, live=False)
+
+
+def define_pause(parser: CommandParser) -> None:
+    """Define `lucid-node pause`."""
+    parser.describe(
+        run_pause,
+        "Nothing is recorded until you run `lucid-node resume`. The pause appears in the recording as a signed gap.",
+        examples=["lucid-node pause"],
+    )
+    parser.add_argument(
+        "session", metavar="SESSION", nargs="?", help="the session to pause, if several are being recorded"
+    )
+
+
+def define_resume(parser: CommandParser) -> None:
+    """Define `lucid-node resume`."""
+    parser.describe(run_resume, examples=["lucid-node resume"])
+    parser.add_argument(
+        "session", metavar="SESSION", nargs="?", help="the session to resume, if several are being recorded"
+    )
+
+
+def add_sound_option(parser: CommandParser) -> None:
+    """Add `--sound`, which `record` and `share` have in common."""
+    parser.add_argument(
+        "--sound",
+        nargs="?",
+        const="desktop",
+        choices=("desktop", "mic", "off"),
+        help="record the desktop's audio output, or with `mic` the default microphone (default: record.sound in config.toml, else off)",
+    )

@@ -10,6 +10,7 @@ import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -144,3 +145,12 @@ def guarded(main: Callable[[], Awaitable[int]]) -> int:
             raise UnavailableError(f"{failure}; free some space, then `lucid-node recover`") from failure
         case _:
             raise UnavailableError(str(failure)) from failure
+
+
+def define_recover(parser: CommandParser) -> None:
+    """Define `lucid-node recover`."""
+    parser.describe(
+        run_recover,
+        "Seals everything that the journals of interrupted sessions contain, and rebuilds a damaged or outdated record store. The next `record` also closes interrupted sessions. Exits with 1 if the records of some sessions could not be recovered.",
+        examples=["lucid-node recover"],
+    )

@@ -8,7 +8,9 @@ from typing import Any, Final
 
 import consensus
 from consensus.ids import Millis
+from node import value_parsers
 from node.appliance.release_info import Release, RolloutStage, platform_of
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment, shell_word
 from node.exits import DONE, UnavailableError, UsageError, reason
@@ -185,3 +187,120 @@ def _tell(folder: ReleaseFolder, console: Console, **more: Sequence[str]) -> int
     }
     console.result({**facts, **more})
     return DONE
+
+
+def _add_repository(parser: CommandParser) -> None:
+    parser.add_argument("folder", metavar="DIR", help="the release repository that `release init` created")
+
+
+def _add_keys(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--key", metavar="FILE", action="append", default=[], help="sign with this key; can be repeated"
+    )
+
+
+def define_release(parser: CommandParser) -> None:
+    """Define `lucid-node release`."""
+    parser.describe(
+        None,
+        "Releases are published in a TUF repository. A change takes effect once enough of the publishers have signed it.",
+    )
+    parser.add_command(
+        "init", "create a release repository and its seven signing keys", _define_init, aliases=["begin"]
+    )
+    parser.add_command("publish", "build a release from this checkout and add it to the repository", _define_publish)
+    parser.add_command("sign", "sign pending changes", _define_sign)
+    parser.add_command("show", "list the releases, the missing signatures and the expiry dates", _define_show)
+    parser.add_command("renew", "extend the expiry dates of the publishers' signatures", _define_renew)
+    parser.add_command("withdraw", "remove a release from the repository", _define_withdraw)
+    parser.add_command("key", "generate a signing key and print its public key", _define_key)
+    parser.add_command("replace-key", "replace a signing key that was lost or has a new owner", _define_replace_key)
+
+
+def _define_init(parser: CommandParser) -> None:
+    parser.describe(begin, examples=["lucid-node release init releases --keys release-keys"])
+    parser.add_argument(
+        "folder", metavar="DIR", help="the directory to create; any web server or onion service can serve it to nodes"
+    )
+    parser.add_argument(
+        "--keys",
+        metavar="KEYS",
+        required=True,
+        help="a new directory for the keys, which you then hand to their owners",
+    )
+
+
+def _define_publish(parser: CommandParser) -> None:
+    parser.describe(publish, examples=["lucid-node release publish releases --key targets-1.key --debian packages"])
+    _add_repository(parser)
+    _add_keys(parser)
+    parser.add_argument(
+        "--platform",
+        metavar="CPU",
+        action="append",
+        choices=("x86_64", "aarch64"),
+        help="x86_64 or aarch64; can be repeated (default: both)",
+    )
+    parser.add_argument(
+        "--python",
+        metavar="X.Y",
+        action="append",
+        choices=("3.11", "3.12", "3.13"),
+        help="3.11, 3.12 or 3.13; can be repeated (default: 3.11, as in Debian 12)",
+    )
+    parser.add_argument(
+        "--stages",
+        metavar="STAGES",
+        type=value_parsers.stages,
+        help='the staged rollout: the share of nodes that update after each delay (default: "5%% 0h, 25%% 24h, 100%% 72h")',
+    )
+    parser.add_argument(
+        "--debian", metavar="OUT", help="also write Debian packages with the same content to this directory"
+    )
+
+
+def _define_sign(parser: CommandParser) -> None:
+    parser.describe(
+        sign,
+        "With the online key, this also marks the repository's current state as the newest.",
+        examples=["lucid-node release sign releases --key targets-2.key --key online.key"],
+    )
+    _add_repository(parser)
+    _add_keys(parser)
+
+
+def _define_show(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node release show releases"])
+    _add_repository(parser)
+
+
+def _define_renew(parser: CommandParser) -> None:
+    parser.describe(renew, examples=["lucid-node release renew releases --key root-1.key --key targets-1.key"])
+    _add_repository(parser)
+    _add_keys(parser)
+
+
+def _define_withdraw(parser: CommandParser) -> None:
+    parser.describe(
+        withdraw,
+        "Nodes that have already installed it keep it.",
+        examples=["lucid-node release withdraw releases 0.1.0 --key targets-1.key"],
+    )
+    _add_repository(parser)
+    parser.add_argument("version", metavar="VERSION", help="the version, as `release show` lists it")
+    _add_keys(parser)
+
+
+def _define_key(parser: CommandParser) -> None:
+    parser.describe(key, examples=["lucid-node release key ann.key"])
+    parser.add_argument("file", metavar="FILE", help="the passphrase-protected key file to write")
+
+
+def _define_replace_key(parser: CommandParser) -> None:
+    parser.describe(
+        replace_key, examples=["lucid-node release replace-key releases 3dac3c75 NEW_PUBLIC_KEY --key root-1.key"]
+    )
+    _add_repository(parser)
+    parser.add_argument("old", metavar="OLD", help="a prefix of the old key's ID, as `release show` lists it")
+    parser.add_argument("new", metavar="NEW", help="the public key that `release key` printed")
+    _add_keys(parser)

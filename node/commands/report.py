@@ -2,9 +2,12 @@
 
 import argparse
 import time
+from functools import partial
 
 from consensus.ids import Millis
+from node import value_parsers
 from node.alerts.weekly_report import report as written
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted
 from node.exits import DONE
@@ -18,3 +21,17 @@ def report(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(text or f"Nothing was recorded, kept or told in the last {counted(args.days, 'day')}.")
     console.result({"report": text})
     return DONE
+
+
+def define_report(parser: CommandParser) -> None:
+    """Define `lucid-node report`."""
+    parser.describe(
+        report, "The report also lists anything that needs your attention.", examples=["lucid-node report --days 30"]
+    )
+    parser.add_argument(
+        "--days",
+        metavar="N",
+        type=partial(value_parsers.whole, low=1, high=366, what="a number of days"),
+        default=7,
+        help="the number of days to cover, 1 to 366 (default: 7)",
+    )

@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted, size
 from node.control.client import ask
@@ -98,3 +99,18 @@ def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
             UNAVAILABLE,
             f"Found no session, but {unasked} of {counted(found['holders'], 'holder')} could not be asked ({why}).",
         )
+
+
+def define_restore(parser: CommandParser) -> None:
+    """Define `lucid-node restore`."""
+    parser.describe(
+        restore,
+        "The node must be running. Exits with 0 only if nothing is missing afterwards. To restore from a backup instead, use `lucid-node backup restore DIR`.",
+        examples=["lucid-node restore --all"],
+    )
+    parser.add_argument(
+        "session", metavar="SESSION", nargs="?", help="fetch the missing and damaged chunks of this session"
+    )
+    parser.add_argument(
+        "--all", action="store_true", help="fetch the chunks of all sessions (default: only their records)"
+    )

@@ -7,6 +7,8 @@ from tempfile import TemporaryDirectory
 
 import trio
 
+from node import value_parsers
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, UnavailableError, reason
@@ -36,3 +38,27 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             await anext(signals)
     return DONE
+
+
+def define_sandbox(parser: CommandParser) -> None:
+    """Define `lucid-node sandbox`."""
+    parser.describe(
+        run,
+        "Wallets and programs can use the simulator like a TRON node. It prints its URL and the key of an account that holds all TRX, and runs until you press Ctrl-C.",
+        examples=["lucid-node sandbox --dir tron-blocks"],
+    )
+    parser.add_argument(
+        "--port", metavar="N", type=value_parsers.port, default=9090, help="the local port to listen on (default: 9090)"
+    )
+    parser.add_argument(
+        "--block",
+        metavar="TIME",
+        type=value_parsers.duration,
+        default=3.0,
+        help="the time between blocks (default: 3s)",
+    )
+    parser.add_argument(
+        "--dir",
+        metavar="DIR",
+        help="keep the blocks here, and resume from existing ones (default: a temporary directory)",
+    )

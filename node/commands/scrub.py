@@ -3,6 +3,7 @@
 import argparse
 
 from consensus.ids import Digest
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted, size
 from node.exits import DONE, NO, UNAVAILABLE
@@ -57,3 +58,12 @@ def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
     facts |= {"complete": is_complete, "unreached": files.unreached}
     console.result({**facts, "unknown": {"files": len(unknown), "bytes": sum(unknown)}})
     return NO if faults else DONE if is_complete else UNAVAILABLE
+
+
+def define_scrub(parser: CommandParser) -> None:
+    """Define `lucid-node scrub`."""
+    parser.describe(
+        scrub,
+        "Reads every sealed chunk and compares it with its hash. Exits with 1 if a chunk is damaged or missing, and with 3 if some chunks could not be checked.",
+        examples=["lucid-node scrub"],
+    )

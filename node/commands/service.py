@@ -6,6 +6,7 @@ from node.appliance import firewall, service
 from node.appliance.installed_versions import Versions
 from node.appliance.unit import NAME, unit
 from node.commands import completion
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, NO, UnavailableError, UsageError
@@ -38,7 +39,7 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
     if phrase is not None:
         console.say(f"The vault's passphrase is in {service.SEALED}, which this machine alone can read.")
     console.say(unbound or "Its firewall lets nothing of that user out but by tor.")
-    completion.install(args.parser)
+    completion.install(args.full_parser())
     console.say("  lucid-node service status             how the service does")
     console.say(f"  journalctl -u {NAME.removesuffix('.service')} -f            what it says")
     facts = {"unit": str(service.UNIT), "user": made.user, "reach": made.reach.value, "home": str(made.home)}
@@ -91,3 +92,35 @@ def uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     console.result({"removed": there, "home": str(kept)})
     return DONE
+
+
+def define_service(parser: CommandParser) -> None:
+    """Define `lucid-node service`."""
+    parser.set_defaults(keeps_root=True)
+    parser.add_command("install", "install and start a hardened systemd unit", _define_install)
+    parser.add_command("status", "show the state of the service", _define_status)
+    parser.add_command("uninstall", "stop the service and remove its unit", _define_uninstall)
+
+
+def _define_install(parser: CommandParser) -> None:
+    parser.describe(
+        install,
+        "The node then starts on every boot. Requires root, except with `--print`.",
+        examples=["lucid-node service install", "lucid-node service install --print"],
+    )
+    parser.add_argument("--print", action="store_true", help="print the unit and change nothing")
+    parser.add_argument(
+        "--user", metavar="NAME", help="the user that runs the node (default: the owner of the data directory)"
+    )
+
+
+def _define_status(parser: CommandParser) -> None:
+    parser.describe(status, "Exits with 1 unless the service is running.", examples=["lucid-node service status"])
+
+
+def _define_uninstall(parser: CommandParser) -> None:
+    parser.describe(
+        uninstall,
+        "The data directory is kept. To remove a program that was installed from a checkout, run `./lucid uninstall` there.",
+        examples=["lucid-node service uninstall"],
+    )

@@ -12,6 +12,8 @@ from functools import partial
 from itertools import chain
 
 from consensus.ids import Millis, SessionId
+from node import value_parsers
+from node.commands.options import CommandParser
 from node.config import Home, passphrase_file
 from node.console import Console, counted, moment, size
 from node.control.client import PATIENCE_S, DaemonUnresponsiveError, NoDaemonError, ask
@@ -21,6 +23,8 @@ from node.sessions.index.lookup_client import annotations_of
 from node.sessions.listing import Selection, folded, listed
 from node.sessions.read_home import reading
 from node.store.reading import Reader, has_store
+
+STATES: typing.Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
 
 PAGE: typing.Final = 20
 """Sessions on a terminal, unless more are asked for."""
@@ -200,3 +204,63 @@ def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
         yield "  ON HOLD" + (f" ({'; '.join(reasons)})" if reasons else "")
     for note in row["notes"] or ():
         yield f"  note  {moment(Millis(note['at']))}  {note['text']}"
+
+
+def define_sessions(parser: CommandParser) -> None:
+    """Define `lucid-node sessions`."""
+    parser.describe(
+        list_sessions,
+        "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest 20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. Dates are in UTC.",
+        examples=[
+            "lucid-node sessions",
+            "lucid-node sessions --since yesterday --longer-than 5m",
+            "lucid-node sessions --on 2026-12 --state open,incomplete",
+            "lucid-node sessions --chain",
+        ],
+    )
+    parser.add_argument(
+        "--chain",
+        action="store_true",
+        help="list the sessions that any node opened on the chain, including abandoned ones",
+    )
+    parser.add_argument(
+        "--hours",
+        metavar="N",
+        type=int,
+        default=720,
+        help="with --chain: go back this many epochs, which are hours on mainnet (default: 720)",
+    )
+    filters = parser.add_argument_group("filters")
+    filters.add_argument("--last", metavar="N", type=value_parsers.count, help="only the newest N sessions")
+    filters.add_argument("--all", action="store_true", help="all sessions, even on a terminal")
+    filters.add_argument(
+        "--on",
+        metavar="DATE",
+        type=value_parsers.span,
+        help="started on this day or in this month: 2026-12-31, 2026-12, yesterday, FROM..TO",
+    )
+    filters.add_argument(
+        "--since",
+        metavar="DATE",
+        type=value_parsers.since,
+        help='started at this time or later: 2026-12-31, "2026-12-31 14:30", "7 days"',
+    )
+    filters.add_argument("--until", metavar="DATE", type=value_parsers.until, help="started at this time or earlier")
+    filters.add_argument(
+        "--longer-than", metavar="TIME", type=value_parsers.duration, help="longer than this, such as 90s, 5m or 1h30m"
+    )
+    filters.add_argument("--shorter-than", metavar="TIME", type=value_parsers.duration, help="shorter than this")
+    filters.add_argument(
+        "--state",
+        metavar="STATE",
+        type=value_parsers.words_of(*STATES),
+        action="extend",
+        help=f"in one of these states, separated by commas: {', '.join(STATES)}",
+    )
+    filters.add_argument("--held", action="store_true", help="on legal hold")
+    filters.add_argument("--label", metavar="TEXT", help="with this text in the label, ignoring case and accents")
+    filters.add_argument(
+        "--search",
+        metavar="TEXT",
+        help="with this text in the label, a note or the reason for a hold, or at the start of the ID",
+    )

@@ -12,11 +12,13 @@ import trio
 
 from consensus.ids import NodeId
 from consensus.records import pack
+from node import value_parsers
 from node.alerts import told as tell_owner
 from node.alerts.anomalies import RefusedGuests
+from node.commands.options import CommandParser, SingleValue
 from node.commands.policy import chosen
 from node.commands.qr import drawn
-from node.commands.record import line_of, record_with
+from node.commands.record import add_sound_option, line_of, record_with
 from node.commands.recover import guarded
 from node.config import Home, display, downloads
 from node.console import Console, clock
@@ -32,7 +34,7 @@ from node.sharing.desktop import SharedDesktop
 from node.sharing.host_commands import DeskOrders, sent
 from node.sharing.invitation import Invitation
 from node.sharing.owner_view import OwnerView
-from node.sharing.permissions import DOWNLOAD, UPLOAD
+from node.sharing.permissions import DOWNLOAD, RIGHTS, UPLOAD
 from node.sharing.policy import FREE, refused_file
 from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, OWNER, Said
 from node.sharing.rdp_host import RdpServer, rdp_server
@@ -288,3 +290,89 @@ async def _answer(
     control.add("obey", obey)
     control.add("film", film)
     await control.serve(task_status=task_status)
+
+
+def define_share(parser: CommandParser) -> None:
+    """Define `lucid-node share`."""
+    parser.describe(
+        share,
+        "Prints an invitation, which your guest passes to `lucid-node connect`. Guests can only watch until you allow more, and you can withdraw a permission at any time. Type `help` while sharing to list the commands. The node must be running.",
+        examples=[
+            "lucid-node share",
+            "lucid-node share --fresh 1920x1080 --duration 1h",
+            "lucid-node share --policy support.toml --visit-lasts 30m",
+        ],
+    )
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument(
+        "--display", metavar=":N", action=SingleValue, help="the X display to share (default: $DISPLAY)"
+    )
+    source.add_argument(
+        "--fresh",
+        metavar="WIDTHxHEIGHT",
+        nargs="?",
+        const=(),
+        type=value_parsers.screen,
+        help="share a new virtual desktop that ends with the session, instead of your own (default size: 1280x720)",
+    )
+    parser.add_argument("--rdp", action="store_true", help="share a new virtual desktop that also accepts RDP clients")
+    parser.add_argument(
+        "--monitor",
+        metavar="NAME",
+        action=SingleValue,
+        help="share one monitor: its name, its number starting at 1, or `primary`",
+    )
+    parser.add_argument(
+        "--allow",
+        action="append",
+        choices=RIGHTS,
+        help="grant this permission from the start; can be repeated (default: grant permissions at the terminal)",
+    )
+    parser.add_argument(
+        "--policy",
+        metavar="FILE",
+        action=SingleValue,
+        help="a policy that limits what can be allowed; see `lucid-node policy check FILE`",
+    )
+    parser.add_argument(
+        "--for",
+        metavar="NODE",
+        dest="guests",
+        action="append",
+        help="admit only the guest with this node ID; can be repeated",
+    )
+    parser.add_argument(
+        "--visit-lasts", metavar="TIME", type=value_parsers.duration, help="how long a guest may stay connected"
+    )
+    parser.add_argument(
+        "--files",
+        metavar="DIR",
+        type=value_parsers.file_name,
+        help="the directory for guests' uploads and downloads (default: a directory for this session in your downloads directory)",
+    )
+    parser.add_argument(
+        "--invitation-lasts",
+        metavar="TIME",
+        type=value_parsers.duration,
+        default=3600,
+        help="how long an invitation is valid (default: 1h)",
+    )
+    parser.add_argument(
+        "--duration",
+        metavar="TIME",
+        type=value_parsers.duration,
+        help="stop after this time, such as 90s, 5m or 2h (default: no limit)",
+    )
+    parser.add_argument(
+        "--fps",
+        metavar="N",
+        type=value_parsers.fps,
+        help="frames per second, 1 to 60 (default: record.fps if config.toml sets it, else 25)",
+    )
+    parser.add_argument(
+        "--alone",
+        action="store_true",
+        help="end all other sessions that this node shares (default: only those of the same display)",
+    )
+    add_sound_option(parser)
+    parser.set_defaults(input=None, window=None, encoder=None, audit=True, chunk_bytes=None, live=True)

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from node.alerts.findings import TWICE
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted, moment, size
 from node.exits import DONE, UNAVAILABLE
@@ -194,3 +195,12 @@ def _wanted(facts: Mapping[str, Any]) -> Iterator[str]:
         yield f"payouts    of MONTH {month} wait for the compliance key: `lucid-node payout attest --approved FILE`"
     for month in facts["payouts_unsigned"]:
         yield f"payouts    of MONTH {month} wait for a signature: `lucid-node payout sign` shows them first"
+
+
+def define_status(parser: CommandParser) -> None:
+    """Define `lucid-node status`."""
+    parser.describe(
+        status,
+        "If the node is not running, shows the state on disk and exits with 3.",
+        examples=["lucid-node status", "lucid-node status --json"],
+    )

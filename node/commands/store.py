@@ -6,7 +6,9 @@ from functools import partial
 
 import trio
 
+from node.commands.options import CommandParser
 from node.commands.recover import guarded
+from node.commands.tier import define_claim_chunks
 from node.config import Home
 from node.console import Console, Progress, counted
 from node.control.client import answers
@@ -16,6 +18,8 @@ from node.sessions.read_home import reading
 from node.sessions.tiers import chunks_of
 from node.store.integrity import MEND, is_behind
 from node.store.reading import has_store
+
+_URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
 
 
 def status(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -157,3 +161,65 @@ def cluster(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(order)
     console.result({"orders": orders, "applied": args.apply})
     return DONE
+
+
+def _add_password(parser: CommandParser) -> None:
+    parser.add_argument("--password-file", metavar="FILE", help="read the password of the URL's user from this file")
+
+
+def define_store(parser: CommandParser) -> None:
+    """Define `lucid-node store`."""
+    parser.add_command("status", "show where the records are stored", _define_status)
+    parser.add_command("move", "move the records to MongoDB or back", _define_move)
+    parser.add_command("adopt", "take over records that another machine stored in MongoDB", _define_adopt)
+    parser.add_command("drop", "remove the records from MongoDB after moving them back", _define_drop)
+    parser.add_command("cluster", "print the mongosh commands that shard the records", _define_cluster)
+    parser.add_command("claim-chunks", "take over the recordings at store.chunks_to", define_claim_chunks)
+
+
+def _define_status(parser: CommandParser) -> None:
+    parser.describe(
+        status,
+        "Exits with 1 if a move is unfinished, or the cluster is unreachable or is missing this node's records.",
+        examples=["lucid-node store status"],
+    )
+
+
+def _define_move(parser: CommandParser) -> None:
+    parser.describe(
+        move,
+        "Without options, resumes an interrupted move.",
+        examples=[
+            'lucid-node store move --to "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"',
+            "lucid-node store move --back",
+        ],
+    )
+    direction = parser.add_mutually_exclusive_group()
+    direction.add_argument("--to", metavar="URL", help=_URL_HELP)
+    direction.add_argument("--back", action="store_true", help="move the records back to the data directory")
+    parser.add_argument(
+        "--from-copy", action="store_true", help="with --back: use this machine's copy without contacting the cluster"
+    )
+    _add_password(parser)
+
+
+def _define_adopt(parser: CommandParser) -> None:
+    parser.describe(adopting, examples=['lucid-node store adopt "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
+    parser.add_argument("url", metavar="URL", nargs="?", help=f"{_URL_HELP} (default: store.at in config.toml)")
+    _add_password(parser)
+
+
+def _define_drop(parser: CommandParser) -> None:
+    parser.describe(dropping, examples=['lucid-node store drop "mongodb://127.0.0.1:27017/lucid?replicaSet=rs0"'])
+    parser.add_argument("url", metavar="URL", help=_URL_HELP)
+    parser.add_argument(
+        "--force", action="store_true", help="also remove records that were not moved back to any data directory"
+    )
+    _add_password(parser)
+
+
+def _define_cluster(parser: CommandParser) -> None:
+    parser.describe(cluster, examples=["lucid-node store cluster mongodb://127.0.0.1:27017/lucid"])
+    parser.add_argument("url", metavar="URL", help="a mongos, such as mongodb://127.0.0.1:27017/DATABASE")
+    parser.add_argument("--apply", action="store_true", help="run the commands as well")
+    _add_password(parser)

@@ -2,6 +2,7 @@
 
 import argparse
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, counted
 from node.exits import DONE, UsageError
@@ -26,3 +27,17 @@ def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("`lucid-node scrub` lists the recordings that are missing there.")
     console.result({"place": destination, "replaced": replaced})
     return DONE
+
+
+def define_claim_chunks(parser: CommandParser) -> None:
+    """Define `lucid-node store claim-chunks`."""
+    parser.describe(
+        claim_chunks,
+        "Allows this data directory to delete its recordings at that location, after a restore or a move to another disk.",
+        examples=["lucid-node store claim-chunks"],
+    )
+    parser.add_argument(
+        "--empty",
+        action="store_true",
+        help="accept a location that has none of the recordings, because the old one is lost",
+    )

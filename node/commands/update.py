@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.ids import Millis
+from node import value_parsers
 from node.appliance import service
 from node.appliance.installed_versions import UpdateState, Versions
 from node.appliance.unit import EMPTIED, unit
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
@@ -219,3 +221,73 @@ def _tell(facts: dict[str, Any], console: Console) -> None:
         failed = f"; {', '.join(one['failed'])} did not do well: {one['why']}" if one["why"] else ""
         console.say(f"{moment(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")
     console.result(facts)
+
+
+def _add_health_period(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--health-period",
+        "--well",
+        metavar="TIME",
+        dest="well",
+        type=value_parsers.duration,
+        default=60.0,
+        help="how long a new version must stay healthy before it is kept (default: 60s)",
+    )
+
+
+def define_update(parser: CommandParser) -> None:
+    """Define `lucid-node update`."""
+    parser.set_defaults(keeps_root=True)
+    parser.add_command("status", "show the running version, the newest release and when it is due", _define_status)
+    parser.add_command("follow", "install the newest release and enable automatic updates", _define_follow)
+    parser.add_command("check", "check for new releases without installing one", _define_check)
+    parser.add_command("now", "install the newest release without waiting for the staged rollout", _define_now)
+    parser.add_command("pin", "stay on one version, downgrading if necessary", _define_pin)
+    parser.add_command("unpin", "resume automatic updates", _define_unpin)
+    parser.add_command("run", "install a release that is due, or roll back", _define_run)
+
+
+def _define_status(parser: CommandParser) -> None:
+    parser.describe(status, examples=["lucid-node update status"])
+
+
+def _define_follow(parser: CommandParser) -> None:
+    parser.describe(
+        follow,
+        "Requires root. Releases arrive in a staged rollout, and a version that fails its health check is rolled back.",
+        examples=["lucid-node update follow /srv/releases --root root.json"],
+    )
+    parser.add_argument("source", metavar="SOURCE", help="the release repository: http://ADDRESS.onion or a directory")
+    parser.add_argument(
+        "--root", metavar="FILE", required=True, help="the publishers' root.json, which lists the trusted signing keys"
+    )
+    parser.add_argument(
+        "--into", metavar="DIR", help="the directory in which versions are installed (default: /opt/lucid)"
+    )
+    _add_health_period(parser)
+
+
+def _define_check(parser: CommandParser) -> None:
+    parser.describe(check, examples=["lucid-node update check"])
+
+
+def _define_now(parser: CommandParser) -> None:
+    parser.describe(now, "Exits with 1 if that release is not running afterwards.", examples=["lucid-node update now"])
+
+
+def _define_pin(parser: CommandParser) -> None:
+    parser.describe(
+        pin, "Exits with 1 if that version is not running afterwards.", examples=["lucid-node update pin 0.1.0"]
+    )
+    parser.add_argument(
+        "version", metavar="VERSION", nargs="?", help="the version to stay on (default: the running version)"
+    )
+
+
+def _define_unpin(parser: CommandParser) -> None:
+    parser.describe(unpin, examples=["lucid-node update unpin"])
+
+
+def _define_run(parser: CommandParser) -> None:
+    parser.describe(run, "This is the command that lucid-update.service runs.", examples=["lucid-node update run"])
+    _add_health_period(parser)

@@ -6,6 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from consensus.ids import SessionId
+from node import value_parsers
+from node.commands.options import CommandParser
 from node.commands.restore import bring
 from node.config import Home
 from node.console import Console, counted, moment, size
@@ -172,3 +174,43 @@ def _say_anchored(found: Anchored, console: Console) -> None:
 
 def _where(at: "AnchoredAt") -> str:
     return f"slot {at.slot} ({moment(at.time_s * 1000)}), block {at.block.hex()[:12]}"
+
+
+def define_verify(parser: CommandParser) -> None:
+    """Define `lucid-node verify`."""
+    parser.describe(
+        run_verify,
+        "Works offline and needs no keys. Exits with 1 if anything is damaged or a requirement is not met.",
+        "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, still offline.",
+        examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
+    )
+    parser.add_argument(
+        "what", metavar="SESSION|BUNDLE", help="a session ID, a unique prefix of one, `last`, or a bundle file"
+    )
+    parser.add_argument(
+        "--network",
+        metavar="FILE",
+        help="check the anchors against this network file (default: the network that this node has joined)",
+    )
+    parser.add_argument(
+        "--checkpoint", metavar="FILE", help="trust the voters of this checkpoint instead of those of the genesis"
+    )
+    parser.add_argument(
+        "--signer",
+        metavar="KEY",
+        type=value_parsers.signer,
+        help="the public key that you expect the signer to have (64 hex digits)",
+    )
+    parser.add_argument(
+        "--require",
+        choices=("signer", "chunks", "witnessed", "final"),
+        help="also require a trusted signer, the chunks, an anchored start, or an anchored start and end",
+    )
+    parser.add_argument(
+        "--from-network", action="store_true", help="fetch missing chunks from storage nodes through the running node"
+    )
+    parser.add_argument(
+        "--seen",
+        action="store_true",
+        help="compare the guests' view receipts with the recording; this needs the session's keys",
+    )

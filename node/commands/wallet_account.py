@@ -3,8 +3,12 @@
 import argparse
 import os
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, Final
 
+from node import value_parsers
+from node.commands import wallet_keys, wallet_multisig
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
@@ -135,3 +139,84 @@ def _plain(micro: float) -> str:
     """Millionths as people write them: 12.5."""
     whole, rest = divmod(round(micro), MICRO)
     return f"{whole}.{rest:06}".rstrip("0").rstrip(".")
+
+
+def _add_order_options(parser: CommandParser) -> None:
+    parser.add_argument(
+        "--from",
+        metavar="TRON-ACCOUNT",
+        dest="account",
+        help="use a former account that `keys rotate --account` replaced, as `wallet` shows it (default: the current account)",
+    )
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+def define_withdraw(parser: CommandParser) -> None:
+    """Define `lucid-node withdraw`."""
+    parser.describe(
+        withdraw,
+        "Shows the fee and asks for confirmation. Fees are paid in TRX; if the account has too little, the command shows how much to send and where.",
+        examples=[
+            "lucid-node withdraw 12.50 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8",
+            "lucid-node withdraw all trx --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8",
+        ],
+    )
+    parser.add_argument(
+        "amount",
+        metavar="AMOUNT|all",
+        nargs="+",
+        help="the amount of USDT, such as 12.50, or `all`; add the word TRX to send TRX instead",
+    )
+    parser.add_argument("--to", metavar="ADDRESS", required=True, help="the recipient's TRON address (T…)")
+    _add_order_options(parser)
+
+
+def define_wallet(parser: CommandParser) -> None:
+    """Define `lucid-node wallet`."""
+    parser.describe(
+        wallet,
+        "Without a subcommand, shows the account's balances and the current fee for sending USDT.",
+        examples=["lucid-node wallet"],
+    )
+    parser.add_command("stake", "stake TRX for energy, which pays transaction fees", _define_stake)
+    parser.add_command("unstake", "unstake TRX, which can be claimed 14 days later", _define_unstake)
+    parser.add_command("claim", "claim unstaked TRX after the waiting period", _define_claim)
+    parser.add_command("lend", "delegate the energy of staked TRX to another account", _define_lend)
+    wallet_keys.add_commands(parser)
+    wallet_multisig.add_commands(parser)
+
+
+def _define_stake(parser: CommandParser) -> None:
+    parser.describe(
+        stake, "Shows how much the stake saves and asks for confirmation.", examples=["lucid-node wallet stake 500"]
+    )
+    parser.add_argument(
+        "amount", metavar="TRX", type=partial(value_parsers.dollars, unit="trx"), help="the amount to stake"
+    )
+    _add_order_options(parser)
+
+
+def _define_unstake(parser: CommandParser) -> None:
+    parser.describe(unstake, examples=["lucid-node wallet unstake all"])
+    parser.add_argument(
+        "amount",
+        metavar="TRX",
+        type=partial(value_parsers.dollars_or_all, unit="trx"),
+        help="the amount to unstake, or `all`",
+    )
+    _add_order_options(parser)
+
+
+def _define_claim(parser: CommandParser) -> None:
+    parser.describe(claim, examples=["lucid-node wallet claim"])
+    _add_order_options(parser)
+
+
+def _define_lend(parser: CommandParser) -> None:
+    parser.describe(lend, examples=["lucid-node wallet lend 100 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"])
+    parser.add_argument(
+        "amount", metavar="TRX", type=partial(value_parsers.dollars, unit="trx"), help="the amount of staked TRX"
+    )
+    parser.add_argument("--to", metavar="ADDRESS", required=True, help="the other account's TRON address (T…)")
+    parser.add_argument("--back", action="store_true", help="end the delegation")
+    _add_order_options(parser)

@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator
 
 from consensus.ids import Address
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
 from node.exits import DONE, CommandError, UnavailableError, UsageError
@@ -69,3 +70,26 @@ def new(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
     console.result({"signer": f"pkcs11:{place}/{made.label}", "account": address, "tron": written(address)})
     return DONE
+
+
+def add_commands(parser: CommandParser) -> None:
+    """Add `keys` to the subcommands of `wallet`."""
+    parser.add_command("keys", "list the signing keys on this machine: vault, PKCS#11 tokens and Ledger", _define_keys)
+
+
+def _define_keys(parser: CommandParser) -> None:
+    parser.describe(show, examples=["lucid-node wallet keys"])
+    parser.add_command("new", "generate a key in a PKCS#11 token", _define_keys_new)
+
+
+def _define_keys_new(parser: CommandParser) -> None:
+    parser.describe(
+        new, "The key cannot be copied out of the token.", examples=["lucid-node wallet keys new --in pkcs11:treasury"]
+    )
+    parser.add_argument(
+        "--in",
+        metavar="pkcs11:TOKEN/KEY",
+        dest="place",
+        required=True,
+        help="the token, and the key's label (default label: lucid)",
+    )

@@ -12,6 +12,7 @@ from typing import Any
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from node.commands.keys import put
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment, shell_word
 from node.control.client import ask
@@ -158,3 +159,46 @@ def _made(raw: bytes) -> dict[str, Any]:
 
 def _json(said: dict[str, Any]) -> bytes:
     return json.dumps(said, indent=1).encode() + b"\n"
+
+
+def _add_transaction(parser: CommandParser) -> None:
+    parser.add_argument(
+        "file", metavar="FILE", help="the transaction: its raw data in binary or hex, or tronweb's JSON"
+    )
+
+
+def add_commands(parser: CommandParser) -> None:
+    """Add the multisig commands to the subcommands of `wallet`."""
+    parser.add_command("read", "describe what a TRON transaction does, before you sign it", _define_read)
+    parser.add_command("sign", "review a TRON transaction and add your signature", _define_sign)
+    parser.add_command("send", "broadcast a fully signed TRON transaction and wait until it is final", _define_send)
+    parser.add_command("signers", "compare the treasury's signers with those that the nodes voted for", _define_signers)
+
+
+def _define_read(parser: CommandParser) -> None:
+    parser.describe(explain, examples=["lucid-node wallet read change.json"])
+    _add_transaction(parser)
+
+
+def _define_sign(parser: CommandParser) -> None:
+    parser.describe(sign, examples=["lucid-node wallet sign change.json --by ledger"])
+    _add_transaction(parser)
+    parser.add_argument(
+        "--by",
+        metavar="SIGNER",
+        default="vault",
+        help="the key to sign with, as `wallet keys` lists it (default: vault)",
+    )
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _define_send(parser: CommandParser) -> None:
+    parser.describe(send, examples=["lucid-node wallet send change.json"])
+    _add_transaction(parser)
+
+
+def _define_signers(parser: CommandParser) -> None:
+    parser.describe(signers, "Exits with 1 if they differ.", examples=["lucid-node wallet signers --out change.json"])
+    parser.add_argument(
+        "--out", metavar="FILE", help="write the transaction that changes the signers; two current signers must sign it"
+    )

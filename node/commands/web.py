@@ -5,12 +5,16 @@ import sys
 from contextlib import suppress
 from typing import Final
 
+from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment
 from node.control.client import ask
 from node.exits import DONE, CommandError, UsageError
 from node.wallet.passphrases import new_passphrase
 from node.web.accounts import LINK_S, Accounts, Scope, otpauth
+
+ROLES: Final = ("observer", "auditor", "operator")
+SCOPES: Final = ("read:sessions", "read:proofs", "watch", "operate", "pay")
 
 NOWHERE: Final = 'this node has no page: set listen = "127.0.0.1:8080" under [web] in {}, and start it anew'
 
@@ -121,3 +125,78 @@ def _draw(console: Console, text: str) -> None:
     from node.commands.qr import drawn
 
     console.draw(lambda columns: drawn(text, columns))
+
+
+def define_web(parser: CommandParser) -> None:
+    """Define `lucid-node web`."""
+    parser.add_command("link", "print a one-time sign-in link for the web UI", _define_link)
+    parser.add_command("account", "manage web UI accounts", _define_account)
+    parser.add_command("token", "manage API tokens", _define_token)
+
+
+def _define_link(parser: CommandParser) -> None:
+    parser.describe(
+        link, "The link signs in one browser and is valid for 15 minutes.", examples=["lucid-node web link"]
+    )
+    parser.add_argument(
+        "--role", choices=ROLES, default="operator", help="the role to sign in with (default: operator)"
+    )
+
+
+def _define_account(parser: CommandParser) -> None:
+    parser.add_command(
+        "add", "add an account with a passphrase and TOTP two-factor authentication", _define_account_add
+    )
+    parser.add_command("remove", "remove an account and sign it out", _define_account_remove)
+    parser.add_command("list", "list the accounts and their roles", _define_account_list)
+
+
+def _define_account_add(parser: CommandParser) -> None:
+    parser.describe(add_account, examples=["lucid-node web account add ann --role auditor"])
+    parser.add_argument("name", metavar="NAME", help="the account name: letters a to z, digits, dots and hyphens")
+    parser.add_argument("--role", choices=ROLES, default="observer", help="the account's role (default: observer)")
+    parser.add_argument(
+        "--account-passphrase-file",
+        metavar="FILE",
+        help="read the account's passphrase from this file (default: prompt)",
+    )
+
+
+def _define_account_remove(parser: CommandParser) -> None:
+    parser.describe(remove_account, examples=["lucid-node web account remove ann"])
+    parser.add_argument("name", metavar="NAME", help="the account name, as `web account list` shows it")
+
+
+def _define_account_list(parser: CommandParser) -> None:
+    parser.describe(list_accounts, examples=["lucid-node web account list"])
+
+
+def _define_token(parser: CommandParser) -> None:
+    parser.add_command("add", "create an API token", _define_token_add)
+    parser.add_command("revoke", "revoke an API token", _define_token_revoke)
+    parser.add_command("list", "list the API tokens and their scopes", _define_token_list)
+
+
+def _define_token_add(parser: CommandParser) -> None:
+    parser.describe(
+        add_token,
+        "The token is shown only once.",
+        examples=["lucid-node web token add dashboard --scope read:sessions"],
+    )
+    parser.add_argument("name", metavar="NAME", help="a name for the token, such as the program that uses it")
+    parser.add_argument(
+        "--scope",
+        choices=SCOPES,
+        action="append",
+        required=True,
+        help="a permission to give the token; can be repeated",
+    )
+
+
+def _define_token_revoke(parser: CommandParser) -> None:
+    parser.describe(revoke_token, examples=["lucid-node web token revoke dashboard"])
+    parser.add_argument("name", metavar="NAME", help="the token's name, as `web token list` shows it")
+
+
+def _define_token_list(parser: CommandParser) -> None:
+    parser.describe(list_tokens, examples=["lucid-node web token list"])

@@ -19,6 +19,7 @@ TRON_ACCOUNT: Final = "TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t"
 PLACEHOLDERS: Final = {
     "KEY": "ab" * 32,
     "MONTH": "1",
+    "PERIOD": "1",
     "USDT": "0.3",
     "TRX": "5",
     "ADDRESS": TRON_ACCOUNT,
@@ -39,7 +40,7 @@ def refusal(command: str) -> str:
     """Return why a suggested command is refused, or nothing if it is accepted."""
     program, *words = shlex.split(command.partition(" >")[0])
     if program == "./lucid":
-        if not re.search(rf"^    {re.escape(words[0])}\)", (ROOT / "lucid").read_text(), re.MULTILINE):
+        if not re.search(rf"^  {re.escape(words[0])} ", (ROOT / "lucid").read_text(), re.MULTILINE):
             return f"./lucid has no {words[0]}"
         if words[0] != "release":
             return ""

@@ -79,7 +79,7 @@ async def test_a_daemon_takes_down_what_is_said_and_tells_it(recorded: str, home
 @pytest.mark.parametrize(
     ("words", "code", "sentence"),
     [
-        (("label", "zz", "x"), 2, "not the beginning of a session id"),
+        (("label", "zz", "x"), 2, "not a session ID or ID prefix"),
         (("label", "beef", "x"), 3, "no session begins with beef"),
         (("note", "RECORDED", ""), 2, "1 to 2000 characters"),
         (("label", "RECORDED", "x" * 2001), 2, "2000 characters"),

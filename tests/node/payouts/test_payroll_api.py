@@ -74,9 +74,7 @@ class Shell:
 
     def run(self, *words: str, as_json: bool = False) -> tuple[int, str]:
         args, out = parser().parse_args(words), StringIO()
-        module, _, name = args.target.partition(":")
-        function = getattr({"payroll": payroll, "earnings": earnings}[module], name)
-        return function(args, self.home, Console(out=out, as_json=as_json)), out.getvalue()
+        return args.handler(args, self.home, Console(out=out, as_json=as_json)), out.getvalue()
 
 
 def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,6 @@ import json
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from importlib import import_module
 from io import StringIO
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -182,7 +181,7 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
     async def typed(*words: str) -> tuple[int | str, str]:
         """The exit code and what is said, or the sentence that ends it."""
         args, said = parser().parse_args(words), StringIO()
-        command = getattr(import_module("node.commands.wallet_account"), args.target.partition(":")[2])
+        command = args.handler
         try:
             code = await trio.to_thread.run_sync(command, args, home, Console(out=said, as_json="--json" in words))
         except CommandError as error:

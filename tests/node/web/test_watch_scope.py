@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from node.commands.web import SCOPES
 from node.config import Home
 from node.web.accounts import STEP_S, Scope, code_at
-from node.words.running import SCOPES
 from tests.node.web.test_app import bearer, served, signed_in
 from tests.node.web.test_playback import kept, part, recorded
 from tests.system.homes import typed_here

@@ -1,0 +1,227 @@
+"""The argument parser with which each command declares its options, help and examples.
+
+`--help`, the man pages and the command reference are all rendered from `CommandParser.sections`.
+"""
+
+import argparse
+import shutil
+import textwrap
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NoReturn
+
+from node import value_parsers
+from node.config import Home
+from node.console import Console
+from node.exits import EPILOG, UsageError
+
+CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
+"""The function that runs a command and returns its exit code."""
+GLOBAL_OPTIONS: Final = "global options"
+SESSION_HELP: Final = "a session ID, a unique prefix of one, or `last` for the newest session"
+_TERM_COLUMNS: Final = 26
+_PAGE_COLUMNS: Final = 120
+
+
+@dataclass(frozen=True, slots=True)
+class HelpSection:
+    """A titled list of subcommands or options."""
+
+    title: str
+    rows: Sequence[tuple[str, str]]
+    """Each name, with its explanation."""
+    lists_commands: bool = False
+
+
+class SingleValue(argparse.Action):
+    """An option that rejects an empty or conflicting value.
+
+    It is for options that limit what is recorded or allowed, where dropping a value would expose more than intended.
+    """
+
+    def __call__(self, _parser: object, namespace: argparse.Namespace, value: Any, _option: object = None) -> None:
+        if not value.strip():
+            raise argparse.ArgumentError(self, "is empty: give it a value, or leave it out")
+        if getattr(namespace, self.dest, None) not in {None, value}:
+            raise argparse.ArgumentError(self, "is given twice, but only one value can apply: remove one")
+        setattr(namespace, self.dest, value)
+
+
+class CommandParser(argparse.ArgumentParser):
+    """The parser of one command or subcommand. Its arguments are defined on first use."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(add_help=False, **options)
+        self.name = self.prog.rpartition(" ")[2]
+        self.summary = ""
+        self.aliases: Sequence[str] = ()
+        self.group = ""
+        self.details: Sequence[str] = ()
+        self.commands: list[CommandParser] = []
+        self._examples: Sequence[str] = ()
+        self._definition: Callable[[CommandParser], None] | None = None
+        self._command_action: argparse._SubParsersAction[CommandParser] | None = None
+
+    def describe(self, handler: CommandHandler | None, *details: str, examples: Sequence[str] = ()) -> None:
+        """Set the function that runs this command, the paragraphs that follow its summary, and its examples.
+
+        A command without a handler requires a subcommand.
+        """
+        self.details = details
+        self._examples = examples
+        if handler is not None:
+            self.set_defaults(handler=handler)
+
+    def add_command(
+        self,
+        name: str,
+        summary: str,
+        define: Callable[["CommandParser"], None],
+        *,
+        aliases: Sequence[str] = (),
+        group: str = "commands",
+    ) -> None:
+        """Add a subcommand. `define` adds its arguments, and is called only when they are needed."""
+        if self._command_action is None:
+            self._command_action = self.add_subparsers(prog=self.prog, required=self.get_default("handler") is None)
+        command = self._command_action.add_parser(name, help=summary, description=summary, aliases=aliases)
+        command.summary = summary
+        command.aliases = aliases
+        command.group = group
+        command._definition = define
+        self.commands.append(command)
+        is_program = self.name == self.prog
+        self._command_action.metavar = "COMMAND" if is_program else "|".join(each.name for each in self.commands)
+
+    def add_global_options(self) -> None:
+        """Add the options that are accepted both before and after a command's name."""
+        add = self.add_argument_group(GLOBAL_OPTIONS).add_argument
+        # Without a default, a subcommand does not overwrite a value that was given before its name.
+        unset = argparse.SUPPRESS
+        add("-h", "--help", action="help", help="show this help and exit")
+        add("--home", metavar="DIR", default=unset, help="the data directory (default: $LUCID_HOME, else ~/.lucid)")
+        add("--json", action="store_true", default=unset, help="print the result as one JSON object on the last line")
+        add(
+            "--passphrase-file",
+            metavar="FILE",
+            default=unset,
+            help="read the vault passphrase from the first line of this file (default: $LUCID_PASSPHRASE_FILE)",
+        )
+
+    def _load(self) -> None:
+        if (define := self._definition) is not None:
+            self._definition = None
+            define(self)
+            self.add_global_options()
+
+    def walk(self) -> Iterator["CommandParser"]:
+        """Yield this command and all commands below it, each with its arguments defined."""
+        self._load()
+        yield self
+        for command in self.commands:
+            yield from command.walk()
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        """Define this command's arguments, then parse. argparse calls this only for the command that was typed."""
+        self._load()
+        return super().parse_known_args(args, namespace)
+
+    def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
+        """Normalise an argument according to its metavar (FILE, SESSION, …) before its `type` converts it."""
+        normalise = value_parsers.KINDS.get(action.metavar)
+        if normalise is not None and not arg_string and action.default is not argparse.SUPPRESS:
+            raise argparse.ArgumentError(action, "is empty: check for an unset shell variable")
+        try:
+            text = arg_string if normalise is None else normalise(arg_string)
+        except argparse.ArgumentTypeError as error:
+            raise argparse.ArgumentError(action, str(error)) from error
+        return super()._get_value(action, text)
+
+    def error(self, message: str) -> NoReturn:
+        """Raise UsageError with a pointer to this command's help."""
+        raise UsageError(f"{message.removeprefix('argument ')} (see `{self.prog} --help`)")
+
+    def synopsis(self) -> str:
+        """Return the usage on one line, without the global options."""
+        formatter = argparse.HelpFormatter(self.prog, width=10_000)
+        shared = {
+            action for group in self._action_groups if group.title == GLOBAL_OPTIONS for action in group._group_actions
+        }
+        actions = [action for action in self._actions if action not in shared and action is not self._command_action]
+        formatter.add_usage(None, actions, self._mutually_exclusive_groups, prefix="")
+        usage = formatter.format_help().strip()
+        if self._command_action is None:
+            return usage
+        return f"{usage} COMMAND ..." if self._command_action.required else f"{usage} [COMMAND ...]"
+
+    def paragraphs(self) -> list[str]:
+        """Return the description: the summary as a sentence, the details, and any aliases."""
+        aliases = [f"Alias from earlier releases: `{alias}`." for alias in self.aliases]
+        return [f"{self.summary[0].upper()}{self.summary[1:]}.", *self.details, *aliases]
+
+    def examples(self) -> list[str]:
+        """Return this command's example command lines, or else the first example of each subcommand."""
+        self._load()
+        return [*self._examples] or [line for command in self.commands for line in command.examples()[:1]]
+
+    def sections(self) -> list[HelpSection]:
+        """Return the subcommands by group, followed by the arguments and options."""
+        groups: dict[str, list[tuple[str, str]]] = {}
+        for command in self.commands:
+            groups.setdefault(command.group, []).append((command.name, command.summary))
+        sections = [HelpSection(title, rows, lists_commands=True) for title, rows in groups.items()]
+        for group in self._action_groups:
+            actions = [action for action in group._group_actions if action is not self._command_action]
+            if actions:
+                rows = [(_term(action), (action.help or "").replace("%%", "%")) for action in actions]
+                sections.append(HelpSection("arguments" if group is self._positionals else group.title or "", rows))
+        return sections
+
+    def format_help(self) -> str:
+        """Return the text of `--help`."""
+        width = max(60, min(shutil.get_terminal_size().columns, _PAGE_COLUMNS)) - 1
+        # Keep an option together with its value when the usage is wrapped.
+        usage = self.synopsis().replace(" ", "\0").replace("\0[", " [").replace("\0-", " -").replace("]\0", "] ")
+        blocks = [_fill(usage, width, "usage: ").replace("\0", " ")]
+        blocks += [_fill(paragraph, width) for paragraph in self.paragraphs()]
+        blocks += [_format_section(section, width) for section in self.sections()]
+        blocks.append("\n  ".join(["examples:", *self.examples()]))
+        blocks.append(_fill(EPILOG, width))
+        return "\n\n".join(blocks) + "\n"
+
+
+def _term(action: argparse.Action) -> str:
+    """Return an argument as the help lists it, such as `--out FILE`."""
+    value = str(action.metavar or "|".join(map(str, action.choices or ())))
+    if not action.option_strings:
+        return value
+    if action.nargs == "?":
+        value = f"[{value}]"
+    elif action.nargs == "+":
+        value = f"{value} ..."
+    elif isinstance(action.nargs, int):
+        value = " ".join([value] * action.nargs)
+    return f"{', '.join(action.option_strings)} {value}".rstrip()
+
+
+def _fill(text: str, width: int, prefix: str = "") -> str:
+    return textwrap.fill(
+        text,
+        width,
+        initial_indent=prefix,
+        subsequent_indent=" " * len(prefix),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def _format_section(section: HelpSection, width: int) -> str:
+    indent, column = ("    ", 18) if section.lists_commands else ("  ", _TERM_COLUMNS)
+    lines = [f"{section.title}:"]
+    for term, text in section.rows:
+        prefix = f"{indent}{term}  "
+        if len(prefix) > column:
+            lines.append(prefix.rstrip())
+            prefix = ""
+        lines.append(_fill(text, width, prefix.ljust(column)))
+    return "\n".join(lines)
