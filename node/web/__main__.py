@@ -1,4 +1,4 @@
-"""The process that serves the page: `python -P -m node.web HOME FD`, on a socket that listens already."""
+"""The web server process: `python -P -m node.web HOME FD`, where FD is a listening socket."""
 
 import signal
 import sys
@@ -17,8 +17,8 @@ IDLE_S: Final = 75
 
 
 def main(home: str, fd: str) -> None:
-    """Serve until the daemon ends it: nothing here needs to be finished."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal's ctrl-C is the parent's to translate
+    """Serve until the daemon kills this process. No state needs a clean shutdown."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
     forbid_leaks()
     config = Config()
     config.bind = [f"fd://{int(fd)}"]
@@ -26,7 +26,7 @@ def main(home: str, fd: str) -> None:
     config.loglevel = "WARNING"
     config.include_server_header = False
     config.keep_alive_timeout = IDLE_S
-    app: Any = make_app(Home(Path(home)))  # hypercorn's own types of messages are others than starlette's
+    app: Any = make_app(Home(Path(home)))  # hypercorn and starlette declare different ASGI message types
     trio.run(serve, app, config)
 
 

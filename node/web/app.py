@@ -1,4 +1,4 @@
-"""The application: its parts put together, and what becomes of an error."""
+"""Assembles the web application and turns errors into responses."""
 
 from collections.abc import MutableMapping
 from typing import Any, Final
@@ -27,7 +27,7 @@ STATUS: Final = {NotAuthenticatedError: 401, RateLimitError: 429, CheckFailedErr
 
 
 class _Files(StaticFiles):
-    """Scripts and styles, which a browser keeps, and asks whether they are as they were: over Tor each kilobyte counts."""
+    """Scripts and styles, which browsers cache and revalidate, because every kilobyte counts over Tor."""
 
     async def get_response(self, path: str, scope: MutableMapping[str, Any]) -> Response:
         answer = await super().get_response(path, scope)
@@ -36,8 +36,8 @@ class _Files(StaticFiles):
 
 
 def make_app(home: Home) -> App:
-    """The application of one home."""
-    app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both load scripts from elsewhere
+    """Build the application for one data directory."""
+    app = FastAPI(title="Lucid node", docs_url=None, redoc_url=None)  # both pages load scripts from other hosts
     app.state.ask, app.state.accounts = Asking(home), Accounts(home.web)
     app.state.recordings, app.state.opening = Recordings(home), trio.Lock()
     app.state.changes = Changes(app.state.ask)
@@ -57,7 +57,7 @@ def make_app(home: Home) -> App:
 
 
 async def _told(request: Request, error: Exception) -> Response:
-    """The sentence of an error, for a program or for a person."""
+    """Render an error as JSON for the API, or as a page for a browser."""
     status = next((code for kind, code in STATUS.items() if isinstance(error, kind)), 503)
     headers = {"retry-after": str(error.wait_s)} if isinstance(error, RateLimitError) else {}
     if request.url.path.startswith("/api/"):
@@ -70,25 +70,25 @@ async def _told(request: Request, error: Exception) -> Response:
 
 
 async def _misspelled(request: Request, error: Exception) -> Response:
-    """What is wrong with the arguments of a call."""
+    """Report the invalid arguments of a request."""
     assert isinstance(error, RequestValidationError)
     wrong = [f"{'.'.join(str(part) for part in one['loc'][1:]) or 'body'}: {one['msg']}" for one in error.errors()]
     return await _told(request, UsageError("; ".join(wrong)))
 
 
 async def _nowhere(request: Request, error: Exception) -> Response:
-    """There is nothing at this address, or not for this method; or the body of a call is no JSON."""
+    """Report an unknown path, an unsupported method, or a request body that is not JSON."""
     assert isinstance(error, HTTPException)
     if error.status_code == 400:
-        return await _told(request, UsageError("the body of a call is an object in JSON, in UTF-8"))
-    sentence = f"there is nothing at {request.url.path} that takes {request.method}"
+        return await _told(request, UsageError("the request body must be a JSON object in UTF-8"))
+    sentence = f"there is no route for {request.method} {request.url.path}"
     if request.url.path.startswith("/api/"):
-        return JSONResponse({"error": f"{sentence}: /openapi.json lists what there is"}, error.status_code)
+        return JSONResponse({"error": f"{sentence}: /openapi.json lists all routes"}, error.status_code)
     return page(request, "error.html", status=error.status_code, sentence=sentence)
 
 
 async def _failed(request: Request, _error: Exception) -> Response:
-    """What nobody foresaw; the server logs it."""
+    """Report an unexpected exception, which the server logs."""
     return await _told(
-        request, UnavailableError("a fault of this program: the node's log has its details, please report them")
+        request, UnavailableError("internal error: please report it with the details from the node's log")
     )

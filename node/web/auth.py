@@ -1,6 +1,7 @@
-"""Who is asking, and whether he may: what each route stands behind.
+"""Authentication, authorisation and rate limits for all routes.
 
-A browser has a cookie and brings `csrf` with what it sends; a program brings `Authorization: Bearer TOKEN`, and no cookie counts then.
+A browser sends a cookie, and a CSRF token with each form. A program sends `Authorization: Bearer TOKEN`; cookies are
+then ignored.
 """
 
 import hmac
@@ -23,30 +24,30 @@ COOKIE: Final = "lucid"
 
 
 class NotAuthenticatedError(CommandError):
-    """Nobody has signed in, or the token is none."""
+    """The request has no valid login or token."""
 
     code = CheckFailedError.code
 
 
 class RateLimitError(CommandError):
-    """Somebody asks more often than he may."""
+    """The client exceeded its request rate."""
 
     code = CheckFailedError.code
 
     def __init__(self, wait_s: float, sentence: str = "") -> None:
         self.wait_s = math.ceil(wait_s)
-        super().__init__(sentence or f"this was asked too often: ask again in {self.wait_s} s")
+        super().__init__(sentence or f"too many requests: retry in {self.wait_s} s")
 
 
 class Pace:
-    """So many requests at once for each name, and so many more a second."""
+    """A token bucket for each name: a burst of `most` requests, refilled at `each_s` per second."""
 
     def __init__(self, most: int, each_s: float, now: Callable[[], float] = time.monotonic) -> None:
         self._most, self._each_s, self._now = most, each_s, now
         self._full_at = dict[str, float]()
 
     def take(self, name: str) -> None:
-        """Count one; raises TooMany."""
+        """Count one request. Raises RateLimitError."""
         now, gain_s = self._now(), 1 / self._each_s
         self._full_at = {key: at for key, at in self._full_at.items() if at > now}
         full_at = max(now, self._full_at.get(name, now)) + gain_s
@@ -56,18 +57,21 @@ class Pace:
 
 
 def accounts(request: Request) -> Accounts:
-    """Those of this home."""
+    """Return the credentials store of this application."""
     found: Accounts = request.app.state.accounts
     return found
 
 
 def cookie(request: Request) -> str:
-    """What it is called: a browser shows the cookies of one port to all others of its machine."""
+    """Return the cookie's name. It includes the port, because browsers share cookies between the ports of a host."""
     return f"{COOKIE}-{request.url.port or 80}"
 
 
 async def form(request: Request) -> dict[str, str]:
-    """The fields of what a form has sent; raises Usage. One that is missing is empty, and a file has a letter of Latin-1 for each byte."""
+    """Parse a submitted form. Raises UsageError.
+
+    A missing field reads as an empty string. An uploaded file is decoded as Latin-1, one character per byte.
+    """
     body, boundary = await request.body(), BOUNDARY.match(request.headers.get("content-type", ""))
     try:
         if boundary is not None:
@@ -75,12 +79,12 @@ async def form(request: Request) -> dict[str, str]:
         else:
             pairs = parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX)
     except ValueError:
-        raise UsageError(f"a form sends UTF-8, and {FIELDS_MAX} fields at the most") from None
+        raise UsageError(f"a form must be UTF-8 and have at most {FIELDS_MAX} fields") from None
     return _Fields(pairs)
 
 
 def _parts(body: bytes, boundary: bytes) -> Iterator[tuple[str, str]]:
-    """The fields of multipart/form-data (RFC 7578), which forms with files send."""
+    """Yield the fields of a multipart/form-data body (RFC 7578), which forms with files use."""
     for part in (b"\r\n" + body).split(b"\r\n--" + boundary)[1 : FIELDS_MAX + 1]:
         head, _, data = part.partition(b"\r\n\r\n")
         if (name := re.search(rb'[; ]name="([^"]*)"', head)) is not None:
@@ -93,11 +97,11 @@ class _Fields(dict[str, str]):
 
 
 Form = Annotated[dict[str, str], Depends(form)]
-"""The type of a route's argument that has what a form sent."""
+"""The type of a route argument that receives the submitted form."""
 
 
 def _found(request: Request) -> Visitor | None:
-    """Whose token or login it is that comes with a request."""
+    """Return the owner of the request's token or login cookie, or None."""
     kind, _, token = request.headers.get("authorization", "").partition(" ")
     known = accounts(request)
     if kind.lower() == "bearer":
@@ -106,44 +110,45 @@ def _found(request: Request) -> Visitor | None:
 
 
 def named(who: Visitor) -> str:
-    """By what his requests are counted."""
+    """Return the key under which a client's requests are rate-limited."""
     return f"{'account' if who.csrf else 'program'} {who.name}"
 
 
 def still_may(request: Request, scope: Scope) -> bool:
-    """Whether who has asked is still let in: a long answer ends when a token is revoked."""
+    """Return whether the client still has a scope, so that a streaming response ends when its token is revoked."""
     found = _found(request)
     return found is not None and scope in found.scopes
 
 
 async def visitor(request: Request) -> Visitor:
-    """Who is asking; raises SignedOut, TooMany, and Refuted for what another page has sent in his name."""
+    """Authenticate a request.
+
+    Raises NotAuthenticatedError, RateLimitError, or CheckFailedError if the CSRF token is wrong.
+    """
     found = _found(request)
     if found is None:
         raise NotAuthenticatedError(
-            "sign in first, or bring a token that is still good: `lucid-node web token add NAME --scope SCOPE` makes one"
+            "sign in, or send a valid API token: create one with `lucid-node web token add NAME --scope SCOPE`"
         )
     request.app.state.pace.take(named(found))
     if found.csrf and request.method not in {"GET", "HEAD"}:
         brought = request.headers.get("x-csrf") or (await form(request))["csrf"]
         if not hmac.compare_digest(brought.encode(), found.csrf.encode()):
-            raise CheckFailedError(
-                "this form is not one of this page, or is older than your login: load the page again"
-            )
+            raise CheckFailedError("this form came from another site or from an earlier login: reload the page")
     request.state.visitor = found
     return found
 
 
 Signed = Annotated[Visitor, Depends(visitor)]
-"""The type of a route's argument that is who has signed in."""
+"""The type of a route argument that receives the authenticated client."""
 
 
 def needs(scope: Scope) -> Any:
-    """What a route depends on that not everybody may use."""
+    """Return a route dependency that requires a scope."""
 
     async def check(who: Signed) -> None:
         if scope not in who.scopes:
-            raise CheckFailedError(f"this takes the right {scope}, which you do not have here")
+            raise CheckFailedError(f"this requires the scope {scope}, which you do not have")
 
     return Depends(check)
 
@@ -156,4 +161,4 @@ async def _second_look(request: Request, who: Signed, sent: Form) -> None:
 
 
 second_look: Final = Depends(_second_look)
-"""What a route depends on that moves money or keys: the form's `code` has to be one that was not used."""
+"""The dependency of routes that affect money or keys: the form's `code` must be an unused TOTP code."""

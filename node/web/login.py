@@ -1,4 +1,4 @@
-"""Signing in and out: by name, passphrase and code, or by a link that is good once."""
+"""Signing in and out, with name, passphrase and TOTP code, or with a one-time link."""
 
 from typing import Final
 
@@ -13,18 +13,18 @@ from node.web.rendering import page, see_other
 
 router: Final = APIRouter(include_in_schema=False)
 ONE: Final = trio.CapacityLimiter(1)
-"""Argon2id takes 64 MiB each time."""
+"""Allows one passphrase check at a time, because Argon2id uses 64 MiB for each."""
 
 
 @router.get("/login")
 async def ask_who(request: Request) -> Response:
-    """The form."""
+    """Show the sign-in form."""
     return page(request, "login.html", link="")
 
 
 @router.post("/login")
 async def sign_in(request: Request, sent: Form) -> Response:
-    """Let an account in."""
+    """Sign in with an account."""
     request.app.state.attempts.take(sent["name"].strip().lower())
     known = accounts(request)
     phrase = line(sent["passphrase"]).encode()
@@ -34,19 +34,19 @@ async def sign_in(request: Request, sent: Form) -> Response:
 
 @router.get("/link/{secret}")
 async def show_link(request: Request, secret: str) -> Response:
-    """A page with a button: programs that look at links beforehand do not use them up."""
+    """Show a page with a button, so that programs that preview links do not use them up."""
     return page(request, "login.html", link=secret)
 
 
 @router.post("/link/{secret}")
 async def follow(request: Request, secret: str) -> Response:
-    """Let in who has a link."""
+    """Sign in with a one-time link."""
     return _let_in(request, accounts(request).follow(secret))
 
 
 @router.post("/logout")
 async def sign_out(request: Request) -> Response:
-    """Forget a login."""
+    """End the current login."""
     await visitor(request)
     accounts(request).sign_out(request.cookies[cookie(request)])
     answer = see_other("/login")

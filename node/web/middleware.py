@@ -1,4 +1,4 @@
-"""What holds for every request, before any route sees it: its Host, its size; and for every answer: what a browser may do with it."""
+"""Checks the Host header and size of every request, and adds security headers to every response."""
 
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, Final
@@ -12,7 +12,8 @@ from node.tor.onion import SUFFIX
 BODY_BYTES_MAX: Final = 64 << 10
 PORT_MAX: Final = 65_535
 POLICY: Final = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; connect-src 'self'; "
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; "
+    "connect-src 'self'; "
     "base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
 HEADERS: Final = [
@@ -31,13 +32,13 @@ App = Callable[[Message, Receive, Send], Awaitable[None]]
 
 
 class Guard:
-    """Stands before an application."""
+    """The ASGI middleware that wraps the application."""
 
     def __init__(self, app: App) -> None:
         self.app = app
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
-        """ASGI's own way to ask."""
+        """Handle one ASGI connection."""
         if scope["type"] != "http":
             await self.app(scope, receive, send)
             return
@@ -55,14 +56,14 @@ class Guard:
 
 
 def _refusal(headers: Headers) -> PlainTextResponse | None:
-    """Why whoever asks is not answered. A page elsewhere whose name leads to this machine has that name in Host."""
+    """Return the response that rejects a request, or None. The Host check prevents DNS rebinding."""
     host = headers.get("host", "")
     name, _, port = host.rpartition(":")
     if not port.isdecimal() or len(port) > 5 or int(port) > PORT_MAX:
         name = host
     if name not in HOSTS and not name.endswith(SUFFIX):
-        return PlainTextResponse("this is a node's own page: ask for it as 127.0.0.1\n", 403)
+        return PlainTextResponse("this is a node's private web UI: open it at 127.0.0.1\n", 403)
     length = headers.get("content-length", "0")
     if "transfer-encoding" in headers or not length.isdecimal() or int(length) > BODY_BYTES_MAX:
-        return PlainTextResponse(f"a request has {BODY_BYTES_MAX} bytes at most, and says how many\n", 413)
+        return PlainTextResponse(f"a request must declare a Content-Length of at most {BODY_BYTES_MAX} bytes\n", 413)
     return None

@@ -1,7 +1,7 @@
-"""The daemon's end of the page: the socket that it listens on, the process that serves it, and the onion that leads there.
+"""The daemon's side of the web UI: the listening socket, the server process and the onion service.
 
-The daemon holds the socket, so that a page that is begun anew keeps its place, and who comes meanwhile waits. Where nobody has ever signed
-in, the process begins with the first who comes: it takes 70 MB.
+The daemon owns the socket, so the address survives a restart of the server process and clients wait in the meantime.
+The process uses 70 MB, so on a node where nobody has ever signed in it starts only with the first connection.
 """
 
 import errno
@@ -31,24 +31,24 @@ BACKLOG: Final = 64
 ONION_PORT: Final = 80
 PORTS: Final = 65_536
 NEXT: Final = 20
-"""So many ports are tried, which makes it the same one the next time; then any."""
+"""The number of consecutive ports tried before a random one, so that the same port is chosen after a restart."""
 
 
 class PageProcess:
-    """The page of one node, by its settings."""
+    """Runs one node's web UI according to its settings."""
 
     def __init__(self, home: Home, config: Config, tor: Tor | None, log: EventLog, parts: Supervision) -> None:
         self._home, self._tor, self._log, self._parts = home, tor, log, parts
         self._endpoint, self._reader = parse_endpoint(config.web_listen), config.web_reader
         self.address: str | None = None
-        """Where it is, once it listens: what a browser is given, or unix:PATH."""
+        """The URL or unix:PATH, once the socket is listening."""
         self.onion: str | None = None
-        """Where it is met by its reader, once it is."""
+        """The onion address, once it is published."""
         self.worker: Child | None = None
-        """The process that serves it now, or did last."""
+        """The current or most recent server process."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled; raises Unavailable where it cannot listen."""
+        """Serve until cancelled. Raises UnavailableError if the socket cannot be opened."""
         with self._listening() as listener:
             place = spelled(self._endpoint)
             self.address = place if isinstance(self._endpoint, Path) else f"http://{place}/"
@@ -63,7 +63,7 @@ class PageProcess:
                 async with child(command, pass_fds=(listener.fileno(),), stderr=sys.stderr.fileno()) as running:
                     self.worker = running
                     status = await running.wait()
-                raise UnavailableError(f"the process of the page ended (status {status})")
+                raise UnavailableError(f"the web UI process exited with status {status}")
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._parts.keep, "web", live)
@@ -71,7 +71,7 @@ class PageProcess:
                     nursery.start_soon(self._parts.keep, "web onion", partial(self._publish, self._tor))
 
     def _listening(self) -> socket.socket:
-        """The open socket; where another program has the port, one with the next that is free. Raises Unavailable."""
+        """Open the listening socket, on the next free port if the configured one is in use. Raises UnavailableError."""
         wanted, places = self._endpoint, [self._endpoint]
         if not isinstance(wanted, Path):
             places += [(wanted[0], port) for port in (*range(wanted[1] + 1, min(wanted[1] + NEXT, PORTS)), 0)]
@@ -83,16 +83,16 @@ class PageProcess:
                 if places and error.errno == errno.EADDRINUSE:
                     continue
                 raise UnavailableError(
-                    f"the page cannot listen at {spelled(place)} ({reason(error)}): name another place in the setting web.listen"
+                    f"the web UI cannot listen on {spelled(place)} ({reason(error)}): set web.listen to another address"
                 ) from error
             if place != wanted:
                 self._endpoint = listener.getsockname()
-                mend = "`lucid-node status` tells where the page is; the setting web.listen can name another port"
+                mend = "run `lucid-node status` to see the web UI's address, or set web.listen to another port"
                 self._log.warning("web.elsewhere", taken=spelled(wanted), address=spelled(self._endpoint), mend=mend)
             return listener
 
     async def _publish(self, tor: Tor) -> None:
-        """Have it met over an onion of its own, by its reader alone."""
+        """Publish the web UI as its own onion service, with client authorisation."""
         seed = await trio.to_thread.run_sync(onion_seed, self._home.web_onion)
         service = OnionService(seed, {ONION_PORT: self._endpoint}, (self._reader,))
         self.onion = f"{await tor.serve(service)}{SUFFIX}"
@@ -100,7 +100,7 @@ class PageProcess:
 
 
 def _opened(place: Endpoint) -> socket.socket:
-    """A socket that listens; one in the file system is this user's alone. Raises OSError."""
+    """Open a listening socket. A Unix socket is accessible only to this user. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX if isinstance(place, Path) else socket.AF_INET)
     try:
         if isinstance(place, Path):
@@ -120,7 +120,7 @@ def _opened(place: Endpoint) -> socket.socket:
 
 
 def places(home: Home, address: str) -> list[str]:
-    """Where a browser finds the page that is at an address: there, and last at its onion, if it has one."""
+    """Return the web UI's URLs: the local one, then that of its onion service if it has one."""
     found = ["http://localhost/" if address.startswith("unix:") else address]
     if home.config().web_reader and home.web_onion.exists():
         found.append(f"http://{onion_of(home.web_onion.read_bytes())}{SUFFIX}/")

@@ -1,4 +1,4 @@
-"""A session's proof for whoever asks the page for it, and links that open one proof to an auditor who has no account."""
+"""Proof downloads, and links that give an auditor without an account access to one proof."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -27,13 +27,13 @@ router: Final = APIRouter(include_in_schema=False)
 
 
 def bundled(home: Home, session: str, *, with_chunks: bool) -> tuple[str, Iterable[bytes]]:
-    """What a closed session's bundle is called, and its parts; blocking. Raises Ended."""
+    """Return the file name and the parts of a closed session's proof bundle. Blocks; raises CommandError."""
     with reading(home) as reader:
         kept = closed_session(reader, which(reader, session))
         anchors, _ = anchors_of(home, kept.opening.session, reader)
         deletion = reader.get(DELETIONS, (kept.opening.session,))
     if with_chunks and deletion is not None:
-        raise CheckFailedError("the chunks of this session were deleted: ask for its proof without them")
+        raise CheckFailedError("the chunks of this session were deleted: request its proof without chunks")
     added = {key: data for key, data in zip(ADDED, (anchors, deletion), strict=False) if data is not None}
     check_records(home, kept, anchors, deletion)
     files, repair = chunks_of(home), partial(repair_session, home, kept.opening.session)
@@ -50,7 +50,7 @@ def _closed(home: Home, wanted: str) -> str:
 
 @router.post("/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS)])
 async def hand_on(request: Request, ask: Asked, wanted: str) -> Response:
-    """Make a link to a session's proof, and show it this once."""
+    """Create a link to a session's proof and show it once."""
     session = await ask.gathered(_closed, wanted)
     secret = accounts(request).link_proof(session)
     *_, place = await ask.gathered(places, str(request.base_url))
@@ -59,7 +59,7 @@ async def hand_on(request: Request, ask: Asked, wanted: str) -> Response:
 
 @router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE)])
 async def take_back(request: Request, ask: Asked, wanted: str) -> Response:
-    """Have no link open a session's proof any more."""
+    """Revoke all links to a session's proof."""
     session = await ask.gathered(_closed, wanted)
     accounts(request).unlink_proof(session)
     return see_other(f"/sessions/{session}")
@@ -67,9 +67,9 @@ async def take_back(request: Request, ask: Asked, wanted: str) -> Response:
 
 @router.get("/proof/{secret}")
 async def show(request: Request, ask: Asked, secret: str) -> Response:
-    """The proof that a link opens, in the page that checks it."""
+    """Serve the self-verifying proof page that a link points to."""
     session = accounts(request).linked_proof(secret)
     request.app.state.pace.take(f"proof {session}")
     _, parts = await ask.gathered(partial(bundled, with_chunks=False), session)
-    # The page brings a policy of its own, which allows its one script and no connection; this is what only a header can say.
+    # The page has its own policy, which allows its one script and no connections. Only a header can forbid framing.
     return HTMLResponse(page_with(parts), headers={"content-security-policy": "frame-ancestors 'none'"})

@@ -1,4 +1,4 @@
-"""Pages from templates: what users wrote is text in them, whatever it looks like."""
+"""Renders templates. All values are escaped, so users' text is never interpreted as HTML."""
 
 from pathlib import Path
 from typing import Any, Final
@@ -8,7 +8,7 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from node.web.pages.i18n import Wording, commands, iso, zone
+from node.web.pages.i18n import Localizer, commands, iso, zone
 
 HERE: Final = Path(__file__).parent
 TEMPLATES: Final = Environment(
@@ -26,24 +26,25 @@ TEMPLATES.filters["qr"] = lambda text: segno.make_qr(text, error="l", boost_erro
 
 
 def page(request: Request, template: str, *, status: int = 200, **facts: Any) -> Response:
-    """A template with some facts; it also knows `visitor`, who has signed in or None, `csrf` for its forms, and `path`.
+    """Render a template with the given values.
 
-    `_` gives a text in the reader's language, and `w` writes numbers and times as his country does.
+    Every template also gets `visitor` (the signed-in user or None), `csrf` for its forms, `path`, the translation
+    functions `_` and `ngettext`, and `w`, which formats numbers and times for the reader's locale.
     """
     visitor = getattr(request.state, "visitor", None)
     known = {"visitor": visitor, "csrf": "" if visitor is None else visitor.csrf, "path": request.url.path}
-    wording = Wording(request.headers.get("accept-language", ""))
-    known |= {"w": wording, "_": wording.text}
+    localizer = Localizer(request.headers.get("accept-language", ""))
+    known |= {"w": localizer, "_": localizer.gettext, "ngettext": localizer.ngettext}
     return HTMLResponse(TEMPLATES.get_template(template).render(known | facts), status)
 
 
 def anew(request: Request, path: str, **facts: Any) -> Response:
-    """A page that leads on to another one once the node has begun anew: by a script, or without one after a while."""
+    """Render a page that redirects once the node has restarted: by script, or after a delay without one."""
     answer = page(request, "starting.html", **{"joined": "", "next": path, **facts})
     answer.headers["refresh"] = f"45; url={path}"
     return answer
 
 
 def see_other(path: str) -> Response:
-    """After a form was taken: another page, which may be loaded again without sending anything twice."""
+    """Redirect after a form was submitted, so that reloading the page does not submit it again."""
     return RedirectResponse(path, 303)

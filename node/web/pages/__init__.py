@@ -1,1 +1,1 @@
-"""What people see of a node: one module a subject, templates, style."""
+"""The pages of the web UI: one module per subject, with templates, translations and styles."""

@@ -1,4 +1,4 @@
-"""Where this home is copied to, what the copies hold, and what its owner has done about them now."""
+"""The backups page: destination, snapshots, and buttons to run a backup or a restore test."""
 
 import time
 from contextlib import suppress
@@ -22,7 +22,7 @@ router: Final = APIRouter()
 
 
 def backups(home: Home) -> dict[str, Any]:
-    """What the home itself knows of its backups; their place, which may be far away, is not asked."""
+    """Return the locally cached state of the backups. The destination may be slow, so it is not contacted."""
     account, config, doing = account_of(home), home.config(), None
     if config.backup_to:
         with suppress(CommandError, OSError):
@@ -38,6 +38,6 @@ def backups(home: Home) -> dict[str, Any]:
 
 @router.post("/backups", dependencies=[needs(Scope.OPERATE)])
 async def have_done(ask: Asked, sent: Form) -> Response:
-    """Make a backup now, or try the newest one."""
+    """Start a backup or a restore test."""
     await ask("backups", do=sent["do"])
     return see_other("/backups")

@@ -1,4 +1,4 @@
-"""What this node earned and was paid, and what the last MONTH paid to everybody."""
+"""The earnings page: this node's rewards and payouts, and the latest payroll."""
 
 from typing import Any
 
@@ -10,7 +10,9 @@ from node.network_spec.membership import ledger_of
 
 
 def earnings(home: Home) -> dict[str, Any]:
-    """What `earnings` and `payroll show` say; blocking. Raises Unavailable in a network without a chain."""
+    """Return the data of `earnings` and `payroll show`. Blocks; raises UnavailableError in a network without a
+    chain.
+    """
     rewards, last = rewards_of(home)
     facts: dict[str, Any] = {"months": months(home, rewards, last["now"])[::-1], "begins": last["begins"]}
     facts["ledger"] = ledger_of(home)

@@ -1,4 +1,4 @@
-"""What the network votes on, and this node's account taking part in it."""
+"""The governance page: proposals, parameters and voting."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,17 +10,17 @@ from node.control.client import ask
 
 
 def governance(home: Home) -> dict[str, Any]:
-    """Parameters, signers and proposals; blocking. Raises Unavailable in a network without a chain."""
+    """Return the parameters, signers and proposals. Blocks; raises UnavailableError in a network without a chain."""
     facts = ask(home.path, "governance")
     return {**facts, "values": {one["name"]: one["value"] for one in facts["parameters"]}}
 
 
 class _InBlockError(LucidError):
-    """Far enough for a page: what is in a block is final an HOUR or two later by itself."""
+    """Stops waiting for a vote: once in a block, it becomes final an epoch or two later without further action."""
 
 
 def vote(home: Home, proposal: str, support: str) -> None:
-    """Vote on a proposal, and return once that is in a block; blocking. Raises Ended."""
+    """Vote on a proposal and wait until the vote is in a block. Raises CommandError."""
 
     def tell(facts: Mapping[str, Any]) -> None:
         if facts["block"] is not None:

@@ -1,4 +1,4 @@
-"""What this node signs with, whether a lost disk would lose its keys, and what its owner does about that."""
+"""The keys page: public keys, key export, restore test and rotation."""
 
 import time
 from base64 import b64decode
@@ -21,7 +21,7 @@ router: Final = APIRouter()
 
 
 def keys(home: Home) -> dict[str, Any]:
-    """What is public of the keys, and what is to be done about them; it opens no vault. Blocking."""
+    """Return the public keys and the findings about them, without opening the vault. Blocks."""
     status = ask(home.path, "status")
     return {
         "node": status["node"],
@@ -32,7 +32,7 @@ def keys(home: Home) -> dict[str, Any]:
 
 
 async def _typed_twice(sent: Form) -> None:
-    """Looked at first: a code is good once."""
+    """Compare the two passphrases before the TOTP code is checked, because checking uses the code up."""
     chosen(sent["passphrase"], sent["again"])
 
 
@@ -40,7 +40,7 @@ async def _typed_twice(sent: Form) -> None:
     "/keys/export", dependencies=[needs(Scope.OPERATE), needs(Scope.WATCH), Depends(_typed_twice), second_look]
 )
 async def export(ask: Asked, sent: Form) -> Response:
-    """The keys as a file, sealed by the passphrase that was typed; they decrypt every recording."""
+    """Download the keys, encrypted with the given passphrase. They can decrypt every recording."""
     made = await ask("export_keys", vault=sent["vault"], passphrase=sent["passphrase"], again=sent["again"])
     name = f"lucid-keys-{time.strftime('%Y-%m-%d')}.backup"
     headers = {"content-disposition": f'attachment; filename="{name}"'}
@@ -49,13 +49,13 @@ async def export(ask: Asked, sent: Form) -> Response:
 
 @router.post("/keys/drill", dependencies=[needs(Scope.OPERATE)])
 async def drill(ask: Asked, sent: Form) -> Response:
-    """Try an export on this home's recordings; nothing of it is kept but what came of it."""
+    """Test a key export against this node's recordings. Only the result is stored."""
     await ask.with_file(sent["export"].encode("latin-1"), "drill_keys", name="uploaded", passphrase=sent["passphrase"])
     return see_other("/keys#drill")
 
 
 @router.post("/keys/rotate", dependencies=[needs(Scope.OPERATE), second_look])
 async def rotate(request: Request, ask: Asked, sent: Form) -> Response:
-    """Renew the master key, or the account's, with the passphrase of the vault."""
+    """Rotate the master key or the account key, given the vault's passphrase."""
     await ask("rotate_keys", passphrase=sent["passphrase"], account=sent["what"] == "account")
     return anew(request, "/keys")

@@ -1,4 +1,4 @@
-"""The network as this node sees it: its peers, its place in the chain, and what its own work counts."""
+"""The network page: peers, chain state and this node's credited work."""
 
 from typing import Any, Final
 
@@ -8,8 +8,9 @@ from fastapi.responses import Response
 from node.config import Home
 from node.control.client import ask
 from node.exits import CommandError, UsageError
-from node.network_spec.membership import carrier_of, keep, loaded
+from node.network_spec.membership import carrier_of, joined, keep, loaded
 from node.network_spec.network_file import write_file
+from node.network_spec.timeline import calendar_of
 from node.web.accounts import Scope
 from node.web.auth import Form, needs
 from node.web.daemon_client import Asked
@@ -19,17 +20,26 @@ router: Final = APIRouter()
 
 
 def network(home: Home) -> dict[str, Any]:
-    """What `status` and `explain` say of it; blocking."""
+    """Return the data of `status` and `explain`. Blocks."""
     status = ask(home.path, "status")
     try:
         work: dict[str, Any] | None = ask(home.path, "explain")
-    except CommandError:  # a network without a chain
+    except CommandError:  # the network has no chain
         work = None
-    return {"facts": status, "work": work, "devices": ask(home.path, "devices")["devices"]}
+    terms = joined(home)
+    return {
+        "facts": status,
+        "work": work,
+        "devices": ask(home.path, "devices")["devices"],
+        "epoch_start": None if terms is None else calendar_of(terms).starts,
+    }
 
 
 def join(home: Home, data: bytes, replicas_gb: int) -> str:
-    """Join the network of a file for good, and offer its nodes room; its name. Blocking; raises Usage, Unavailable."""
+    """Join the network of a network file permanently, offer disk space for replicas, and return the network's name.
+
+    Blocks; raises UsageError or UnavailableError.
+    """
     signed, terms = loaded(data, "this")
     carrier_of(home, terms)
     if not home.network.exists():
@@ -40,8 +50,8 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
 
 @router.post("/join", dependencies=[needs(Scope.OPERATE)])
 async def begin(request: Request, ask: Asked, sent: Form) -> Response:
-    """The first page's way into a network; the node begins then."""
+    """Join a network from the overview page. The node then starts."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
-        raise UsageError("name a number of gigabytes")
+        raise UsageError("enter the disk space as a whole number of gigabytes")
     name = await ask.gathered(join, sent["network"].encode("latin-1"), int(sent["gb"]))
     return anew(request, "/", joined=name)

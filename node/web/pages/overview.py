@@ -1,4 +1,4 @@
-"""The first page: whether the node is well, what wants a hand, and how safe the newest recordings are."""
+"""The overview page: the node's health, its problems, and the replication state of recent recordings."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -15,15 +15,15 @@ from node.sessions.listing import recorder_of
 from node.web.accounts import Accounts
 
 UNKNOWN: Final[Mapping[str, Any]] = {"account": None, "chain": None, "failures": {}, "leaving": False}
-"""What a daemon alone can say."""
+"""Defaults for the fields that only a running daemon reports."""
 
 
 def overview(home: Home) -> dict[str, Any]:
-    """What `status` and `doctor` say; blocking."""
+    """Return the data of `status` and `doctor`. Blocks."""
     status, checks = status_of(home), of_machine()
-    if status["running"]:  # a daemon with many sessions takes seconds for each status: one is enough
+    if status["running"]:  # reuse the status: with many sessions each request takes seconds
         checks["daemon"] = lambda _home: told(status)
-    if status["network"] is None:  # then there is nothing for it to do
+    if status["network"] is None:  # without a network no daemon is needed
         del checks["daemon"]
     found = [(name, one) for name, findings in examined(home, checks) for one in findings]
     seen, firing = {one.code for _, one in found}, watched(home).firing

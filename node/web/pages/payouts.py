@@ -1,4 +1,4 @@
-"""Payments that wait for this node's account, as signer or as the compliance key, and the account's own USDT."""
+"""The payouts page: batches that await this node's signature or KYC attestation, and its own USDT."""
 
 import secrets
 from argparse import ArgumentTypeError
@@ -29,12 +29,12 @@ from node.web.rendering import page, see_other
 
 router: Final = APIRouter(prefix="/payouts")
 SHOWN: Final = 500
-"""Payments of a batch; the sum is over all."""
+"""The number of payments listed per batch. The total covers all of them."""
 PAYS: Final = [needs(Scope.PAY), second_look]
 
 
 def payouts(home: Home) -> dict[str, Any]:
-    """What waits here and what the account has; blocking."""
+    """Return the pending batches and the account's balance. Blocks."""
     terms = joined(home)
     paying = None if terms is None else payouts_of(terms)
     facts: dict[str, Any] = {
@@ -50,9 +50,9 @@ def payouts(home: Home) -> dict[str, Any]:
         facts["wallet"] = ask(home.path, "tron_account")
         facts["duties"] = ask(home.path, "payout_duties")
         facts["is_author"] = ask(home.path, "explain")["node"] == terms.genesis.author.hex()
-    except CommandError as error:  # above all: no node of TRON is named
+    except CommandError as error:  # usually because no TRON node is configured
         return facts | {"unknown": str(error)}
-    with suppress(CommandError):  # no MONTH is closed yet
+    with suppress(CommandError):  # no payout period is closed yet
         facts["last"] = ask(home.path, "payroll")["last"]
     newest = dict[int, BatchFile]()
     for one in waiting(home.inbox):
@@ -62,7 +62,7 @@ def payouts(home: Home) -> dict[str, Any]:
 
 
 def _told(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict[str, Any]:
-    """A batch, and whether this node comes to the same."""
+    """Describe a batch, including whether this node calculates the same payments."""
     batch, signed = file.batch, {one.signer.hex() for one in file.approvals}
     ready = [one for one in batch.payments if is_ready(one)]
     trouble, sent = "", {}
@@ -90,11 +90,11 @@ def _told(home: Home, file: BatchFile, duties: Mapping[str, Any] | None) -> dict
 
 
 def _chosen(home: Home, wanted: str) -> bytes:
-    """The very payments that were shown, with the signatures that have come since; blocking."""
+    """Return exactly the batch that was shown, with any signatures that have arrived since. Blocks."""
     for one in waiting(home.inbox):
         if batch_id(one.file) == wanted:
             return pack(one.file)
-    raise CheckFailedError("these payments wait here no more: load the page again")
+    raise CheckFailedError("these payments are no longer pending: reload the page")
 
 
 def _read(reader: Callable[[str], int | None], text: str) -> int | None:
@@ -106,9 +106,9 @@ def _read(reader: Callable[[str], int | None], text: str) -> int | None:
 
 @router.post("/prepare", dependencies=[needs(Scope.PAY)])
 async def prepare(ask: Asked, sent: Form) -> Response:
-    """Prepare a MONTH's payments, and have them passed to all who sign; nothing is signed or sent."""
+    """Prepare a payout period's batch and distribute it to the signers. Nothing is signed or paid."""
     if not sent["month"].isdecimal():
-        raise UsageError("a MONTH is named by its number")
+        raise UsageError("enter the payout period as a number")
     price = _read(dollars, sent["price"])
     made = await ask("prepare_batch", month=int(sent["month"]), trx_price=price, elsewhere=[])
     await ask.with_file(b64decode(made["batch"]), "pass_batch", wait=False)
@@ -117,35 +117,35 @@ async def prepare(ask: Asked, sent: Form) -> Response:
 
 @router.post("/attest", dependencies=PAYS)
 async def attest(ask: Asked, sent: Form) -> Response:
-    """Say as the compliance key whose papers were seen."""
+    """Attest the recipients' identity checks (KYC) with the compliance key."""
     await ask.with_file(await ask.gathered(_chosen, sent["batch"]), "attest_batch", people=sent["people"])
     return see_other("/payouts")
 
 
 @router.post("/sign", dependencies=PAYS)
 async def sign(ask: Asked, sent: Form) -> Response:
-    """Sign what was shown."""
+    """Sign the batch that was shown."""
     await ask.with_file(await ask.gathered(_chosen, sent["batch"]), "sign_batch")
     return see_other("/payouts")
 
 
 @router.post("/send", dependencies=PAYS)
 async def send(ask: Asked, sent: Form) -> Response:
-    """Have the node send what two have signed; the page tells how far that is."""
+    """Start sending a batch that has two signatures. The page shows the progress."""
     await ask.with_file(await ask.gathered(_chosen, sent["batch"]), "send_batch", wait=False)
     return see_other("/payouts")
 
 
 @router.post("/pause", dependencies=PAYS)
 async def pause(ask: Asked, sent: Form) -> Response:
-    """Stop all payouts, or let them go on."""
+    """Pause or resume all payouts."""
     await ask("pause_payouts", pause=sent["do"] == "stop")
     return see_other("/payouts")
 
 
 @router.post("/withdraw", dependencies=[needs(Scope.PAY)])
 async def look(request: Request, ask: Asked, sent: Form) -> Response:
-    """What it would cost to send USDT somewhere."""
+    """Show the fee of a withdrawal and ask for confirmation."""
     asked = {"do": "withdraw", "amount": _read(dollars_or_all, sent["amount"] or "all"), "to": sent["to"]}
     told = await ask("tron_order", **{key: one for key, one in asked.items() if one is not None}, look=True)
     return page(request, "withdrawal.html", told=told, name=secrets.token_hex(16), most=told["sun"] + told["sun"] // 10)
@@ -153,16 +153,16 @@ async def look(request: Request, ask: Asked, sent: Form) -> Response:
 
 @router.post("/withdraw/yes", dependencies=PAYS)
 async def withdraw(ask: Asked, sent: Form) -> Response:
-    """Send it, for what was shown at the most; the same form sends it once."""
+    """Send a withdrawal, paying at most the fee that was shown. Resubmitting the form does not send it again."""
     if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):
-        raise UsageError("look first what it costs: this form is not one of this page")
+        raise UsageError("this withdrawal form is incomplete: start again on the Payouts page")
     order = {"do": "withdraw", "amount": int(sent["amount"]), "most": int(sent["most"])}
     await ask.gathered(_ordered, {**order, "to": sent["to"], "name": sent["name"]})
     return see_other("/payouts")
 
 
 class _SubmittedError(LucidError):
-    """Far enough for a page: the node sees to the rest, and the page shows what has become of it."""
+    """Stops waiting for a submitted transaction: the daemon completes it, and the page shows its state."""
 
 
 def _ordered(home: Home, order: Mapping[str, Any]) -> None:

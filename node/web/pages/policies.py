@@ -1,4 +1,6 @@
-"""Policies for shared desktops: written by a form, kept in HOME/policies as files for `share --policy`, and the sessions held under them."""
+"""The policies page: creates policy files for `share --policy` in HOME/policies, and lists the sessions that used
+each.
+"""
 
 import json
 import re
@@ -36,17 +38,17 @@ from pipeline.proofs.policy import checked_policy, policy_digest, spelled_policy
 router: Final = APIRouter(prefix="/policies")
 SUFFIX: Final = ".policy"
 LOOKED: Final = 1_000
-"""Of the newest sessions it is told which policy they were held under."""
+"""The number of recent sessions that are listed with their policies."""
 SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "files": ("allow", "deny", "largest"),
     "visits": ("guests", "hours", "clock", "longest"),
     "screen": ("cover", "zones", "applications", "others"),
 }
-"""What the form has a field for, by section."""
+"""The form's fields, by section of the policy file."""
 
 
 def policies(home: Home, sent: Mapping[str, str] | None = None, wrong: str = "") -> dict[str, Any]:
-    """Each file in words, and what was held under it; blocking."""
+    """Describe each policy file and list the sessions that used it. Blocks."""
     held, network = _held(home), network_of(home)
     files = [_told(place, network, held) for place in sorted(home.policies.glob(f"*{SUFFIX}"))]
     known = {one["digest"] for one in files}
@@ -69,7 +71,7 @@ def _told(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, A
     warnings = list[str]()
     try:
         policy = read_policy(str(place), warnings.append)
-    except CommandError as error:  # somebody has edited it
+    except CommandError as error:  # the file was edited by hand
         return facts | {"wrong": str(error), "sessions": [], "warnings": []}
     name = policy_digest(policy, network).hex()
     return facts | {
@@ -81,7 +83,7 @@ def _told(place: Path, network: Network, held: Mapping[str, Any]) -> dict[str, A
 
 
 def _held(home: Home) -> dict[str, dict[str, Any]]:
-    """The newest sessions by the policy that they were held under, with what it says if no file does."""
+    """Group the recent sessions by policy digest, with a description of each policy in case its file is gone."""
     found = dict[str, dict[str, Any]]()
     if not has_store(home.store):
         return found
@@ -97,7 +99,7 @@ def _held(home: Home) -> dict[str, dict[str, Any]]:
 
 
 def _words(reader: Reader, session: Any) -> list[str]:
-    """What a session's own records say of its policy; nothing before it is closed."""
+    """Describe the policy in a session's signed records; empty until the session is closed."""
     kept = records_of(reader, session)
     signed = None if kept.manifest is None else spelled_policy(kept.manifest.incidents)
     if signed is None:
@@ -107,10 +109,13 @@ def _words(reader: Reader, session: Any) -> list[str]:
 
 
 def _written(sent: Mapping[str, str]) -> str:
-    """The file that a form spells."""
+    """Convert the form to the text of a policy file."""
 
     def rows() -> Iterator[str]:
-        yield "# For guests of a shared desktop: `lucid-node share --policy FILE`, and `lucid-node policy check FILE` says it in words."
+        yield (
+            "# A policy for a shared desktop. Use it with `lucid-node share --policy FILE`; "
+            "check it with `lucid-node policy check FILE`."
+        )
         yield "[rights]"
         for word in ("may", "begin"):
             yield f"{word} = {json.dumps([right for right in RIGHTS if sent.get(f'{word} {right}')])}"
@@ -124,35 +129,35 @@ def _written(sent: Mapping[str, str]) -> str:
 
 
 def keep(home: Home, sent: Mapping[str, str]) -> None:
-    """Keep what a form spells as a new file; blocking. Raises Usage with all that is wrong in it, Unavailable."""
+    """Save the form as a new policy file. Blocks; raises UsageError with all invalid fields, or UnavailableError."""
     if not line(sent["name"]):
         raise UsageError("the policy needs a name")
     place = home.policies / f"{clean(line(sent['name']))}{SUFFIX}"
     data = _written(sent).encode()
     try:
         policy_in(data, "")
-    except UsageError as error:  # the form has no lines
+    except UsageError as error:  # line numbers mean nothing in a form
         raise UsageError(re.sub(r"^: |line \d+: ", "", str(error))) from error
     try:
         home.policies.mkdir(mode=0o700, exist_ok=True)
         durable.create(place, data, 0o600)
     except FileExistsError:
-        raise UsageError(f"there is a policy {place.name.removesuffix(SUFFIX)} already: take another name") from None
+        raise UsageError(f"policy {place.name.removesuffix(SUFFIX)} already exists: choose another name") from None
     except OSError as error:
-        raise UnavailableError(f"{place} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"cannot write {place}: {reason(error)}") from error
 
 
 def _place(home: Home, name: str) -> Path:
-    """The file of a policy; names lead nowhere else."""
+    """Return the path of an existing policy file. A name cannot escape the policies directory."""
     place = home.policies / f"{name}{SUFFIX}"
     if place not in home.policies.glob(f"*{SUFFIX}"):
-        raise CheckFailedError("there is no such policy: load the page again")
+        raise CheckFailedError("there is no such policy: reload the page")
     return place
 
 
 @router.post("", dependencies=[needs(Scope.OPERATE)])
 async def make(request: Request, ask: Asked, sent: Form) -> Response:
-    """Make a policy; what is wrong in it is told above the form, which keeps what was typed."""
+    """Create a policy. Errors are shown above the form, which keeps its values."""
     try:
         await ask.gathered(keep, sent)
     except UsageError as error:
@@ -162,14 +167,14 @@ async def make(request: Request, ask: Asked, sent: Form) -> Response:
 
 @router.post("/remove", dependencies=[needs(Scope.OPERATE)])
 async def remove(ask: Asked, sent: Form) -> Response:
-    """Remove a file; sessions that were held under it have it in their records."""
+    """Remove a policy file. Sessions that used it keep a copy in their records."""
     (await ask.gathered(_place, sent["name"])).unlink(missing_ok=True)
     return see_other("/policies")
 
 
 @router.get("/{name}")
 async def fetch(ask: Asked, name: str) -> Response:
-    """The file."""
+    """Download a policy file."""
     place = await ask.gathered(_place, name.removesuffix(SUFFIX))
     headers = {"content-disposition": f"attachment; filename*=UTF-8''{quote(place.name)}"}
     return Response(place.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)

@@ -1,4 +1,4 @@
-"""The desktops that are shared now: who is there, what he asks for, and what his host does about it."""
+"""The page of shared desktops: connected guests, their requests, and the owner's controls."""
 
 import re
 from collections.abc import AsyncIterator
@@ -21,15 +21,15 @@ FULL_ID: Final = re.compile(r"[0-9a-f]{64}")
 
 @router.get("/remote")
 async def remote(request: Request, ask: Asked) -> Response:
-    """Each of them."""
+    """Show all shared desktops."""
     return page(request, "remote.html", **await ask("desks"), invitation="", wrong="", confirmation=None)
 
 
 @router.get("/remote/{session}/film.mp4", dependencies=[needs(Scope.WATCH)])
 async def look_on(request: Request, ask: Asked, session: str) -> Response:
-    """What is on the desktop, as it is recorded."""
+    """Stream the desktop as it is being recorded."""
     if not FULL_ID.fullmatch(session):
-        raise UsageError("a session is named by 64 hex digits")
+        raise UsageError("a session ID has 64 hexadecimal digits")
 
     async def parts() -> AsyncIterator[bytes]:
         async with aclosing(film(ask.home, session)) as coming:
@@ -43,12 +43,12 @@ async def look_on(request: Request, ask: Asked, session: str) -> Response:
 
 @router.post("/remote", dependencies=[needs(Scope.OPERATE)])
 async def order(request: Request, ask: Asked, sent: Form) -> Response:
-    """Do what a button says. An invitation or a confirmation is on the page that answers, and nowhere else."""
+    """Carry out a button's action. An invitation or confirmation appears only in the response to this request."""
     invitation, wrong, confirmation = "", "", None
     try:
         days = sent["days"].strip() or "30"
         if not (days.isdecimal() and len(days) < 5):
-            raise UsageError(f"{days[:40]!r} is no number of days")
+            raise UsageError(f"{days[:40]!r} is not a number of days")
         rights = sent["right"].split()
         arguments = {"rights": rights, "once": bool(sent["once"]), "watch": bool(sent["watch"]), "days": int(days)}
         arguments |= {"interactive": True, "code": sent["code"]}

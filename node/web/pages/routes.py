@@ -1,4 +1,4 @@
-"""The pages, each by its address."""
+"""The routes of the pages."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -42,9 +42,9 @@ PLAIN: Final = {
     "/updates": ("updates.html", updates),
     "/policies": ("policies.html", policies),
 }
-"""Pages that follow from the home alone, and that everybody may see who has signed in."""
+"""Pages that depend only on the data directory, and that every signed-in user may see."""
 SAYING: Final = {"label": "text", "note": "text", "hold": "reason", "release": ""}
-"""What can be said of a session, and the argument that has the words."""
+"""The annotations of a session, each with the name of the argument that carries its text."""
 
 
 def _plain(template: str, facts: Callable[..., Mapping[str, Any]]) -> Callable[..., Any]:
@@ -62,22 +62,22 @@ for _path, _made_of in {"/earnings": ("earnings.html", earnings), "/payouts": ("
 
 @router.get("/sessions")
 async def choose(request: Request, ask: Asked) -> Response:
-    """The list, as its form chooses."""
+    """List the sessions that match the filter form."""
     return page(request, "sessions.html", **await ask.gathered(sessions, dict(request.query_params)))
 
 
 @router.get("/sessions/{wanted}")
 async def show(request: Request, ask: Asked, wanted: str) -> Response:
-    """One session."""
+    """Show one session."""
     facts = await ask.gathered(session, wanted)
     return page(request, "session.html", **facts, links=accounts(request).proof_links(facts["row"]["session"]))
 
 
 @router.post("/sessions/{wanted}", dependencies=[needs(Scope.OPERATE)])
 async def say(ask: Asked, wanted: str, sent: Form) -> Response:
-    """Label a session, add a note, put it on hold or release it."""
+    """Label a session, add a note, or place or release a legal hold."""
     if sent["do"] not in SAYING:
-        raise UsageError(f"the field do is one of {', '.join(SAYING)}")
+        raise UsageError(f"the field `do` must be one of {', '.join(SAYING)}")
     words = SAYING[sent["do"]]
     await ask(sent["do"], session=wanted, **({words: sent["text"]} if words else {}))
     return see_other(f"/sessions/{quote(wanted, safe='')}")
@@ -92,6 +92,6 @@ async def decide(ask: Asked, sent: Form) -> Response:
 
 @router.post("/updates", dependencies=[needs(Scope.OPERATE), second_look])
 async def update(ask: Asked, sent: Form) -> Response:
-    """Take the newest release at once, stay at the one that runs, or go on."""
+    """Install the latest release now, pin the running version, or unpin it."""
     await ask.gathered(want, sent["do"])
     return see_other("/updates")

@@ -1,4 +1,4 @@
-"""One session: what is on its time line, where its chunks are, what the chain has of it, and who was there."""
+"""The page of one session: timeline, chunks and replicas, chain status and guests."""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -24,11 +24,11 @@ from pipeline.proofs.policy import checked_policy, is_of_policy, spelled_policy
 
 CHUNKS_SHOWN: Final = 200
 TIME_LINE_UNITS: Final = 1_000
-"""The width of the time line's SVG."""
+"""The width of the timeline's SVG."""
 
 
 def session(home: Home, wanted: str) -> dict[str, Any]:
-    """What there is to know of a session, by the beginning of its id; blocking. Raises Usage, Unavailable, Refuted."""
+    """Return the details of the session with an ID prefix. Blocks; raises CommandError."""
     files = chunks_of(home)
     with reading(home) as reader:
         kept = records_of(reader, which(reader, wanted))
@@ -67,7 +67,7 @@ def session(home: Home, wanted: str) -> dict[str, Any]:
 
 
 def recorded_spans(chunks: Iterable[Chunk], unit_ms: int) -> list[dict[str, int]]:
-    """Merge the times of all chunks into the spans that the time line can show apart."""
+    """Merge the times of all chunks into the spans that the timeline can distinguish."""
     spans = list[dict[str, int]]()
     for first, last in sorted((one.first, one.last) for one in chunks):
         if spans and first <= spans[-1]["last"] + unit_ms:
@@ -83,7 +83,7 @@ def _copies(reader: Reader, file: Digest) -> int:
 
 
 def _policy(kept: Kept) -> list[str]:
-    """What guests were allowed at most, a sentence each."""
+    """Describe the session's policy, one sentence per rule."""
     opening, manifest = kept.opening, kept.manifest
     signed = spelled_policy(manifest.incidents) if manifest and any(opening.policy) else None
     return (

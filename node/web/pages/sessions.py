@@ -1,4 +1,4 @@
-"""The list of sessions, a page at a time, as its form chooses them."""
+"""The filtered, paged list of sessions."""
 
 from argparse import ArgumentTypeError
 from collections.abc import Mapping, Sequence
@@ -17,15 +17,15 @@ from node.value_parsers import since, until
 PAGE: Final = 50
 STATES: Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
 _SAME_TIME: Final = 16
-"""Sessions that may have begun in the same millisecond as the last of a page."""
+"""Extra rows fetched in case sessions started in the same millisecond as the last one of a page."""
 
 
 def sessions(home: Home, asked: Mapping[str, str]) -> dict[str, Any]:
-    """Those that the words of the form choose, the youngest first; blocking.
+    """Return the sessions that match the filter form, newest first. Blocks.
 
-    `before` is the last session of the page before, `STARTED-ID`.
+    `before` is the last session of the previous page, as `STARTED-ID`.
     """
-    annotations_of(home, ())  # without a daemon the page says so, and does not show an empty list
+    annotations_of(home, ())  # fail if no daemon runs, instead of showing an empty list
     wrong, begin, end = "", None, None
     try:
         begin = since(asked["from"]) if asked.get("from") else None

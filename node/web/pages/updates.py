@@ -1,4 +1,4 @@
-"""Which release this node runs, and what its owner wants of the next ones."""
+"""The updates page: the running release and the owner's update preferences."""
 
 import time
 from dataclasses import replace
@@ -13,12 +13,12 @@ from node.updates.status import told
 
 
 def updates(home: Home) -> dict[str, Any]:
-    """What `lucid-node update status` says."""
+    """Return the data of `lucid-node update status`."""
     return told(home, Versions.ours())
 
 
 def want(home: Home, what: str) -> None:
-    """Keep what the owner wants, for root's service; raises Usage, Unavailable."""
+    """Store the owner's preference for the updater, which runs as root. Raises UsageError or UnavailableError."""
     known, running = wished(home), Versions.ours().running
     now = Millis(time.time_ns() // 1_000_000)
     ways = {
@@ -27,5 +27,5 @@ def want(home: Home, what: str) -> None:
         "unpin": replace(known, pinned=""),
     }
     if what not in ways or not running:
-        raise UsageError(f"the field do is one of {', '.join(ways)}, where this machine follows releases")
+        raise UsageError(f"the field `do` must be one of {', '.join(ways)}, and automatic updates must be on")
     wish(home, ways[what])

@@ -1,1 +1,1 @@
-"""A recording in the browser."""
+"""Playback of recordings in the browser."""

@@ -1,4 +1,4 @@
-"""Recordings that are being watched: opened once for all who watch them, and read where they look."""
+"""Recordings that are being watched. Each is opened once for all viewers and decrypted on demand."""
 
 import re
 from functools import partial
@@ -23,33 +23,35 @@ from pipeline.video.fmp4 import MalformedVideoError
 from pipeline.video.playback import SeekableMovie
 
 WATCHED: Final = 4
-"""Recordings whose index stays in memory."""
+"""The number of recordings whose index stays in memory."""
 
 
 class PlayableRecording:
-    """A recording, and its index as soon as somebody wants to see it."""
+    """A recording and its seek index, which is built on first use."""
 
     def __init__(self, recording: Recording, part: str) -> None:
         self.recording, self.part = recording, part
         self.video = recording.opening.streams[0]
-        """The stream with the picture, or what there is in its place."""
+        """The video stream, or the raw stream of a session without video."""
         self.zero = recording.zero(self.video)
-        """The moment of its first picture."""
+        """The time of the first frame."""
         self._movie: SeekableMovie | None = None
         self._indexing = Lock()
 
     def movie(self) -> SeekableMovie:
-        """What plays; blocking, for a second where it lasted some hours. Raises Refuted."""
+        """Return the seekable video. Blocks for about a second for a recording of several hours; raises
+        CheckFailedError.
+        """
         with self._indexing:
             if self._movie is None:
                 try:
                     self._movie = self.recording.seekable()
                 except (DamagedChunkError, MalformedVideoError) as error:
-                    raise CheckFailedError(f"this recording does not play: {error}") from error
+                    raise CheckFailedError(f"this recording cannot be played: {error}") from error
             return self._movie
 
     def gaps(self) -> list[GapNote]:
-        """Where there is no picture."""
+        """Return the gaps in the video stream."""
         return [gap for gap in self.recording.gaps if gap.stream is self.video]
 
     def trail(self, first: int, search: str) -> TrailPage:
@@ -59,7 +61,7 @@ class PlayableRecording:
 
 
 class Recordings:
-    """Those of one home, the last ones watched."""
+    """A cache of the most recently opened recordings of one data directory."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
@@ -67,16 +69,17 @@ class Recordings:
         self._opening = Lock()
 
     def open(self, name: str, part: str = "") -> PlayableRecording:
-        """A session by the beginning of its id; blocking. Raises Ended.
+        """Open the session with an ID prefix. Blocks; raises CommandError.
 
-        Of one that is being recorded it is what is sealed by now, which its `part` names: whoever watches that goes on with it.
+        For a session that is still being recorded, the result covers the chunks sealed so far. Its `part` identifies
+        that state, so a viewer keeps getting the same video.
         """
         with self._opening, reading(self._home) as reader:
             session = which(reader, name)
             if deletion_of(reader, session) is not None:
                 for key in [key for key in self._held if key[0] == session]:
                     del self._held[key]
-                raise CheckFailedError("this session was deleted: what was signed of it stays, the recording is gone")
+                raise CheckFailedError("this session was deleted: its signed records remain, but the recording is gone")
             if (session, part) in self._held:
                 return self._held[session, part]
             kept = records_of(reader, session)
@@ -95,9 +98,7 @@ class Recordings:
             chunks = tuple(chunk for chunk in chunks if chunk.index < counts.get(chunk.stream, 0))
             gaps, ended = tuple(gap for row in rows for gap in row.gaps), None
         if not any(chunk.stream is opening.streams[0] for chunk in chunks):
-            raise UnavailableError(
-                "nothing of this session is sealed yet: its first part comes after five minutes at most"
-            )
+            raise UnavailableError("no chunk of this session is sealed yet: try again in five minutes")
         secret = bytes.fromhex(ask(self._home.path, "session_key", {"session": opening.session.hex()})["secret"])
         repair = partial(repair_session, self._home, opening.session)
         recording = Recording(
@@ -106,20 +107,21 @@ class Recordings:
         try:
             is_video = next(recording.plain(opening.streams[0]))[4:8] == b"ftyp"
         except DamagedChunkError as error:
-            raise CheckFailedError(f"this recording does not play: {error}") from error
+            raise CheckFailedError(f"this recording cannot be played: {error}") from error
         if not is_video:
             raise CheckFailedError(
-                "this session holds bytes that were given to it, and no picture: `lucid-node play SESSION --out FILE` writes them"
+                "this session contains raw data, not video: write it to a file with `lucid-node play SESSION --out "
+                "FILE`"
             )
         return PlayableRecording(recording, part)
 
 
 def _sealed(kept: Kept) -> str:
-    """How many chunks of each stream there are, as `part` spells it."""
+    """Encode the current number of chunks in each stream as a `part` value."""
     return ".".join(str(sum(row.chunk.stream is stream for row in kept.rows)) for stream in kept.opening.streams)
 
 
 def _counts(part: str) -> list[int]:
     if not re.fullmatch(r"\d{1,6}(\.\d{1,6}){0,7}", part, re.ASCII):
-        raise UsageError("there is no such part of a session: open its page again")
+        raise UsageError("invalid part of a session: reload the player")
     return [int(count) for count in part.split(".")]

@@ -1,4 +1,4 @@
-"""The player of a session: its page, and its video by byte ranges, decrypted as it is watched."""
+"""The player: its page, and the video, which is served by byte range and decrypted on demand."""
 
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -15,9 +15,9 @@ from node.web.rendering import page
 
 router: Final = APIRouter(prefix="/play", dependencies=[needs(Scope.WATCH)])
 PART_BYTES_MAX: Final = 1 << 20
-"""Of an answer to a range: a browser that seeks has not asked for all the rest in vain."""
+"""The maximum size of a range response, so that little is wasted when the browser seeks."""
 PIECE_BYTES: Final = 256 << 10
-"""Made at once: of a chunk that was put aside for others meanwhile, much is read while it is here."""
+"""The bytes produced at once, so that a chunk evicted from the cache by other viewers is decrypted again less often."""
 
 
 async def _opened(request: Request, session: str, part: str = "") -> PlayableRecording:
@@ -27,7 +27,7 @@ async def _opened(request: Request, session: str, part: str = "") -> PlayableRec
 
 @router.get("/{session}")
 async def player(request: Request, session: str, first: Annotated[int, Query(ge=0)] = 0, search: str = "") -> Response:
-    """The picture, its gaps, and a page of those events of its audit trail that contain `search`."""
+    """Show the video, its gaps, and one page of the audit events that contain `search`."""
     watched = await _opened(request, session)
     session = watched.recording.opening.session.hex()
     trail = await trio.to_thread.run_sync(watched.trail, first, search.strip())
@@ -39,9 +39,9 @@ async def player(request: Request, session: str, first: Annotated[int, Query(ge=
 
 @router.get("/{session}/video.mp4")
 async def video(request: Request, session: str, part: str = "") -> Response:
-    """The video, or the range that a browser wants (RFC 9110, §14: one range)."""
+    """Serve the video, or a single byte range of it (RFC 9110, §14)."""
     watched = await _opened(request, session, part)
-    async with request.app.state.opening:  # an index takes a core
+    async with request.app.state.opening:  # building an index occupies a core
         movie = await trio.to_thread.run_sync(watched.movie)
     size, asked = movie.size, re.fullmatch(r"bytes=(\d{0,18})-(\d{0,18})", request.headers.get("range", ""))
     headers = {"accept-ranges": "bytes", "cache-control": "no-store"}
@@ -58,7 +58,7 @@ async def video(request: Request, session: str, part: str = "") -> Response:
 
 
 async def made_for(parts: Iterator[bytes], may: Callable[[], bool]) -> AsyncIterator[bytes]:
-    """Each made in a thread, as it may take a chunk's decryption; they end when who watches is not let in any more."""
+    """Yield the parts, each produced in a thread because it may decrypt a chunk. Stop when the viewer loses access."""
 
     def piece() -> bytes:
         made = bytearray()

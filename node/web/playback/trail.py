@@ -29,7 +29,9 @@ class TrailPage(NamedTuple):
 
 
 def trail_page(chunks: Iterable[bytes], zero: int, first: int, search: str) -> TrailPage:
-    """Read a trail one chunk at a time; `zero` is the time of the first frame, from which each event's seconds count."""
+    """Read a trail one chunk at a time; `zero` is the time of the first frame, from which each event's seconds
+    count.
+    """
     events, matching, total, wanted = list[dict[str, Any]](), 0, 0, search.casefold()
     for line in _lines(chunks):
         total += 1
@@ -56,5 +58,5 @@ def _event(line: bytes, zero: int) -> dict[str, Any]:
 
 
 def _plain(value: Any) -> str:
-    """A value of an event, for people."""
+    """Format an event's value for display."""
     return ", ".join(f"{name} {count}" for name, count in value.items()) if isinstance(value, dict) else str(value)

@@ -10,13 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.web.pages.i18n import LANGUAGES, Wording, commands, texts
+from node.web.pages.i18n import CATALOGUES, LANGUAGES, Localizer, commands
 from node.web.rendering import HERE
-
-SAID = re.compile(r'_\("([^"]*)"')
-CHECKS = {"clock", "daemon", "disk", "home and settings", "key vault", "libraries", "permissions", "restore drill"}
-CHECKS |= {"backup", "network", "records", "service", "updates"}
-"""What findings are named by, which the overview translates as well."""
+from tests import catalogues
 
 
 @pytest.fixture(autouse=True)
@@ -32,12 +28,18 @@ def places(text: str) -> set[str | None]:
     return {name for _, name, _, _ in string.Formatter().parse(text)} - {None}
 
 
-def test_every_text_has_its_translation_with_the_same_places_and_none_is_left_over() -> None:
-    said = {text for file in HERE.glob("*/templates/*.html") for text in SAID.findall(file.read_text())}
-    for language in LANGUAGES.keys() - {"en"}:
-        table = texts(language)
-        assert said | CHECKS == table.keys()
-        assert all(places(english) == places(other) for english, other in table.items())
+@pytest.mark.parametrize("language", sorted(LANGUAGES - {"en"}))
+def test_a_catalogue_translates_exactly_the_texts_of_the_templates(language: str) -> None:
+    catalogue = catalogues.updated(language)
+    stored = (CATALOGUES / f"{language}.po").read_bytes()
+    assert catalogues.encode(catalogue) == stored, "run `python -m tests.catalogues`"
+    messages = [message for message in catalogue if message.id]
+    assert len(messages) > 400
+    for message in messages:
+        english = message.id[-1] if message.pluralizable else message.id
+        for translation in message.string if message.pluralizable else [message.string]:
+            assert translation, f"no translation of {english!r}"
+            assert places(translation) == places(english)
 
 
 @pytest.mark.parametrize(
@@ -53,15 +55,15 @@ def test_every_text_has_its_translation_with_the_same_places_and_none_is_left_ov
 def test_each_country_has_its_spelling(
     accepted: str, number: str, size: str, coins: str, at: str | None, text: str
 ) -> None:
-    w = Wording(accepted)
+    w = Localizer(accepted)
     assert (w.number(1_234_567), w.size(12_345_678), w.coins(1_234_567_890, 6)) == (number, size, coins)
     assert at in (None, w.time(1_798_031_258_000))
-    assert w.text("Sessions") == text
+    assert w.gettext("Sessions") == text
 
 
 @given(st.text(max_size=200))
 def test_no_header_is_an_error(accepted: str) -> None:
-    assert Wording(accepted).language in LANGUAGES
+    assert Localizer(accepted).language in LANGUAGES
 
 
 def test_only_commands_stand_out_and_all_else_stays_text() -> None:
@@ -76,7 +78,7 @@ def test_no_page_brings_a_script_or_a_style_of_its_own() -> None:
         )
 
 
-def test_one_of_a_kind_is_called_so_in_each_language() -> None:
-    text = "Due to {count} {count:account|accounts}"
-    said = [Wording(language).text(text, count=count) for language in ("en", "de") for count in ("1", "1.000")]
-    assert said == ["Due to 1 account", "Due to 1.000 accounts", "Fällig an 1 Konto", "Fällig an 1.000 Konten"]
+def test_plural_forms_follow_the_language() -> None:
+    forms = ("Due to {count} account", "Due to {count} accounts")
+    shown = [Localizer(language).ngettext(*forms, count) for language in ("en", "de") for count in (1, 1000)]
+    assert shown == ["Due to 1 account", "Due to 1,000 accounts", "Fällig an 1 Konto", "Fällig an 1.000 Konten"]

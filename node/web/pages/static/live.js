@@ -1,17 +1,17 @@
-// Keeps an open page as it is now: when the node tells of a change, the page is asked for again, and what differs is changed in place.
+// Keeps an open page up to date: when the node reports a change, the page is fetched again and patched in place.
 "use strict"
 {
   const main = document.getElementById("main"), away = document.getElementById("away"), waits = document.getElementById("waits")
   const kinds = main.dataset.live.split(" ").filter(Boolean), about = main.dataset.about
-  const CALM_MS = 400, AGAIN_MS = 2000, HIDDEN_MS = 15000
+  const SETTLE_MS = 400, RETRY_MS = 2000, HIDDEN_MS = 15000
   let stream = null, title = document.title, waiting = 0, busy = false, due = false, isOut = false, moved = 0
 
-  // A phone's menu is one line that moves sideways.
+  // On a phone the menu is a single line that scrolls horizontally.
   document.querySelector(".top [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" })
 
   const say = (place, text) => { if (place.textContent !== text) place.textContent = text }
 
-  // Whether somebody has written into a form, or is about to.
+  // Whether the user has edited a form or has its focus.
   const isUsed = form => [...form.elements].some(field =>
     field.matches("input:not([type=hidden]), textarea, select") && (field === document.activeElement ||
       (field.matches("select") ? [...field.options].some(one => one.selected !== one.defaultSelected)
@@ -19,8 +19,8 @@
   const isKept = node => node.nodeType === 1 && (node.hasAttribute("data-stays") ||
     [...node.querySelectorAll("form"), ...(node.matches("form") ? [node] : [])].some(isUsed))
 
-  // Make one node like another of a new page, but for what somebody uses.
-  function become(old, now) {
+  // Patch a node to match the new page, except for forms that are in use.
+  function patch(old, now) {
     if (old.isEqualNode(now) || (old.nodeType === 1 && old.matches("form, [data-stays]") && isKept(old))) return
     if (old.nodeType !== 1) { old.data = now.data; return }
     for (const { name } of [...old.attributes]) if (name !== "open" && !now.hasAttribute(name)) old.removeAttribute(name)
@@ -34,7 +34,7 @@
       const same = next.id ? known.get(next.id) : at && !at.id && at.nodeName === next.nodeName ? at : null
       if (same === at && at) at = at.nextSibling
       else { old.insertBefore(same || document.importNode(next, true), at); moved = Date.now() }
-      if (same) become(same, next)
+      if (same) patch(same, next)
     }
     while (at) {
       const gone = at
@@ -43,8 +43,8 @@
     }
   }
 
-  // What the node answers; who is signed out asks no more.
-  async function heard(address) {
+  // Fetch from the node. After a sign-out, stop listening for events.
+  async function request(address) {
     const answer = await fetch(address)
     isOut = answer.status === 401 || new URL(answer.url).pathname === "/login"
     if (isOut) stream.close()
@@ -52,8 +52,8 @@
     return answer.ok ? answer : null
   }
 
-  async function count() {
-    const answer = await heard("/api/v1/desks")
+  async function countRequests() {
+    const answer = await request("/api/v1/desks")
     if (!answer) return
     waiting = (await answer.json()).desks.reduce((sum, one) => sum + (one.asks || []).length, 0)
     document.title = (waiting ? `(${waiting}) ` : "") + title
@@ -62,13 +62,13 @@
     else if (!waits.firstChild) waits.append(link)
   }
 
-  function take(text) {
+  function render(text) {
     const page = new DOMParser().parseFromString(text, "text/html")
     title = page.title
-    become(main, page.getElementById("main"))
+    patch(main, page.getElementById("main"))
   }
 
-  // Send a form without leaving the page; what it said of the last one goes.
+  // Submit a form without leaving the page, and remove the previous form's result.
   async function send(form, button) {
     const sent = new URLSearchParams(new FormData(form))
     if (button?.name) sent.append(button.name, button.value)
@@ -77,8 +77,8 @@
     for (const one of main.querySelectorAll(":scope > [data-stays]")) one.remove()
     if (answer && answer.status < 500) {
       form.reset()
-      take(await answer.text())
-      look()
+      render(await answer.text())
+      refresh()
     } else {
       const undone = Object.assign(document.createElement("p"), { id: "wrong", className: "said", textContent: away.dataset.undone })
       undone.setAttribute("role", "alert")
@@ -87,34 +87,34 @@
     }
   }
 
-  async function look() {
+  async function refresh() {
     if (busy) { due = true; return }
     busy = true
     const began = Date.now()
     try {
-      const answer = kinds.length && await heard(location.href)
-      if (answer) take(await answer.text())
-      await count()
+      const answer = kinds.length && await request(location.href)
+      if (answer) render(await answer.text())
+      await countRequests()
       say(away, "")
     } catch {
       say(away, isOut ? away.dataset.out : away.dataset.says)
       due = !isOut
     }
-    setTimeout(() => { busy = false; if (due) { due = false; look() } }, away.textContent ? AGAIN_MS : Math.max(CALM_MS, Date.now() - began))
+    setTimeout(() => { busy = false; if (due) { due = false; refresh() } }, away.textContent ? RETRY_MS : Math.max(SETTLE_MS, Date.now() - began))
   }
 
   function listen() {
     if (isOut) return
     stream?.close()
     stream = new EventSource(`/api/v1/events?since=now&only=${[...new Set(["desk", ...kinds])]}`)
-    stream.onopen = look
+    stream.onopen = refresh
     stream.onerror = () => {
-      look()
-      stream.close() // the browser's own retry would ask a restarted node for all sessions
-      setTimeout(() => { if (!document.hidden) listen() }, AGAIN_MS)
+      refresh()
+      stream.close() // the browser's own retry would request all sessions from a restarted node
+      setTimeout(() => { if (!document.hidden) listen() }, RETRY_MS)
     }
     for (const kind of ["desk", ...kinds]) {
-      stream.addEventListener(kind, event => { if (kind !== "session" || !about || JSON.parse(event.data).session === about) look() })
+      stream.addEventListener(kind, event => { if (kind !== "session" || !about || JSON.parse(event.data).session === about) refresh() })
     }
   }
 
@@ -123,12 +123,12 @@
     event.preventDefault()
     send(event.target, event.submitter)
   })
-  // What has just moved under a finger is not what it meant.
+  // Ignore a click just after the layout moved: it was probably aimed at something else.
   document.addEventListener("click", event => {
-    if (event.detail && Date.now() - moved < CALM_MS && event.target.closest("#main :is(a, button)")) event.preventDefault()
+    if (event.detail && Date.now() - moved < SETTLE_MS && event.target.closest("#main :is(a, button)")) event.preventDefault()
   }, true)
-  // A browser has few connections for each node: a page that nobody sees takes none, and only counts who waits.
+  // Browsers allow few connections per host, so a hidden page closes its stream and only polls for guests' requests.
   document.addEventListener("visibilitychange", () => { if (document.hidden) stream.close(); else listen() })
-  setInterval(() => { if (document.hidden && !isOut) count().catch(() => {}) }, HIDDEN_MS)
+  setInterval(() => { if (document.hidden && !isOut) countRequests().catch(() => {}) }, HIDDEN_MS)
   listen()
 }

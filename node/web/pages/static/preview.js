@@ -1,7 +1,7 @@
-// Shows a desktop as it is recorded, without the seconds that a browser would hold back: opening a film begins it, closing it ends it.
+// Live preview of a shared desktop, without the browser's usual seconds of buffering. It streams only while it is open.
 "use strict"
 {
-  const STILL_S = 0.5, KEPT_S = 30  // so long a frame is said to last; so much stays in memory
+  const STILL_S = 0.5, KEPT_S = 30  // the declared duration of a frame; the seconds kept in memory
   const shown = new Map()
 
   async function show(film, address, signal) {
@@ -17,7 +17,7 @@
       if (!track.buffered.length) continue
       const newest = track.buffered.end(track.buffered.length - 1) - STILL_S
       const late = newest - film.currentTime
-      if (late > 2) film.currentTime = newest  // to decode from a keyframe on takes a while
+      if (late > 2) film.currentTime = newest  // seek only when far behind: decoding from a keyframe is slow
       film.playbackRate = late > 0.4 ? 1.5 : late < 0.1 ? 0.7 : 1
       if (film.paused && !film.ended) film.play().catch(() => {})
       if (newest - track.buffered.start(0) > 2 * KEPT_S) { track.remove(0, newest - KEPT_S); await settled() }

@@ -1,10 +1,10 @@
-// Leads on as soon as a node that begins anew answers.
+// Redirects as soon as the restarting node responds.
 "use strict"
 {
-  const next = document.getElementById("next").href, AGAIN_MS = 1000, GONE_MS = 4000
-  const look = () => fetch(next).then(answer => {
+  const next = document.getElementById("next").href, RETRY_MS = 1000, GONE_MS = 4000
+  const poll = () => fetch(next).then(answer => {
     if (!answer.ok) throw new Error(answer.status)
     location.assign(next)
-  }).catch(() => setTimeout(look, AGAIN_MS))
-  setTimeout(look, GONE_MS)
+  }).catch(() => setTimeout(poll, RETRY_MS))
+  setTimeout(poll, GONE_MS)
 }

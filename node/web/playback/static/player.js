@@ -1,4 +1,4 @@
-// Moments that lead into the video, a search in the audit trail, and speeds; the page plays without it, too.
+// Adds seeking from events, audit trail search and speed controls. The video also plays without this script.
 const video = document.getElementById("video")
 const events = [...document.querySelectorAll("#events li")]
 const moments = events.map((row) => Number(row.firstElementChild.dataset.second))
@@ -16,14 +16,14 @@ document.getElementById("search")?.addEventListener("input", (event) => {
   for (const row of events) row.hidden = !row.textContent.toLowerCase().includes(wanted)
 })
 
-// After a lost connection it goes on where it was, as soon as the node answers.
-const AGAIN_MS = 2000
+// After a lost connection, resume at the same position as soon as the node responds.
+const RETRY_MS = 2000
 const lost = document.getElementById("lost")
 let left = 0
 video.addEventListener("timeupdate", () => { if (!video.error) left = video.currentTime })
 video.addEventListener("error", async function again() {
   let answer = null
-  try { answer = await fetch(video.src, { headers: { range: "bytes=0-0" } }) } catch { /* nobody answers */ }
+  try { answer = await fetch(video.src, { headers: { range: "bytes=0-0" } }) } catch { /* no response */ }
   if (answer?.status === 206) {
     const plays = !video.paused
     lost.textContent = ""
@@ -32,7 +32,7 @@ video.addEventListener("error", async function again() {
     if (plays) video.play().catch(() => {})
   } else if (!answer || answer.status === 503) {
     lost.textContent = lost.dataset.says
-    setTimeout(again, AGAIN_MS)
+    setTimeout(again, RETRY_MS)
   } else lost.textContent = answer.redirected || answer.status === 401 ? lost.dataset.out : new DOMParser().parseFromString(await answer.text(), "text/html").querySelector("main p")?.textContent
 })
 

@@ -1,0 +1,63 @@
+"""Updates the web UI's gettext catalogues from its templates: `python -m tests.catalogues [NEW_LANGUAGE]`."""
+
+import sys
+from io import BytesIO
+
+from babel.messages.catalog import Catalog
+from babel.messages.extract import extract_from_file
+from babel.messages.pofile import read_po, write_po
+
+from node.web.pages.i18n import CATALOGUES, DEFAULT_LANGUAGE, LANGUAGES
+from node.web.rendering import HERE
+
+CHECK_NAMES = (
+    "backup",
+    "clock",
+    "daemon",
+    "disk",
+    "home and settings",
+    "key vault",
+    "libraries",
+    "network",
+    "permissions",
+    "records",
+    "restore drill",
+    "service",
+    "updates",
+)
+"""The names of `doctor`'s checks, which the overview page translates although no template contains them."""
+
+
+def extract() -> Catalog:
+    """Return a catalogue with every translatable text of the web UI."""
+    template = Catalog()
+    for file in sorted(HERE.glob("*/templates/*.html")):
+        for _line, message, *_ in extract_from_file("jinja2", file, options={"silent": "false"}):
+            template.add(message, locations=[(file.name, None)])
+    for name in CHECK_NAMES:
+        template.add(name, locations=[("overview.html", None)])
+    return template
+
+
+def updated(language: str) -> Catalog:
+    """Return a language's catalogue with new texts added and unused ones removed."""
+    file = CATALOGUES / f"{language}.po"
+    catalogue = read_po(BytesIO(file.read_bytes())) if file.exists() else Catalog(language, project="Lucid")
+    catalogue.update(extract(), no_fuzzy_matching=True, update_creation_date=False)
+    return catalogue
+
+
+def encode(catalogue: Catalog) -> bytes:
+    """Return the catalogue as a PO file, with a header that names no person and no date."""
+    header = (
+        f'msgid ""\nmsgstr ""\n"Language: {catalogue.locale}\\n"\n"Plural-Forms: {catalogue.plural_forms}\\n"\n'
+        '"Content-Type: text/plain; charset=utf-8\\n"\n\n'
+    )
+    entries = BytesIO()
+    write_po(entries, catalogue, width=120, omit_header=True, ignore_obsolete=True)
+    return header.encode() + entries.getvalue().rstrip() + b"\n"
+
+
+if __name__ == "__main__":
+    for language in {*LANGUAGES, *sys.argv[1:]} - {DEFAULT_LANGUAGE}:
+        (CATALOGUES / f"{language}.po").write_bytes(encode(updated(language)))
