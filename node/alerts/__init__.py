@@ -1,8 +1,8 @@
-"""What a node's owner should hear of without looking: each alert waits in the home until every channel of his has taken it.
+"""Alerts for a node's owner. Each is queued in the data directory until every configured channel has accepted it.
 
-    told(home, Alert("HomeRestored", "this home came back from …"))        from any program, whether the daemon runs or not
-
-    HOME/alerts/kept/TIME-NUMBER.json     one alert, with the channels that have it; told it is TIME-NUMBER.told, and the newest hundred stay
+Any process can queue an alert, whether or not the daemon runs. A pending alert is the file
+HOME/alerts/kept/TIME-NUMBER.json, which also lists the channels that have accepted it. Once delivered, it is renamed to
+TIME-NUMBER.told; the newest hundred of those are kept.
 
 Source: docs/formats.md, "Alerts".
 """
@@ -25,14 +25,14 @@ from pipeline import durable
 SAYS_MAX: Final = 2_000
 KEPT_MAX: Final = 100
 UNREADABLE: Final = (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError)
-"""What JSON of somebody else's can end in."""
+"""The exceptions that reading malformed JSON can raise."""
 WAITING_MAX: Final = 1_000
-"""Where nothing takes them for so long, the oldest go, and one alert says so."""
+"""If more alerts than this are pending, the oldest are dropped, and one alert reports that."""
 DROPPED: Final = "AlertsDropped"
 
 
 class Severity(StrEnum):
-    """How soon somebody should look."""
+    """How urgent an alert is."""
 
     CRITICAL = "critical"
     WARNING = "warning"
@@ -40,7 +40,7 @@ class Severity(StrEnum):
 
 
 class AlertState(StrEnum):
-    """Whether it is so, or no longer."""
+    """Whether the condition still holds."""
 
     FIRING = "firing"
     RESOLVED = "resolved"
@@ -48,34 +48,37 @@ class AlertState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """One thing to tell; what has just happened is firing, and nothing resolves it."""
+    """One notification. An alert about a single event is firing and is never resolved."""
 
     alert: str
-    """What it is called, as BackupLate: the same for each alert of this kind."""
+    """The name of this kind of alert, such as BackupLate."""
     says: str
-    """One sentence, with cause and mend."""
+    """The message, with cause and fix."""
     severity: Severity = Severity.WARNING
     state: AlertState = AlertState.FIRING
     since: Millis = Millis(0)  # noqa: RUF009 - no more than an integer
-    """Unix ms; 0 is now."""
+    """When the condition started, in Unix ms; 0 means now."""
     until: Millis = Millis(0)  # noqa: RUF009
-    """When it had ended, of a resolved one."""
+    """When the condition ended, for a resolved alert."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptAlert:
-    """An alert in its file."""
+    """An alert and its delivery state, as stored in its file."""
 
     file: Path
     alert: Alert
     told: Millis
-    """When the last channel took it; 0 while one has not."""
+    """When the last channel accepted it; 0 while it is pending."""
     taken: tuple[str, ...]
-    """The channels that have it."""
+    """The channels that have accepted it."""
 
 
 def told(home: Home, alert: Alert) -> bool:
-    """Have an alert sent by the running daemon, or the next one; False where the disk takes no file, which keeps nobody from his work."""
+    """Queue an alert for the running or next daemon to deliver.
+
+    Returns False if it cannot be written: a failed alert must not stop the caller's work.
+    """
     now = time.time_ns()
     alert = replace(alert, since=alert.since or Millis(now // 1_000_000), says=alert.says[:SAYS_MAX])
     with suppress(OSError), in_name_of(home.path):
@@ -86,7 +89,7 @@ def told(home: Home, alert: Alert) -> bool:
 
 
 def kept(home: Home, which: str = "*") -> list[KeptAlert]:
-    """The alerts that wait ("json") and the newest that were told ("told"), the oldest first. What is no alert is passed over."""
+    """Return the pending ("json") or delivered ("told") alerts, or both, oldest first. Invalid files are skipped."""
     found = []
     for file in sorted(_folder(home).glob(f"[0-9]*.{which}")):
         with suppress(OSError, *UNREADABLE):
@@ -95,7 +98,7 @@ def kept(home: Home, which: str = "*") -> list[KeptAlert]:
 
 
 def keep(one: KeptAlert) -> None:
-    """Keep what has become of an alert; raises OSError."""
+    """Store an alert's delivery state. Raises OSError."""
     facts = {**asdict(one.alert), "told": one.told, "taken": one.taken}
     file = one.file.with_suffix(".told") if one.told else one.file
     durable.replace(file, json.dumps(facts, ensure_ascii=False).encode("utf-8", "replace"))
@@ -104,7 +107,7 @@ def keep(one: KeptAlert) -> None:
 
 
 def forget_old(found: Sequence[KeptAlert]) -> None:
-    """Let go of what is shown no longer, and of the oldest that wait if too many do; raises OSError."""
+    """Delete old delivered alerts, and the oldest pending ones if there are too many. Raises OSError."""
     done, waiting = ([one for one in found if bool(one.told) is is_told] for is_told in (True, False))
     over = waiting[:-WAITING_MAX]
     if over:  # the notice takes the oldest one's place, so it is sent first and there is only one

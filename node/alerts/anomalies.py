@@ -1,7 +1,8 @@
-"""What an owner's sessions are usually like, and those that are not: far longer than ever, many that broke off, guests who are turned away.
+"""Detects unusual sessions: very long ones, many aborted ones, and many refused guests. Pure.
 
-A length is compared with the median of his last ones, on a scale of ratios, and by their median distance from it: a week of odd
-sessions moves neither much. How often ordinary months raise an alert is simulated in tests/node/alerts/test_anomalies.py. Pure.
+A session's duration is compared with the median of recent durations on a logarithmic scale, in units of the median
+absolute deviation. A week of unusual sessions moves neither statistic much. tests/node/alerts/test_anomalies.py
+simulates how often ordinary months raise an alert.
 """
 
 import math
@@ -16,14 +17,16 @@ from node.alerts.rules import DAY_MS, HOUR_MS
 from node.console import counted, span
 
 KNOWN_LEAST: Final = 20
-"""With fewer sessions nobody knows what is usual."""
+"""The minimum number of sessions needed to know what is usual."""
 KNOWN: Final = 200
 FAR: Final = 5.0
-"""So many deviations from the median."""
+"""The threshold, in deviations from the median."""
 TIMES: Final = 3
-"""As long as nearly all of his: what a day and more has to be where short and long ones are both usual."""
+"""A session of a day or more is also unusual at this multiple of the 95th percentile, which matters when both short and
+long sessions are common.
+"""
 SPREAD_LEAST: Final = math.log(1.5)
-"""Who always records for an hour is not told of two."""
+"""The minimum deviation, so that a two-hour session raises no alert for an owner who always records one hour."""
 LONG_MS: Final = 2 * HOUR_MS
 SHORT_MS: Final = 60_000
 BROKEN_LEAST: Final = 6
@@ -32,26 +35,26 @@ REFUSED: Final = 10
 
 
 class PastSession(NamedTuple):
-    """What is compared of a session that is over."""
+    """The properties of a finished session that are compared."""
 
     began: Millis
     ended: Millis
     complete: bool
-    """Whether its recorder closed it."""
+    """Whether the recorder closed it normally."""
 
     @property
     def length_ms(self) -> int:
-        """At least 1: clocks are set."""
+        """The duration; at least 1, because the clock may have been set back."""
         return max(1, self.ended - self.began)
 
     @property
     def broke_off(self) -> bool:
-        """Whether nothing came of it."""
+        """Whether the session was interrupted or too short to be useful."""
         return not self.complete or self.length_ms < SHORT_MS
 
 
 def unusual(one: PastSession, before: Sequence[PastSession]) -> Alert | None:
-    """What there is to tell of a session that has just ended, the youngest of all; `before` are those until then, the youngest last."""
+    """Return an alert if the session that just ended was unusually long. `before` lists earlier ones, oldest first."""
     lengths = sorted(past.length_ms for past in before[-KNOWN:] if not past.broke_off)
     if len(lengths) < KNOWN_LEAST or one.length_ms < LONG_MS:
         return None
@@ -59,26 +62,26 @@ def unusual(one: PastSession, before: Sequence[PastSession]) -> Alert | None:
     spread = max(SPREAD_LEAST, 1.4826 * median(abs(math.log(length / usual)) for length in lengths))
     if one.length_ms < usual * math.exp(FAR * spread) and one.length_ms < max(DAY_MS, TIMES * long):
         return None
-    says = f"a session went on for {span(one.length_ms)}, and yours usually take {span(usual)}: was it left running?"
+    says = f"a session lasted {span(one.length_ms)}, but yours usually last {span(usual)}: was it left running?"
     return Alert("SessionLength", says, Severity.INFO, since=one.began)
 
 
 def cut_short(ended: Sequence[PastSession]) -> Alert | None:
-    """What there is to tell of recordings that did not end by themselves, of those that have just ended."""
+    """Return an alert if any of the recordings that just ended was interrupted."""
     lost = [one for one in ended if not one.complete and not one.length_ms < SHORT_MS]
     if not lost:
         return None
     longest = max(lost, key=lambda one: one.length_ms)
     what = counted(len(lost), "recording was", "recordings were")
     says = (
-        f"{what} cut short after {span(longest.length_ms)}, as by a crash or a power cut: what was recorded until then is kept, and "
-        "`lucid-node sessions` lists it as incomplete"
+        f"{what} cut short after {span(longest.length_ms)}, for example by a crash or power failure: "
+        "everything recorded until then is kept, and `lucid-node sessions` lists it as incomplete"
     )
     return Alert("SessionCutShort", says, Severity.INFO, since=longest.began)
 
 
 def abandoned(sessions: Sequence[PastSession], now: Millis) -> Alert | None:
-    """What there is to tell of the sessions of the last day that broke off, beside those of the month before."""
+    """Return an alert if many more sessions were aborted in the last day than on a day of the previous month."""
     days = [0] * COMPARED_DAYS
     for one in sessions:
         if one.broke_off and 0 <= (day := (now - one.began) // DAY_MS) < len(days):
@@ -87,12 +90,15 @@ def abandoned(sessions: Sequence[PastSession], now: Millis) -> Alert | None:
     usual = sorted(earlier)[-3]
     if today < BROKEN_LEAST + 2 * usual:
         return None
-    says = f"{today} sessions of the last 24 hours broke off or lasted less than a minute: does a program or a guest begin them?"
+    says = (
+        f"{today} sessions in the last 24 hours were interrupted or lasted less than a minute: "
+        "check whether a program or a guest is starting them"
+    )
     return Alert("SessionsAbandoned", says, Severity.WARNING, since=Millis(now - DAY_MS))
 
 
 class RefusedGuests:
-    """Counts who was not let in to a desktop, and tells of many once a day."""
+    """Counts refused guests, and raises at most one alert a day if there are many."""
 
     def __init__(self, now: Callable[[], Millis], tell: Callable[[Alert], object]) -> None:
         self._now, self._tell = now, tell
@@ -100,14 +106,15 @@ class RefusedGuests:
         self._told = Millis(0)
 
     def note(self) -> None:
-        """One more."""
+        """Count one refused guest."""
         now = self._now()
         self._times.append(now)
         if len(self._times) < REFUSED or now - self._times[0] > HOUR_MS or now - self._told < DAY_MS:
             return
         self._told = now
         says = (
-            f"{REFUSED} guests within an hour were not let in to your desktop: somebody may try invitations; `lucid-node again` "
-            "ends agreements, and a session that ends takes its invitations along"
+            f"{REFUSED} guests were refused access to your desktop within an hour, so someone may be guessing "
+            "invitations: end the session to cancel its invitations, "
+            "and review standing access with `lucid-node grants`"
         )
         self._tell(Alert("GuestsRefused", says, Severity.WARNING, since=self._times[0]))

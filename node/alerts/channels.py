@@ -1,6 +1,7 @@
-"""Where alerts go: a file of JSON lines, and a webhook that is written for Prometheus' Alertmanager.
+"""The alert channels: a JSON Lines file, and a webhook in the format of Prometheus Alertmanager.
 
-Both block, and are called from a thread. The webhook is reached through tor, or on this machine; nothing else leaves from here.
+Both block, so they are called from a thread. The webhook is reached through Tor or on the loopback interface.
+
 Source: Prometheus, "Alerting: Configuration, webhook_config" (version 4).
 """
 
@@ -26,44 +27,44 @@ _NEVER: Final = "0001-01-01T00:00:00Z"
 
 
 class AlertChannel(Protocol):
-    """One way to the owner."""
+    """A way to deliver alerts to the owner."""
 
     def send(self, alerts: Sequence[Alert], node: str) -> str:
-        """Have them there, and say where that is; raises Unavailable."""
+        """Deliver the alerts and return a description of the destination. Raises UnavailableError."""
 
 
 class AlertFile:
-    """Appends a line of JSON for each alert."""
+    """Appends one line of JSON per alert to a file."""
 
     def __init__(self, file: str) -> None:
         self._file = file
 
     def send(self, alerts: Sequence[Alert], node: str) -> str:
-        """Durable when it returns."""
+        """Append the alerts and flush them to disk."""
         lines = "".join(f"{json.dumps(facts(one, node), ensure_ascii=False)}\n" for one in alerts)
         try:
             fd = os.open(self._file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK | os.O_CLOEXEC, 0o640)
             with open(fd, "r+b", buffering=0) as out:
                 about = os.fstat(fd)
                 if not stat.S_ISREG(about.st_mode):
-                    raise UnavailableError(f"{self._file} is no plain file: name another one in alerts.file")
+                    raise UnavailableError(f"{self._file} is not a regular file: set alerts.file to another path")
                 size = about.st_size
-                torn = size > 0 and os.pread(fd, 1, size - 1) != b"\n"  # by a full disk, or a power cut
+                torn = size > 0 and os.pread(fd, 1, size - 1) != b"\n"  # after a full disk or a power failure
                 out.write(b"\n" * torn + lines.encode("utf-8", "replace"))
                 os.fsync(fd)
         except OSError as error:
-            raise UnavailableError(f"{self._file} takes no alerts: {reason(error)}") from error
+            raise UnavailableError(f"cannot write alerts to {self._file}: {reason(error)}") from error
         return self._file
 
 
 class AlertWebhook:
-    """Posts all that waits in one request."""
+    """Posts all pending alerts in one request."""
 
     def __init__(self, url: str, socks: Callable[[], Endpoint]) -> None:
         self._url, self._socks = url, socks
 
     def send(self, alerts: Sequence[Alert], node: str) -> str:
-        """Taken when the receiver answers with 2xx."""
+        """Post the alerts. A 2xx response counts as delivery."""
         from node.tor.http import HttpClient, HttpError, is_loopback  # most daemons never send a request
 
         parts = urlsplit(self._url)
@@ -77,16 +78,16 @@ class AlertWebhook:
             ):
                 status = response.status
         except HttpError as error:
-            raise UnavailableError(f"{host}:{port} takes no alerts: {error}") from error
+            raise UnavailableError(f"cannot send alerts to {host}:{port}: {error}") from error
         if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
             raise UnavailableError(
-                f"{host}:{port} answers with {status}: see alerts.webhook in config.toml, and the receiver"
+                f"{host}:{port} responded with HTTP {status}: check alerts.webhook in config.toml, and the receiver"
             )
-        return f"{host}:{port}, which answered with {status}"
+        return f"{host}:{port}, which responded with HTTP {status}"
 
 
 def facts(alert: Alert, node: str) -> dict[str, Any]:
-    """An alert as the file has it."""
+    """Return an alert's JSON object for the file."""
     ended = {"until": alert.until} if alert.state is AlertState.RESOLVED else {}
     return {
         "alert": alert.alert,
@@ -100,7 +101,9 @@ def facts(alert: Alert, node: str) -> dict[str, Any]:
 
 
 def posted(alerts: Sequence[Alert], node: str) -> Mapping[str, Any]:
-    """What Alertmanager posts, version 4: the labels say what an alert is, the annotations what people read."""
+    """Return the webhook payload, in version 4 of Alertmanager's format. Labels identify an alert; annotations hold its
+    text.
+    """
     each: list[dict[str, Any]] = [
         {
             "status": one.state,
@@ -134,7 +137,7 @@ def _time(at: int) -> str:
 
 
 def channels_of(config: Config, socks: Callable[[], Endpoint]) -> dict[str, AlertChannel]:
-    """The channels that the settings name, by their names there; `socks` says where this home's tor is asked."""
+    """Return the configured channels by name. `socks` returns the SOCKS endpoint of the node's tor."""
     found = dict[str, AlertChannel]()
     if config.alerts_file:
         found["file"] = AlertFile(config.alerts_file)

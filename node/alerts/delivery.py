@@ -1,4 +1,4 @@
-"""Alerts on their way: each goes to every channel of its owner until that has taken it, and a channel that fails is tried later and later."""
+"""Delivers each pending alert to every channel, and retries a failing channel with exponential backoff."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -23,7 +23,7 @@ PAUSE_MOST_S: Final = 6 * 3600.0
 
 
 class AlertSending:
-    """Sends what waits in a home, for as long as it runs."""
+    """The task that delivers the pending alerts of one data directory."""
 
     def __init__(
         self,
@@ -36,16 +36,16 @@ class AlertSending:
         self._home, self._node, self._channels, self._log, self._now = home, node, channels, log, now
         self._pauses, self._next = dict[str, float](), dict[str, float]()
         self._sent = set[tuple[Path, str]]()
-        """What a channel has, and the disk perhaps not: a full one is no reason to send it again."""
+        """Deliveries that may not be recorded on disk yet, so that a full disk causes no duplicates."""
 
     async def run(self) -> None:
-        """Look now and then, until cancelled."""
+        """Poll for pending alerts until cancelled."""
         while True:
             await trio.to_thread.run_sync(self.look, abandon_on_cancel=True)
             await trio.sleep(LOOK_S)
 
     def look(self) -> None:
-        """Send what waits, by the channels whose pause is over; blocking."""
+        """Send the pending alerts to each channel that is not backing off. Blocks."""
         if self._channels and all(self._next.get(name, 0) > self._now() for name in self._channels):
             return  # reading a thousand waiting alerts every few seconds would keep an idle node busy
         waiting = kept(self._home, "json")

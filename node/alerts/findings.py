@@ -1,4 +1,4 @@
-"""What is wrong with a node or its machine: a code for programs, and a sentence that says how to mend it for people."""
+"""Findings: problems of a node or its system, each with a stable code and a message that names the fix."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -7,21 +7,22 @@ from typing import Final
 from node.config import Home
 
 TWICE: Final = (
-    "another process runs with this node's keys, such as a copy of its home on another machine: stop one of them permanently "
-    "and restart the other. Until then the node signs nothing for the chain, and peers may reach either one"
+    "another process is running with this node's keys, for example a copy of its data directory on another machine: "
+    "stop one of them permanently and restart the other. Until then the node signs nothing for the chain, "
+    "and peers may reach either one"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that is wrong."""
+    """One problem that a check found."""
 
     code: str
-    """Stable, as "tor.missing"."""
+    """A stable identifier, such as "tor.missing"."""
     mend: str
     stops: bool = False
-    """Whether the node cannot run as it is; else it is a warning."""
+    """Whether the problem prevents the node from running; otherwise it is a warning."""
 
 
 Check = Callable[[Home], Iterator[Finding]]
-"""Looks at one matter; what is fine yields nothing."""
+"""A function that checks one subject and yields a finding for each problem."""

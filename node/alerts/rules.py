@@ -1,8 +1,9 @@
-"""What is wrong with a node that its owner has to hear of, and when: findings that last become alerts, each told once, and once more when it is over.
+"""The rules that turn lasting findings into alerts. Each alert is sent once when it fires and once when it resolves.
+Pure.
 
-    finding ── holds for so long ──→ firing ── is gone for a quarter of an hour ──→ resolved
+    finding ── lasts for the rule's duration ──→ firing ── absent for 15 minutes ──→ resolved
 
-The same rules for Prometheus are in monitoring/alerts.yml, which `lucid-node alerts rules` writes. Pure.
+`lucid-node alerts rules` writes the same rules for Prometheus; its output is monitoring/alerts.yml.
 """
 
 from collections.abc import Mapping
@@ -16,66 +17,72 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 GONE_MS: Final = 15 * MINUTE_MS
-"""What comes and goes is one alert."""
+"""How long a finding must be absent to resolve its alert, so that a flapping condition is one alert."""
 BLIND_MS: Final = HOUR_MS
-"""Nobody looked for so long: the node was off, and what it had waited for begins anew."""
+"""After this long without a check the node is assumed to have been off, and pending durations restart."""
 
 
 @dataclass(frozen=True, slots=True)
 class AlertRule:
-    """When findings are an alert."""
+    """The condition under which findings raise an alert."""
 
     alert: str
     severity: Severity
     says: str
-    """What is wrong, in a few words; the finding has the figures and the mend."""
+    """A short summary. The finding has the details and the fix."""
     codes: tuple[str, ...]
-    """Of findings, any of which will do; later versions keep them."""
+    """The finding codes that trigger the rule. They are stable across releases."""
     holds_ms: int = 0
-    """For how long, without a break."""
+    """How long the finding must last without interruption."""
     is_event: bool = False
-    """Whoever sees it happen tells it: it is not told here again, nor ever over."""
+    """Whether the code that sees the event sends the alert itself. The rule then neither fires nor resolves it."""
 
 
 RULES: Final = (
-    AlertRule("DiskFull", Severity.CRITICAL, "the disk is full, and nothing is recorded", ("disk.full",)),
+    AlertRule("DiskFull", Severity.CRITICAL, "the disk is full, so nothing can be recorded", ("disk.full",)),
     AlertRule("DiskLow", Severity.WARNING, "the disk is nearly full", ("disk.low",), 30 * MINUTE_MS),
-    AlertRule("DiskFailing", Severity.CRITICAL, "the disk fails", ("disk.failing", "home.readonly", "file.unreadable")),
-    AlertRule("QuotaFull", Severity.WARNING, "the quota is used up, and nothing is recorded", ("quota.full",)),
-    AlertRule("HoldsFillDisk", Severity.WARNING, "sessions on legal hold take most of the room", ("hold.room",)),
-    AlertRule("StoreDamaged", Severity.CRITICAL, "the records are damaged", ("store.damaged", "store.missing")),
+    AlertRule(
+        "DiskFailing", Severity.CRITICAL, "the disk is failing", ("disk.failing", "home.readonly", "file.unreadable")
+    ),
+    AlertRule(
+        "QuotaFull", Severity.WARNING, "the storage quota is used up, so nothing can be recorded", ("quota.full",)
+    ),
+    AlertRule("HoldsFillDisk", Severity.WARNING, "sessions on legal hold use most of the disk space", ("hold.room",)),
+    AlertRule("StoreDamaged", Severity.CRITICAL, "the record store is damaged", ("store.damaged", "store.missing")),
     AlertRule("BackupLate", Severity.WARNING, "there is no recent backup", ("backup.late",), HOUR_MS),
     AlertRule(
         "ReleaseFailed",
         Severity.WARNING,
-        "a release did badly, and the one before runs",
+        "an update failed its health check and was rolled back",
         ("update.failed",),
         is_event=True,
     ),
-    AlertRule("UpdatesUnseen", Severity.WARNING, "new releases cannot be looked for", ("update.unseen",), DAY_MS),
-    AlertRule("NodeNotUp", Severity.WARNING, "the node does not take part in its network", ("node.absent",), HOUR_MS),
+    AlertRule("UpdatesUnseen", Severity.WARNING, "the node cannot check for updates", ("update.unseen",), DAY_MS),
+    AlertRule("NodeNotUp", Severity.WARNING, "the node is not taking part in its network", ("node.absent",), HOUR_MS),
     AlertRule(
         "TorDown",
         Severity.WARNING,
-        "the node does not reach the Tor network",
+        "the node cannot reach the Tor network",
         ("tor.down", "tor.connecting", "tor.bootstrapping", "tor.publishing", "tor.degraded"),
         30 * MINUTE_MS,
     ),
-    AlertRule("NoPeers", Severity.WARNING, "the node reaches no other one", ("peers.none",), 30 * MINUTE_MS),
+    AlertRule("NoPeers", Severity.WARNING, "the node has no peers", ("peers.none",), 30 * MINUTE_MS),
     AlertRule("ClockOff", Severity.WARNING, "the clock is wrong", ("clock.behind", "clock.off"), 15 * MINUTE_MS),
-    AlertRule("ChainStalled", Severity.WARNING, "the network's chain stands still", ("chain.stalled",), 2 * HOUR_MS),
-    AlertRule("ReplicasOwed", Severity.WARNING, "recordings wait for nodes that hold them", ("replicas.owed",)),
+    AlertRule("ChainStalled", Severity.WARNING, "the network's chain has stalled", ("chain.stalled",), 2 * HOUR_MS),
+    AlertRule("ReplicasOwed", Severity.WARNING, "recordings are under-replicated", ("replicas.owed",)),
     AlertRule("ReplicasUncredited", Severity.INFO, "some replicas earn no storage credit", ("replicas.uncredited",)),
-    AlertRule("IdentityTwice", Severity.CRITICAL, "another program runs with this node's keys", ("identity.twice",)),
-    AlertRule("PastTor", Severity.CRITICAL, "the node can be seen past Tor", ("leak.listening", "leak.connection")),
     AlertRule(
-        "PartFails", Severity.WARNING, "a part of the node fails again and again", ("part.failed",), 30 * MINUTE_MS
+        "IdentityTwice", Severity.CRITICAL, "another process is running with this node's keys", ("identity.twice",)
     ),
-    AlertRule("RetentionDue", Severity.INFO, "sessions will be deleted by their age", ("retention.due",)),
+    AlertRule(
+        "PastTor", Severity.CRITICAL, "the node has a socket that bypasses Tor", ("leak.listening", "leak.connection")
+    ),
+    AlertRule("PartFails", Severity.WARNING, "a component of the node keeps failing", ("part.failed",), 30 * MINUTE_MS),
+    AlertRule("RetentionDue", Severity.INFO, "the retention policy will soon delete sessions", ("retention.due",)),
     AlertRule(
         "PayoutsWait",
         Severity.INFO,
-        "payouts wait for a signature",
+        "payouts are waiting for a signature",
         ("payouts.unsigned", "payouts.unattested"),
         HOUR_MS,
     ),
@@ -92,11 +99,11 @@ OF_DAEMON: Final = frozenset(
         "PartFails",
     }
 )
-"""What only a daemon that takes part can say: while it does not, nothing is known to be over."""
+"""Alerts whose findings come only from a connected daemon. Without one they cannot be known to be resolved."""
 
 
 class HeldAlert(NamedTuple):
-    """A rule whose findings are there, or were a moment ago."""
+    """The state of a rule whose findings are present, or were recently."""
 
     since: Millis
     seen: Millis
@@ -107,9 +114,10 @@ class HeldAlert(NamedTuple):
 def judged(
     held: Mapping[str, HeldAlert], found: Mapping[str, str], looked: Millis, now: Millis, *, has_daemon: bool = True
 ) -> tuple[dict[str, HeldAlert], list[Alert]]:
-    """What is held from now on, and what there is to tell, of what was found just now: a sentence by each finding's code.
+    """Evaluate the rules; return their new state and the alerts to send.
 
-    `looked` is when it was judged before; `has_daemon` says whether a daemon that takes part was asked.
+    `found` maps the code of each current finding to its message. `looked` is the time of the previous evaluation, and
+    `has_daemon` is whether a connected daemon was queried.
     """
     was_blind = not 0 <= now - looked <= BLIND_MS
     after, tells = dict[str, HeldAlert](), list[Alert]()
@@ -126,10 +134,10 @@ def judged(
                 tells.append(Alert(rule.alert, says, rule.severity, since=since))
         elif before is not None and before.told:
             is_unknown = rule.alert in OF_DAEMON and not has_daemon
-            seen = Millis(now if is_unknown else min(before.seen, now))  # a clock may have been set back
+            seen = Millis(now if is_unknown else min(before.seen, now))  # the clock may have been set back
             if now - seen <= GONE_MS:
                 after[rule.alert] = before._replace(seen=seen)
             elif not rule.is_event:
-                over = f"no longer so: {rule.says}"
+                over = f"resolved: {rule.says}"
                 tells.append(Alert(rule.alert, over, rule.severity, AlertState.RESOLVED, before.since, seen))
     return after, tells

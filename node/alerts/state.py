@@ -1,4 +1,4 @@
-"""What the last look at a node found, kept in its home: a node that was begun anew tells nothing twice, and whoever asks need not look again."""
+"""The stored result of the last health check, so that a restart repeats no alert and readers need not check again."""
 
 import json
 from collections.abc import Mapping
@@ -15,24 +15,24 @@ from pipeline import durable
 
 @dataclass(frozen=True, slots=True)
 class NodeWatch:
-    """One look."""
+    """The result of one health check."""
 
     looked: Millis = Millis(0)  # noqa: RUF009 - no more than an integer
     found: Mapping[str, str] = field(default_factory=dict)
-    """A sentence by the code of each finding."""
+    """The message of each finding, by code."""
     held: Mapping[str, HeldAlert] = field(default_factory=dict)
-    """By the names of alerts."""
+    """The state of each rule, by alert name."""
     figures: Mapping[str, int] = field(default_factory=dict)
-    """What the next look compares with, and what metrics tell beside a status."""
+    """Values for the next check to compare with, which the metrics also export."""
 
     @property
     def firing(self) -> dict[str, HeldAlert]:
-        """What was told, and is not over."""
+        """The alerts that have fired and are not resolved."""
         return {name: one for name, one in self.held.items() if one.told}
 
 
 def watched(home: Home) -> NodeWatch:
-    """The last look; an empty one where nobody looked yet, or the file is none."""
+    """Load the last result; an empty one if there is none or its file is invalid."""
     with suppress(OSError, *UNREADABLE):
         facts: Mapping[str, Any] = json.loads((home.alerts / "watched").read_bytes())
         found = {str(code): str(says) for code, says in facts["found"].items()}
@@ -48,7 +48,7 @@ def watched(home: Home) -> NodeWatch:
 
 
 def keep_watched(home: Home, one: NodeWatch) -> None:
-    """Keep a look for the next one; raises OSError."""
+    """Store a result for the next check. Raises OSError."""
     home.alerts.mkdir(mode=0o700, exist_ok=True)
     facts = {**asdict(one), "held": {name: held._asdict() for name, held in one.held.items()}}
     durable.replace(home.alerts / "watched", json.dumps(facts, ensure_ascii=False).encode("utf-8", "replace"))

@@ -1,1 +1,1 @@
-"""The machine around the daemon: started on boot, confined, and examined."""
+"""The system around the daemon: systemd units, firewall, installed versions, and disk and container images."""

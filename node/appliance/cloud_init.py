@@ -1,13 +1,15 @@
-"""The seed of a machine: files for cloud-init that make a stock Ubuntu Server image a node at its first start.
+"""A cloud-init seed, which turns a stock Ubuntu Server image into a node on its first boot.
 
-    user-data          who may log in, the network's file, and a script with its unit (firstboot.py)
-    network-config     cable and Wi-Fi
-    meta-data          which first start this is
+    user-data          SSH keys, the network file, and the set-up script with its unit (firstboot.py)
+    network-config     Ethernet and Wi-Fi
+    meta-data          the instance ID
     lucid-node_….deb   the program
 
-The script ends when the node runs. Whatever stops it, as a cable that is not plugged in yet, it is tried again every minute, also
-after a restart. Nothing here is secret but the Wi-Fi's hashed passphrase, which opens that Wi-Fi alone.
-Source: cloud-init's NoCloud data source and its modules; netplan's reference; IEEE 802.11i, annex H.4 (passphrase to key).
+The script ends when the node runs. If anything stops it, such as an unplugged cable, it is retried every minute, also
+after a reboot. The seed's only secret is the hashed Wi-Fi passphrase, which gives access to that Wi-Fi network alone.
+
+Source: cloud-init's NoCloud data source and its modules; netplan's reference; IEEE 802.11i, annex H.4 (passphrase to
+key).
 """
 
 import json
@@ -27,31 +29,32 @@ PASSPHRASE: Final = range(8, 64)
 
 @dataclass(frozen=True, slots=True)
 class Seed:
-    """What a machine's first start goes by."""
+    """The settings of a machine's first boot."""
 
     package: str
-    """The file's name of the Debian package."""
+    """The file name of the Debian package."""
     network: bytes
-    """The network's file."""
+    """The content of the network file."""
     name: str = "lucid"
-    """Of the machine."""
+    """The host name."""
     quota_gb: int | None = None
     time_zone: str | None = None
     keys: tuple[str, ...] = ()
-    """SSH keys that may log in."""
+    """The authorised SSH keys."""
     wifi: str | None = None
     wifi_key: str | None = None
-    """As `hashed` makes it."""
+    """The pre-shared key, in hexadecimal."""
     country: str | None = None
     releases: str | None = None
-    """Where the node takes new releases from."""
+    """The update source."""
     root: bytes = b""
-    """Whose signatures count for them."""
+    """The TUF root that releases must be signed under."""
 
     def files(self) -> Mapping[str, str]:
-        """The text of each file, by its name."""
+        """Return the text of each file, by name."""
         user = self._user_data()
-        # Another seed is another first start, also on a machine that has had one.
+        # A different seed gets a different instance ID, so cloud-init also applies it to a machine that has booted
+        # before.
         about = {"instance-id": f"lucid-{sha256(user.encode()).hexdigest()[:16]}", "local-hostname": self.name}
         return {"user-data": user, "meta-data": _yaml(about), "network-config": _yaml(self._network_config())}
 
@@ -90,13 +93,14 @@ class Seed:
 
 
 def hashed(wifi: str, passphrase: str) -> str:
-    """The key of a Wi-Fi, which its name and passphrase make; 64 hex digits are one already. Raises Usage."""
+    """Derive a Wi-Fi network's pre-shared key from its name and passphrase; 64 hex digits are taken as the key.
+
+    Raises UsageError.
+    """
     if re.fullmatch(r"[0-9A-Fa-f]{64}", passphrase):
         return passphrase.lower()
     if len(passphrase) not in PASSPHRASE or not (passphrase.isascii() and passphrase.isprintable()):
-        raise UsageError(
-            "no Wi-Fi has this passphrase: it has 8 to 63 letters, digits and signs, without umlauts or accents"
-        )
+        raise UsageError("a Wi-Fi passphrase must have 8 to 63 printable ASCII characters, without umlauts or accents")
     return pbkdf2_hmac("sha1", passphrase.encode(), wifi.encode(), 4096, 32).hex()
 
 
@@ -105,5 +109,7 @@ def _file(path: str, content: bytes, mode: str) -> dict[str, str]:
 
 
 def _yaml(data: Mapping[str, Any]) -> str:
-    """A line for each entry, its value in JSON, which is YAML as well: what people typed stays text."""
+    """Write one line per entry, with the value in JSON. That is valid YAML, and users' text cannot change the
+    structure.
+    """
     return "".join(f"{name}: {json.dumps(value, ensure_ascii=False)}\n" for name, value in data.items())

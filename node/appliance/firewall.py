@@ -1,9 +1,11 @@
-"""The firewall of a node: nftables rules that let nothing of its user out but by tor, and the unit that loads them.
+"""nftables rules that block all traffic of the node's user except through Tor, and the unit that loads them.
 
-The rules have a table of their own, so a machine's other firewall stays as it is, and what either of them drops is dropped.
-They go by the user, which a process cannot change: so they are for a user that the node has to itself, and the tor that goes out
-is another's. A managed tor is a child of the daemon; there they leave TCP alone, which is all that tor speaks, and no name is
-ever asked for. Source: nft(8), meta and counter; Debian policy 9.2.2, which users are people.
+The rules have their own table, so any other firewall is unaffected, and a packet that either drops is dropped. They
+match on the user ID, which a process cannot change. They therefore require a dedicated user, with tor running as
+another. A managed tor is a child of the daemon; in that case the rules allow TCP, which is all that tor uses, and still
+block DNS.
+
+Source: nft(8), meta and counter; Debian policy 9.2.2, for the user IDs of people.
 """
 
 import pwd
@@ -23,15 +25,15 @@ NFT: Final = Path("/usr/sbin/nft")
 RULES: Final = Path("/etc/lucid-node.nft")
 UNIT: Final = service.UNIT.with_name(FIREWALL)
 SHARED: Final = (0, 65534)
-"""root and nobody."""
+"""The user IDs of root and nobody."""
 PEOPLE: Final = range(1000, 60_000)
-"""Numbers of those who log in and do other things as well."""
+"""The user IDs of people, who also use the network for other things."""
 
 _REFUSED: Final = 853
-"""DNS over TLS and QUIC."""
+"""The port of DNS over TLS and QUIC."""
 _RULES: Final = """\
 #!{nft} -f
-# Written by `lucid-node service install`, which writes it anew. The table is made first, so that there is one to delete.
+# Generated and overwritten by `lucid-node service install`. The table is created first, so that deleting it succeeds.
 table inet {table}
 delete table inet {table}
 table inet {table} {{
@@ -40,7 +42,7 @@ table inet {table} {{
         meta skuid {uid} jump node
     }}
     chain node {{
-        # The machine's resolver would ask outside for a name.
+        # Block DNS: the local resolver would forward the query outside Tor.
         meta l4proto {{ tcp, udp }} th dport {{ 53, {refused}, 5353 }} counter drop
         oifname "lo" return{tor}
         counter drop
@@ -48,13 +50,13 @@ table inet {table} {{
 }}
 """
 _TOR: Final = """
-        # The daemon's own tor, which goes to its relays.
+        # The daemon's own tor connects to its relays.
         meta l4proto tcp return"""
 _UNIT: Final = f"""\
 # Written by `lucid-node service install`.
 [Unit]
 Description=Firewall of the Lucid node
-# It empties all tables when it starts.
+# nftables.service flushes all tables when it starts.
 After=nftables.service
 PartOf=nftables.service
 ReloadPropagatedFrom=nftables.service
@@ -64,7 +66,7 @@ Type=oneshot
 RemainAfterExit=yes
 ExecStart={NFT} -f {RULES}
 ExecReload={NFT} -f {RULES}
-# One that is gone already is no failure.
+# Ignore the error if the table is already gone.
 ExecStop=-{NFT} delete table inet {TABLE}
 CapabilityBoundingSet=CAP_NET_ADMIN
 NoNewPrivileges=yes
@@ -81,17 +83,20 @@ WantedBy=multi-user.target
 
 
 def rules(uid: int, reach: Reach) -> str:
-    """What nft reads; the same text any number of times leaves one table."""
+    """Return the nft script. Loading it any number of times leaves one table."""
     tor = _TOR if reach is Reach.INTERNET else ""
     return _RULES.format(nft=NFT, table=TABLE, uid=uid, refused=_REFUSED, tor=tor)
 
 
 def install(made: Service, bridges: str = "") -> str:
-    """Load the rules now and on each boot; why there are none, or nothing. Raises Unavailable."""
+    """Load the rules now and at every boot. Return a notice if no firewall is possible, else an empty string.
+
+    Raises UnavailableError.
+    """
     why = _needless(made, bridges)
     if why:
         uninstall()
-        return f"No firewall binds the node: {why}."
+        return f"No firewall was installed for the node: {why}."
     durable.replace(RULES, rules(pwd.getpwnam(made.user).pw_uid, made.reach).encode(), 0o644)
     durable.replace(UNIT, _UNIT.encode(), 0o644)
     service.run("systemctl", "daemon-reload")
@@ -101,18 +106,18 @@ def install(made: Service, bridges: str = "") -> str:
 
 
 def _needless(made: Service, bridges: str) -> str:
-    """Why this node can have none, or nothing."""
+    """Return why this node cannot have a firewall, or an empty string."""
     uid = pwd.getpwnam(made.user).pw_uid
     if uid in SHARED or uid in PEOPLE:
-        return f"{made.user} does other things on this machine, too; a user of the node's own would have one"
+        return f"{made.user} is also used for other things on this machine, and the firewall needs a dedicated user"
     asking = {"meek_lite", "snowflake", "webtunnel"} & {line.partition(" ")[0] for line in bridges.splitlines()}
     if made.reach is Reach.INTERNET and asking:
-        return f"its bridges ({', '.join(sorted(asking))}) have to ask the machine's resolver"
-    return "" if NFT.exists() else "nftables is not installed; apt-get install nftables, then this again"
+        return f"its bridges ({', '.join(sorted(asking))}) need the system's DNS resolver"
+    return "" if NFT.exists() else "nftables is not installed; run apt-get install nftables, then repeat this command"
 
 
 def uninstall() -> None:
-    """Take the rules out, and what loads them; nothing where there are none."""
+    """Remove the rules and their unit, if they are installed."""
     if UNIT.exists():
         service.run("systemctl", "disable", "--now", FIREWALL)
         UNIT.unlink()
@@ -121,15 +126,15 @@ def uninstall() -> None:
 
 
 def loaded(home: Home) -> Iterator[Finding]:
-    """Whether the rules hold, where they were installed; the kernel refuses the node's user a port of this machine then."""
+    """Check that installed rules are loaded, by sending to a local port that they block for the node's user."""
     if not UNIT.exists() or service.served_home() != home.path:
         return
     try:
         if {name for _, name in socket.if_nameindex()} == {"lo"}:
-            return  # a service without a network, which asks this for its page
+            return  # called by the web UI of a service that has no network at all
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as tried:
             tried.sendto(b"", ("127.0.0.1", _REFUSED))
     except OSError:
         return
-    mend = f"`systemctl restart {FIREWALL}` loads it, and `journalctl -u {FIREWALL}` shows why it was not"
-    yield Finding("firewall.absent", f"the firewall that keeps the node's user behind tor is not loaded: {mend}")
+    mend = f"load it with `systemctl restart {FIREWALL}`, and find the cause with `journalctl -u {FIREWALL}`"
+    yield Finding("firewall.absent", f"the firewall that restricts the node's user to Tor is not loaded: {mend}")

@@ -1,8 +1,8 @@
 """The script that turns a freshly booted machine into a node, and the unit that runs it every minute until it succeeds.
 
-Every step can be interrupted by a power cut and repeated. The node starts only after its owner has taken the recovery kit (keys,
-passphrase, network file) off the card and put the kit's receipt back. A kit that disappears without a receipt is written again,
-so neither deleting it nor ignoring it starts a node whose keys exist only on the card.
+Every step can be interrupted by a power cut and repeated. The node starts only after its owner has taken the recovery
+kit (keys, passphrase, network file) off the card and put the kit's receipt back. A kit that disappears without a
+receipt is written again, so neither deleting it nor ignoring it starts a node whose keys exist only on the card.
 Source: the Tor Project's instructions for its Debian repository and for automatic updates; apt.conf(5), dpkg(1).
 """
 
@@ -18,11 +18,11 @@ SETUP: Final = "/usr/local/sbin/lucid-setup"
 NETWORK: Final = "/etc/lucid-node.network"
 PROGRESS: Final = "/var/lib/lucid-setup"
 _TOR_KEY: Final = "A3C4F0F979CAA22CDBA8F512EE8CBC9E886DDD89"
-"""Signs the Tor Project's packages, as its instructions for apt say."""
+"""The fingerprint of the key that signs the Tor Project's packages, from its instructions for apt."""
 
 _START: Final = """\
 #!/bin/sh
-# Makes this machine a Lucid node. Each step is left out once it is done.
+# Sets up this machine as a Lucid node. Completed steps are skipped.
 set -eu
 export DEBIAN_FRONTEND=noninteractive HOME=/root
 . /etc/os-release
@@ -41,7 +41,7 @@ apt() {{
 if [ ! -e {progress}/installed ]; then
     set -- tor nftables unattended-upgrades
     if [ "$ID" = ubuntu ]; then
-        # Ubuntu's own tor is too old for a public network. The keyring package renews the key in this file before it expires.
+        # Ubuntu's own tor is too old for a public network. The keyring package renews this key before it expires.
         keyring=/usr/share/keyrings/deb.torproject.org-keyring.gpg
         GNUPGHOME=$(mktemp -d)
         export GNUPGHOME
@@ -126,7 +126,7 @@ The node does not start until you have done this:
 3. Put the card back into the node and plug it in.
 
 To restore from a backup, run this in this directory:
-  lucid-node backup restore NEW_HOME --to BACKUP --passphrase-file passphrase.txt
+  lucid-node backup restore NEW_HOME --from BACKUP --passphrase-file passphrase.txt
 
 To restore from the network instead:
   lucid-node keys import keys.backup --passphrase-file passphrase.txt
@@ -169,7 +169,8 @@ def script(package: str, quota_gb: int | None, releases: str | None) -> str:
     follow = ""
     if releases:
         follow = f"lucid-node update follow {quote(releases)} --root {NETWORK}.root.json --home {HOME}\n"
-        follow += f"ln -sfn {USUAL}/current/bin/lucid-node /usr/local/bin/\n"  # what is typed is what runs
+        # so that the command on the PATH is the running version
+        follow += f"ln -sfn {USUAL}/current/bin/lucid-node /usr/local/bin/\n"
     return (_START + _PACKAGES + _KEYS + _RECOVERY + _SERVICE).format(
         tor_key=_TOR_KEY,
         package=quote(package),

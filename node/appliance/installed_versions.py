@@ -1,14 +1,15 @@
-"""Versions of the program beside each other, and what is known of them.
+"""Side-by-side installations of Lucid, and the updater's state.
 
-    FOLDER/versions/VERSION/    an environment each (environment.py)
-    FOLDER/current              a link: the version that the node runs
-    FOLDER/proven               a link: the last one that did well, which looks after the others
-    FOLDER/state                what became of which version, and what waits
-    FOLDER/state.copy           the same again, used if `state` is damaged or missing
-    FOLDER/trusted/             what was seen of the releases, and their wheels
-    FOLDER/root.json            whose signatures count: the first root, as the owner was given it
+    FOLDER/versions/VERSION/    one virtual environment per version (venv.py)
+    FOLDER/current              a link to the version that the node runs
+    FOLDER/proven               a link to the last version that passed its health check; it runs the updater
+    FOLDER/state                the outcome of each update, and any pending one
+    FOLDER/state.copy           a copy, used if `state` is damaged or missing
+    FOLDER/trusted/             cached TUF metadata and wheels
+    FOLDER/root.json            the initial TUF root, as given to the owner
 
-A switch is one rename of a link. What runs is loaded from the version's own folder, so that a switch changes nothing under it.
+Switching versions is one rename of a link. A process loads from its version's own directory, so a switch does not
+affect it.
 """
 
 import errno
@@ -32,11 +33,11 @@ from pipeline import durable
 
 USUAL: Final = Path("/opt/lucid")
 KEPT: Final = 3
-"""So many versions that did well stay, to go back to."""
+"""The number of healthy versions that are kept for rollback."""
 HISTORY_MAX: Final = 50
 SOURCE_LOST: Final = (
-    "the update state is damaged and the source of releases is lost, so this node gets no updates: run "
-    "`sudo lucid-node update follow SOURCE --root FILE` again"
+    "the update state is damaged and the update source is lost, so this node gets no updates: "
+    "run `sudo lucid-node update follow SOURCE --root FILE` again"
 )
 
 Version = Annotated[str, Most(40)]
@@ -44,63 +45,63 @@ Version = Annotated[str, Most(40)]
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """One change of version."""
+    """A completed change of version."""
 
     VERSION: ClassVar = 1
     at: Millis
     before: Version
     after: Version
     failed: Annotated[tuple[Version, ...], Most(100)]
-    """Versions that were tried, and did not do well."""
+    """The versions that failed their health check."""
     why: Annotated[str, Most(400)]
-    """What was wrong with the first of them."""
+    """Why the first of them failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """A switch that is under way."""
+    """A change of version that is in progress."""
 
     VERSION: ClassVar = 1
     since: Millis
     before: Version
     wanted: Version
     number: int
-    """Of the release that is wanted."""
+    """The sequence number of the wanted release."""
     failed: Annotated[tuple[Version, ...], Most(100)]
     why: Annotated[str, Most(400)]
 
 
 @dataclass(frozen=True, slots=True)
 class UpdateState:
-    """All that outlives a start."""
+    """The updater's persistent state."""
 
     VERSION: ClassVar = 1
     source: Annotated[str, Most(4096)] = ""
     node: Annotated[bytes, Most(32)] = b""
-    """Whose turn counts: this machine's node, once it has said who it is."""
+    """The node ID, once known, which determines this machine's stage in a rollout."""
     number: int = 0
-    """Of the newest release that did well: nothing below it is taken without the owner's wish."""
+    """The sequence number of the newest healthy release. An older one is installed only at the owner's request."""
     proven: Annotated[tuple[Version, ...], Most(100)] = ()
-    """Versions that did well, the last one first."""
+    """The versions that passed their health check, most recent first."""
     bad: Annotated[tuple[Version, ...], Most(1000)] = ()
     trial: Trial | None = None
     history: Annotated[tuple[Switch, ...], Most(HISTORY_MAX)] = ()
     looked: Millis = NEVER
-    """When the releases were last asked for, whatever came of it."""
+    """The time of the last check for updates, successful or not."""
     asked: Millis = NEVER
-    """The last wish of the owner's that was done (wishes.py)."""
+    """The time of the owner's last "update now" request that was handled (updates/preferences.py)."""
     newest: Version = ""
     turn: Millis | None = None
-    """When the newest one is this node's by itself."""
+    """When the staged rollout of the newest release reaches this node."""
     waits: Annotated[str, Most(400)] = ""
-    """Why a release whose turn has come was not taken yet."""
+    """Why a release that is due has not been activated yet."""
     waits_since: Millis = NEVER
     trouble: Annotated[str, Most(1000)] = ""
-    """Why the releases could not be looked at, when that was last tried."""
+    """Why the last check for updates failed."""
 
 
 class Versions:
-    """The folder."""
+    """The directory of installed versions."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -111,17 +112,17 @@ class Versions:
 
     @classmethod
     def ours(cls) -> "Versions":
-        """The folder that this program runs from, or else the usual one, which may not be there."""
-        folder = Path(os.path.realpath(sys.prefix)).parent  # a link may have led here
+        """Return the directory that this process runs from, or else the default one, which may not exist."""
+        folder = Path(os.path.realpath(sys.prefix)).parent  # it may have been started through a link
         return cls(folder.parent if folder.name == "versions" else USUAL)
 
     @property
     def running(self) -> str:
-        """The version that the node runs, empty where there is none yet."""
+        """The version that the node runs; empty if none is installed."""
         return os.readlink(self.current).rpartition("/")[2] if self.current.is_symlink() else ""
 
     def state(self) -> UpdateState:
-        """What is known; nothing where nothing was kept. If both copies are damaged, only that they are."""
+        """Load the state; the default if none is stored. If both copies are damaged, the result reports that."""
         is_damaged = False
         for file in (self._state, self._copy):
             try:
@@ -132,29 +133,29 @@ class Versions:
                 is_damaged = True
             except OSError as error:
                 if error.errno != errno.EIO:
-                    raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
+                    raise UnavailableError(f"cannot read {file}: {reason(error)}") from error
                 is_damaged = True
         if not is_damaged:
             return UpdateState()
-        # The link still says which version to go back to.
+        # The link still identifies the version to roll back to.
         proven = (os.readlink(self.proven).rpartition("/")[2],) if self.proven.is_symlink() else ()
         return UpdateState(proven=proven, trouble=SOURCE_LOST)
 
     def keep(self, state: UpdateState) -> None:
-        """Write it down, durably."""
+        """Store both copies of the state durably."""
         for file in (self._state, self._copy):
             durable.replace(file, pack(state), 0o644)
 
     def has(self, version: str) -> bool:
-        """Whether it is installed, for a Python that is still here."""
+        """Return whether a version is installed and its Python interpreter still exists."""
         return bool(version) and (self._all / version / "bin" / "python").exists()
 
     def program(self, version: str) -> Path:
-        """Its lucid-node."""
+        """Return the path of a version's lucid-node."""
         return self._all / version / "bin" / "lucid-node"
 
     def point(self, link: Path, version: str) -> None:
-        """Have one of the links lead to a version, at once and durably."""
+        """Point one of the links at a version, atomically and durably."""
         made = link.with_name(f".{link.name}.new")
         made.unlink(missing_ok=True)
         made.symlink_to(f"versions/{version}")
@@ -162,7 +163,7 @@ class Versions:
         durable.sync(self.path)
 
     def install(self, version: str, wheels: Sequence[Path]) -> None:
-        """Put a version beside the others, whole or not at all; raises Usage, Unavailable."""
+        """Install a version next to the others, atomically. Raises UsageError or UnavailableError."""
         final, made = self._all / version, self._all / f".{version}.new"
         python = Path(os.path.realpath(sys.executable))
         try:
@@ -173,16 +174,16 @@ class Versions:
             make_environment(made, final, python, minor, wheels, before if self.running else None)
             take_compiled(Path(sys.prefix) / "lib", made / "lib")
             compile_below(made / "lib", made, final, python)
-            os.sync()  # whole on the disk before it has its name
+            os.sync()  # it must be complete on disk before it gets its final name
             shutil.rmtree(final, ignore_errors=True)
             made.rename(final)
             durable.sync(self._all)
         except OSError as error:
             shutil.rmtree(made, ignore_errors=True)
-            raise UnavailableError(f"{version} cannot be installed in {self.path}: {reason(error)}") from error
+            raise UnavailableError(f"cannot install {version} in {self.path}: {reason(error)}") from error
 
     def prune(self) -> None:
-        """Remove what is neither linked, nor among the last that did well, nor run by anybody."""
+        """Remove every version that is not current, not recently healthy, and not in use by a process."""
         needed = {*self.state().proven[:KEPT], self.running}
         for folder in self._all.iterdir():
             if folder.name not in needed and not _is_run(folder):
@@ -190,25 +191,27 @@ class Versions:
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """Keep others from changing anything meanwhile, and let everybody read it; raises Unavailable where somebody does."""
-        mask = os.umask(0o022)  # root's may be stricter, and the node is not root
+        """Lock the directory, and make new files in it world-readable. Raises UnavailableError if it is already
+        locked.
+        """
+        mask = os.umask(0o022)  # root's umask may be stricter, and the node does not run as root
         try:
             self.path.mkdir(parents=True, exist_ok=True)
             lock = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
-            raise UnavailableError(f"{self.path} cannot be used: {reason(error)}") from error
+            raise UnavailableError(f"cannot use {self.path}: {reason(error)}") from error
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield
         except BlockingIOError as error:
-            raise UnavailableError("an update is under way: `lucid-node update status` shows it") from error
+            raise UnavailableError("an update is in progress: see `lucid-node update status`") from error
         finally:
             os.close(lock)
             os.umask(mask)
 
 
 def _is_run(folder: Path) -> bool:
-    """Whether a process was started from a folder, as a recorder that outlived an update."""
+    """Return whether a process was started from a directory, such as a recorder that outlived an update."""
     for words in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             if os.fsencode(f"{folder}/") in words.read_bytes():

@@ -1,7 +1,8 @@
-"""What the daemon tells systemd of itself: that it takes part, that it stops, and that it is alive (sd_notify).
+"""Notifies systemd that the daemon is ready, stopping or alive (sd_notify). Outside systemd it does nothing.
 
-A beat comes out of the daemon's own event loop: a loop that is stuck sends none, and systemd kills and restarts it.
-Outside systemd all of it does nothing. Source: sd_notify(3), sd_watchdog_enabled(3).
+Watchdog pings come from the daemon's own event loop, so a stuck loop sends none, and systemd restarts the daemon.
+
+Source: sd_notify(3), sd_watchdog_enabled(3).
 """
 
 import resource
@@ -15,11 +16,11 @@ import trio
 from node.config import notify_socket, watchdog_s
 
 EXTEND_S: Final = 120
-"""How long a start may take from one sign of progress to the next, once the unit's own time for it is over."""
+"""How long start-up may go without progress once the unit's own timeout has passed."""
 
 
 def tell(state: str) -> None:
-    """Send a state such as READY=1, where systemd started us and wants to be told."""
+    """Send a state such as READY=1, if systemd has provided a notification socket."""
     name = notify_socket()
     if name is None:
         return
@@ -28,7 +29,7 @@ def tell(state: str) -> None:
 
 
 async def extend(progress: Callable[[], int]) -> None:
-    """Have systemd wait longer for READY=1 for as long as there is progress, until cancelled."""
+    """Extend systemd's start timeout whenever there is progress, until cancelled."""
     before = progress()
     while True:
         await trio.sleep(EXTEND_S / 2)
@@ -39,9 +40,10 @@ async def extend(progress: Callable[[], int]) -> None:
 
 @contextmanager
 def extended(nursery: trio.Nursery) -> Iterator[None]:
-    """Have systemd wait for READY=1 while this block keeps the disk or the CPU busy.
+    """Extend systemd's start timeout while the block keeps the disk or the CPU busy.
 
-    Compacting or rebuilding a large store can take longer than the unit's start timeout, and would be killed at every start.
+    Compacting or rebuilding a large store can take longer than the unit's start timeout, and would be killed at every
+    start.
     """
     scope = trio.CancelScope()
 
@@ -62,7 +64,7 @@ def _work_done() -> int:
 
 
 async def beat() -> None:
-    """Tell the watchdog that we are alive, twice as often as it asks, until cancelled; returns where there is none."""
+    """Ping the watchdog twice per interval until cancelled. Returns at once if there is no watchdog."""
     patience = watchdog_s()
     while patience is not None:
         tell("WATCHDOG=1")

@@ -1,8 +1,9 @@
-"""An OCI image of the node: Debian's Python and tor, the program, and no shell; the same files make the same image, to the byte.
+"""Builds a reproducible OCI image with Debian's Python and tor, Lucid, and no shell.
 
-    oci-layout  index.json → an index → a manifest for each architecture → its config, and one layer      as an OCI archive, one tar
+The result is one tar archive with oci-layout and index.json. The index lists a manifest for each architecture, each
+with its config and a single layer. Packages are unpacked, not installed, so building for another architecture needs no
+emulator.
 
-Packages are unpacked and not installed, so an image for another processor needs nothing that runs its programs.
 Source: OCI image format 1.0 (layout, manifest, config); mmdebstrap(1), variant extract.
 """
 
@@ -27,7 +28,7 @@ from node.exits import UnavailableError
 USER: Final = 65532
 HOME: Final = "/home/lucid"
 PROGRAMS: Final = {"lucid-node", "lucid-netsim", "setpriv", "tor"}
-"""What stays of the folders of programs, beside Python."""
+"""The programs that are kept in the bin directories, besides Python."""
 _FOLDERS: Final = {"bin", "sbin", "usr/bin", "usr/sbin"}
 _LEFT_OUT: Final = re.compile(
     r"(?:usr/share/(?!ca-certificates|tor|zoneinfo|python3)|usr/lib/(?:systemd|python3/|apt|dpkg|[\w-]+/perl)|"
@@ -41,7 +42,10 @@ _ACCOUNTS: Final = {
 
 
 def image(packages: Mapping[str, Path], python: str, out: BinaryIO) -> str:
-    """Write an archive of the image for each of the packages, by architecture; its digest. Raises Unavailable."""
+    """Write the image archive, given a Debian package for each architecture, and return its digest.
+
+    Raises UnavailableError.
+    """
     with tempfile.TemporaryDirectory(prefix="oci-") as name:
         blobs, manifests = Path(name) / "blobs", list[dict[str, Any]]()
         blobs.mkdir()
@@ -62,11 +66,9 @@ def image(packages: Mapping[str, Path], python: str, out: BinaryIO) -> str:
 
 
 def _fill(root: Path, architecture: str, package: Path, python: str) -> None:
-    """All files of the image, in a folder."""
+    """Populate a directory with all files of the image."""
     if shutil.which("mmdebstrap") is None:
-        raise UnavailableError(
-            "mmdebstrap is not installed, which unpacks Debian's packages: apt-get install mmdebstrap"
-        )
+        raise UnavailableError("mmdebstrap is required to unpack Debian's packages: apt-get install mmdebstrap")
     root.mkdir()
     wanted = f"python{python},tor,util-linux,ca-certificates"
     command = ["mmdebstrap", "--quiet", "--variant=extract", f"--architectures={architecture}", f"--include={wanted}"]
@@ -85,13 +87,13 @@ def _fill(root: Path, architecture: str, package: Path, python: str) -> None:
     trusted = sorted((root / "usr/share/ca-certificates").rglob("*.crt"))
     (root / "etc/ssl/certs").mkdir(parents=True, exist_ok=True)
     (root / "etc/ssl/certs/ca-certificates.crt").write_bytes(b"".join(file.read_bytes() for file in trusted))
-    for name in (HOME[1:], "dev", "proc", "sys", "tmp"):  # what is mounted over has to be there
+    for name in (HOME[1:], "dev", "proc", "sys", "tmp"):  # mount points must exist
         (root / name).mkdir(parents=True, exist_ok=True)
     compile_below(root / "usr/lib", root, Path("/"), sys.executable, "--invalidation-mode", "unchecked-hash")
 
 
 def _unpack(archive: tarfile.TarFile, entry: tarfile.TarInfo, root: Path, python: str) -> None:
-    """One file of a package, if the image needs it."""
+    """Extract one file of a package, if the image needs it."""
     name = PurePosixPath(entry.name.lstrip("./"))
     if _LEFT_OUT.match(str(name)) or (
         str(name.parent) in _FOLDERS and not entry.isdir() and name.name not in {*PROGRAMS, python}
@@ -115,7 +117,7 @@ def _unpack(archive: tarfile.TarFile, entry: tarfile.TarInfo, root: Path, python
 
 
 def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, Any]:
-    """The descriptor of one architecture's image, whose parts it puts among the blobs."""
+    """Add the blobs of one architecture's image, and return its descriptor."""
     plain, packed = sha256(), blobs / "layer"
     with (
         packed.open("wb") as file,
@@ -147,7 +149,7 @@ def _manifest(blobs: Path, architecture: str, root: Path) -> dict[str, Any]:
 
 
 class _Hashed(io.RawIOBase):
-    """Writes on, and hashes what passes."""
+    """A writer that hashes the data that passes through it."""
 
     def __init__(self, out: gzip.GzipFile, digest: Any) -> None:
         self._out, self._digest = out, digest
@@ -169,7 +171,7 @@ def _add(archive: tarfile.TarFile, path: Path, root: Path) -> None:
     entry.uid = entry.gid = own
     entry.uname = entry.gname = ""
     entry.mtime = 0
-    if entry.islnk():  # which of several names comes first is the disk's affair
+    if entry.islnk():  # which name of a hard link comes first depends on the file system
         entry.type, entry.linkname, entry.size = tarfile.REGTYPE, "", path.stat().st_size
     if entry.isdir():
         entry.mode = 0o1777 if entry.name == "tmp" else 0o755
@@ -198,7 +200,7 @@ def _blob(blobs: Path, kind: str, data: bytes) -> dict[str, Any]:
 
 
 def _named(blobs: Path, kind: str, file: Path) -> dict[str, Any]:
-    """Call a file by its digest, and describe it."""
+    """Rename a file to its digest and return its descriptor."""
     with file.open("rb") as data:
         digest, size = file_digest(data, "sha256").hexdigest(), file.stat().st_size
     file.rename(blobs / digest)

@@ -1,7 +1,6 @@
-"""What a folder of releases lists, signed, and which nodes take a release when.
+"""The signed list of releases, and the staged rollout that decides when each node installs one.
 
-A release reaches more and more nodes as its stages tell. Each node knows its turn from its own id, and a node that is among the
-first of one release is not so of the next.
+A node derives its stage from its ID and the release's version, so the same nodes are not always first.
 """
 
 import platform
@@ -17,13 +16,13 @@ from consensus.records import Between, Most
 HOUR_MS: Final = 3_600_000
 NEVER: Final = Millis(0)
 LISTED: Final = "releases"
-"""The target that holds `Releases`."""
+"""The name of the TUF target that holds `Releases`."""
 RELEASES_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
 class RolloutStage:
-    """From so many hours after its publication on, a release is for so many nodes of a hundred."""
+    """A stage of a rollout: `hours` after publication, the release has reached `percent` of all nodes."""
 
     VERSION: ClassVar = 1
     hours: Annotated[int, Between(0, 10_000)]
@@ -32,32 +31,32 @@ class RolloutStage:
 
 @dataclass(frozen=True, slots=True)
 class Wheelhouse:
-    """All that a release installs on one platform."""
+    """The wheels that a release installs on one platform."""
 
     VERSION: ClassVar = 1
     platform: Annotated[str, Most(40)]
-    """As "cp311-aarch64"."""
+    """For example "cp311-aarch64"."""
     wheels: Annotated[tuple[Annotated[str, Most(200)], ...], Most(500)]
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """One version of the program."""
+    """One released version of Lucid."""
 
     VERSION: ClassVar = 1
     version: Annotated[str, Most(40)]
     number: int
-    """Higher than those of all releases before it."""
+    """A sequence number, higher than that of every earlier release."""
     published: Millis
     stages: Annotated[tuple[RolloutStage, ...], Most(20)]
     wheelhouses: Annotated[tuple[Wheelhouse, ...], Most(20)]
 
     def wheels(self, where: str) -> tuple[str, ...]:
-        """What it installs on a platform; nothing where it is not made for that."""
+        """Return the wheels for a platform; empty if the release does not support it."""
         return next((one.wheels for one in self.wheelhouses if one.platform == where), ())
 
     def turn(self, node: bytes) -> Millis | None:
-        """From when on a node takes it by itself; None for never."""
+        """Return when the rollout reaches a node, or None if it never does."""
         drawn = int.from_bytes(blake3(b"lucid/turn/v1" + self.version.encode() + node).digest()[:8], "big") % 100
         reached = [one.hours for one in self.stages if drawn < one.percent]
         return Millis(self.published + min(reached) * HOUR_MS) if reached else None
@@ -65,17 +64,17 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Releases:
-    """All that there are, the newest first."""
+    """All releases, newest first."""
 
     VERSION: ClassVar = 1
     releases: Annotated[tuple[Release, ...], Most(RELEASES_MAX)]
 
 
 def here() -> str:
-    """The platform of this Python."""
+    """Return the platform name of the running Python."""
     return platform_of(f"{sys.version_info.major}.{sys.version_info.minor}", platform.machine())
 
 
 def platform_of(python: str, machine: str) -> str:
-    """The name of a platform: of "3.11" and "aarch64" cp311-aarch64."""
+    """Return a platform's name: "3.11" and "aarch64" give "cp311-aarch64"."""
     return f"cp{python.replace('.', '')}-{machine}"

@@ -1,4 +1,4 @@
-"""Installs the unit of a node into this machine's systemd, says how it does, and takes it out again."""
+"""Installs, queries and removes a node's systemd service."""
 
 import grp
 import os
@@ -25,9 +25,9 @@ from pipeline import durable
 UNIT: Final = Path("/etc/systemd/system") / NAME
 SEALED: Final = Path("/etc/credstore.encrypted/lucid-node.passphrase")
 BOOTED: Final = Path("/run/systemd/system")
-"""Is there where systemd was booted: sd_booted(3)."""
+"""Exists if the system was booted with systemd: sd_booted(3)."""
 VERSION_MIN: Final = 250
-"""Of systemd: encrypted credentials, and their folder's name in a unit."""
+"""The first systemd version with encrypted credentials and the %d specifier."""
 
 _HOME: Final = re.compile(r'"--home" "((?:[^"\\]|\\.)*)"')
 _HERE: Final = re.compile(r"(?i)https?://(?:127\.0\.0\.1|localhost|\[::1\])(?:[:/]|$)")
@@ -35,14 +35,16 @@ _FACTS: Final = ("LoadState", "UnitFileState", "ActiveState", "SubState", "Resul
 
 
 class Account(NamedTuple):
-    """Whom a service runs as."""
+    """The user and group that a service runs as."""
 
     user: str
     group: str
 
 
 def account(home: Home, wanted: str | None) -> Account:
-    """The named user, else the owner of the home, else whoever asks; raises Usage for a user that there is not."""
+    """Return the named user, else the data directory's owner, else the caller. Raises UsageError for an unknown
+    user.
+    """
     try:
         if wanted is not None:
             found = pwd.getpwnam(wanted)
@@ -51,12 +53,15 @@ def account(home: Home, wanted: str | None) -> Account:
         return Account(found.pw_name, grp.getgrgid(found.pw_gid).gr_name)
     except KeyError:
         raise UsageError(
-            f"this machine knows no user {wanted or 'that owns ' + str(home.path)}: name one with --user"
+            f"there is no user {wanted or 'that owns ' + str(home.path)} on this machine: choose one with --user"
         ) from None
 
 
 def reach(home: Home) -> tuple[Reach, Path | None]:
-    """What of the network this home's daemon needs, and a socket of the tor that others run for it; raises Usage."""
+    """Return the network access that the daemon needs, and the Unix socket of the system's tor, if it uses one.
+
+    Raises UsageError.
+    """
     config, terms = home.config(), joined(home)
     if terms is not None and terms.genesis.carrier is Carrier.LOOPBACK:
         return Reach.LOOPBACK, None
@@ -64,7 +69,7 @@ def reach(home: Home) -> tuple[Reach, Path | None]:
     asked = (config.alerts_webhook, config.backup_to, config.store_chunks_to, *config.tron_nodes.split())
     here = (config.rpc, config.web_listen.startswith("127."), config.store_at, *map(_HERE.match, asked))
     if needed is Reach.NONE and any(here):
-        return Reach.LOOPBACK, control  # other programs of this machine come by its ports, or it goes to theirs
+        return Reach.LOOPBACK, control  # the daemon serves or uses local TCP ports
     return needed, control
 
 
@@ -84,18 +89,18 @@ def _of_tor(config: Config) -> tuple[Reach, Path | None]:
 
 
 def described(home: Home, user: str | None, *, closed: bool, versions: Versions | None = None) -> Service:
-    """The service of a home, whose vault is `closed` by a passphrase or not, by the versions that are followed; raises Usage."""
+    """Describe the service for a data directory. `closed` is whether its vault has a passphrase. Raises UsageError."""
     place = Home(home.path.resolve())
     who = account(place, user)
     needed, control = reach(place)
-    # Debian opens tor's control socket to a group of its own; root's is nobody's business.
+    # On Debian a dedicated group may access tor's control socket. Never add the group root.
     group = control.stat().st_gid if control is not None and control.exists() else 0
     groups = (grp.getgrgid(group).gr_name,) if group else ()
-    # Of an environment its own folder, the Python that it was made with, and the project itself where that is not installed.
+    # The service needs the virtual environment, its base Python, and the checkout if the install is editable.
     needs = {Path(sys.prefix), Path(sys.base_prefix), Path(consensus.__file__ or "").parent.parent}
     command: tuple[str, ...] = (sys.executable, "-P", "-m", "node")
     versions = versions or Versions.ours()
-    if versions.running:  # its link leads to another one after each update
+    if versions.running:  # use the link, whose target changes with each update
         needs, command = {versions.path, Path(sys.base_prefix)}, (str(versions.current / "bin" / "lucid-node"),)
     config, credential = place.config(), SEALED if closed else None
     writes = {Path(config.alerts_file).parent} if config.alerts_file else set()
@@ -110,32 +115,31 @@ def described(home: Home, user: str | None, *, closed: bool, versions: Versions 
 
 
 def require_systemd() -> None:
-    """Raises Unavailable where no service can be installed, with what to do instead."""
-    instead = "`lucid-node service install --print` writes the unit for a machine that has it"
+    """Raise UnavailableError, with an alternative, if a service cannot be installed here."""
+    instead = "`lucid-node service install --print` prints the unit for use on another machine"
     if not BOOTED.exists():
         raise UnavailableError(
-            f"systemd does not run this machine, so `lucid-node run` has to be started another way; {instead}"
+            f"this machine does not run systemd, so start `lucid-node run` in another way; {instead}"
         )
     words = run("systemctl", "--version").split()
     if int(words[1]) < VERSION_MIN:
-        raise UnavailableError(
-            f"systemd is of version {words[1]}, and the unit needs {VERSION_MIN} or newer; {instead}"
-        )
+        raise UnavailableError(f"systemd has version {words[1]}, but the unit needs {VERSION_MIN} or newer; {instead}")
     if os.geteuid() != 0:
         raise UnavailableError(
-            "only root may install a service: type the same with sudo, and name the home with --home"
+            "only root may install a service: repeat the command with sudo, and give the data directory with --home"
         )
 
 
 def install(service: Service, passphrase: bytes | None) -> None:
-    """Put the unit in place, with the passphrase sealed to this machine, and start it now and on boot.
+    """Install the unit, replacing an older one, and start it now and at boot.
 
-    Raises Usage, Unavailable. An older unit of this name is replaced.
+    The passphrase is stored as a credential that only this machine can decrypt. Raises UsageError or UnavailableError.
     """
     owner = pwd.getpwnam(service.user).pw_uid
     if service.home.stat().st_uid != owner:
         raise UsageError(
-            f"{service.home} does not belong to {service.user}: `chown -R {service.user} {service.home}`, or another --user"
+            f"{service.home} does not belong to {service.user}: run `chown -R {service.user} {service.home}`, "
+            "or choose another --user"
         )
     text = unit(service)
     try:
@@ -146,15 +150,15 @@ def install(service: Service, passphrase: bytes | None) -> None:
         durable.replace(UNIT.with_name(CLOCK), CLOCK_UNIT.encode(), 0o644)
         durable.replace(UNIT, text.encode(), 0o644)
     except OSError as error:
-        raise UnavailableError(f"{error.filename} cannot be written: {error.strerror}") from error
+        raise UnavailableError(f"cannot write {error.filename}: {error.strerror}") from error
     run("systemctl", "daemon-reload")
     run("systemctl", "enable", NAME)
-    # It may wait long for its turn, and a restart takes up a unit that has changed.
+    # Do not block, because the job may be queued for long. A restart also applies a changed unit.
     run("systemctl", "--no-block", "restart", NAME)
 
 
 def served_home() -> Path | None:
-    """The home of the node that the installed unit starts."""
+    """Return the data directory of the installed unit, or None."""
     try:
         found = _HOME.search(UNIT.read_text())
     except OSError:
@@ -163,7 +167,7 @@ def served_home() -> Path | None:
 
 
 def uninstall() -> bool:
-    """Stop the service and take it out; whether there was one. The home stays as it is."""
+    """Stop and remove the service, and return whether there was one. The data directory is not touched."""
     there = UNIT.exists()
     if there:
         run("systemctl", "disable", "--now", NAME)
@@ -176,17 +180,17 @@ def uninstall() -> bool:
 
 
 def state() -> dict[str, str]:
-    """What systemd says of the service, by the names of systemctl(1); raises Unavailable where there is no systemd."""
+    """Return the service's properties, named as in systemctl(1). Raises UnavailableError without systemd."""
     if not BOOTED.exists():
         raise UnavailableError(
-            "systemd does not run this machine, so there is no service: `lucid-node status` asks the daemon"
+            "this machine does not run systemd, so there is no service: query the daemon with `lucid-node status`"
         )
     said = run("systemctl", "show", NAME, "--property", ",".join(_FACTS))
     return dict(line.partition("=")[::2] for line in said.splitlines() if line)
 
 
 def run(*command: str, typed: bytes = b"") -> str:
-    """What a program of systemd's prints; raises Unavailable with its own last words."""
+    """Run a systemd tool and return its output. Raises UnavailableError with its last line if it fails."""
     if shutil.which(command[0]) is None:
         raise UnavailableError(f"{command[0]} is not installed: apt-get install systemd")
     done = subprocess.run(command, input=typed, capture_output=True, check=False)

@@ -1,10 +1,14 @@
-"""The systemd unit of a node: what starts it on boot, and what it may do while it runs.
+"""Generates the systemd unit that starts a node at boot and sandboxes it.
 
-The daemon needs its home, a unix socket or two, and nothing else, so everything else is taken from it. What it needs of the
-network follows from its tor: one that somebody else runs behind unix sockets needs none, which is the wall that
-node/net/leaks is only the tripwire of; a managed tor is a child of the daemon, shares its confinement, and has to reach the
-Tor network itself. The passphrase comes as a credential, a file that the service alone sees, never on a command line or
-in the environment. Source: systemd.exec(5), systemd.service(5), systemd.syntax(7); docs/commands.md.
+The daemon needs only its data directory and a few Unix sockets, so everything else is denied. Its network access
+depends on its tor. With a system tor behind Unix sockets it gets no network at all; this is the real barrier, and
+node/net/leaks only a tripwire. A managed tor is a child of the daemon, shares its sandbox, and must reach the Tor
+network itself.
+
+The passphrase is passed as a credential, a file that only the service can read, and never on a command line or in the
+environment.
+
+Source: systemd.exec(5), systemd.service(5), systemd.syntax(7).
 """
 
 import os
@@ -18,12 +22,12 @@ from node.exits import UsageError
 
 NAME: Final = "lucid-node.service"
 FIREWALL: Final = "lucid-firewall.service"
-"""Loads the rules that let nothing of the node out but tor (firewall.py); there for some users alone."""
+"""The unit that loads the firewall (firewall.py). It is installed only for a dedicated user."""
 CLOCK: Final = "lucid-clock.service"
 CLOCK_WAIT_S: Final = 180
 CLOCK_UNIT: Final = f"""\
 # Written by `lucid-node service install`.
-# time-sync.target does not wait for the clock unless systemd-time-wait-sync.service is enabled, and that waits without a limit.
+# time-sync.target waits for the clock only if systemd-time-wait-sync.service is enabled, which has no timeout.
 [Unit]
 Description=Wait for a synchronised clock before the Lucid node starts
 After=systemd-timesyncd.service
@@ -42,57 +46,62 @@ _UNIT_NAME_MAX: Final = 255
 
 EMPTIED: Final = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108 - nothing is written there
 _HIDDEN: Final = (Path("/home"), Path("/root"), Path("/run/user"), *EMPTIED)
-"""What ProtectHome= and PrivateTmp= cover; the parts of it that the service needs are bound back in."""
+"""The paths that ProtectHome= and PrivateTmp= hide. The parts that the service needs are bind-mounted back."""
 
 
 class Reach(Enum):
-    """How much of the network a daemon needs."""
+    """The network access that a daemon needs."""
 
     NONE = "none"
-    """Unix sockets alone: the system's tor, spoken to through its control and SOCKS sockets."""
+    """Unix sockets only: the control and SOCKS sockets of the system's tor."""
     LOOPBACK = "loopback"
-    """127.0.0.1: a devnet, or a tor with ports."""
+    """127.0.0.1 only: a devnet, or a tor with TCP ports."""
     INTERNET = "internet"
-    """A managed tor, which is a child of the daemon."""
+    """Any address, for a managed tor, which is a child of the daemon."""
 
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """What a unit is made from; all paths are absolute, and `home` has no symbolic link in it."""
+    """The parameters of a unit. All paths are absolute, and `home` contains no symbolic link."""
 
     home: Path
     user: str
     group: str
     command: tuple[str, ...]
-    """What starts lucid-node: a program's path, and arguments."""
+    """The program and arguments that start lucid-node."""
     needs: tuple[Path, ...]
-    """Folders that the program is read from."""
+    """The directories that the program is loaded from."""
     reach: Reach
     credential: Path | None
-    """The encrypted passphrase of the vault; None where the keys lie in the clear."""
+    """The vault's encrypted passphrase; None if the keys are unencrypted."""
     groups: tuple[str, ...] = ()
-    """Groups besides the user's own, as that of the system's tor."""
+    """Supplementary groups, such as that of the system's tor."""
     writes: tuple[Path, ...] = ()
-    """Folders outside the home that its settings have it write to; a disk that is not there keeps no node from starting."""
+    """Configured directories outside the data directory that the node writes to. It also starts without them."""
     reads: tuple[Path, ...] = ()
-    """Files with keys and passwords that its settings name."""
+    """Configured files with keys and passwords."""
     parts: tuple[Path, ...] = ()
-    """Directories of the home that are on another disk, or that a symbolic link leads to. The node cannot run without them."""
+    """Parts of the data directory that are on another disk or behind a symbolic link. The node cannot run without
+    them.
+    """
 
 
 def quoted(text: str) -> str:
-    """A word of a unit's line, whatever its characters; raises Usage for those that no line can hold."""
+    """Quote a value for a unit file. Raises UsageError for unprintable characters."""
     if not text.isprintable():
-        raise UsageError(f"{text!r} has a character in it that no systemd unit can name: use another path")
+        raise UsageError(f"{text!r} contains a character that a systemd unit cannot hold: use another path")
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{escaped}"'
 
 
 def unit(service: Service) -> str:
-    """The unit's text; raises Usage for a home that a service cannot have."""
+    """Return the text of the unit. Raises UsageError for a data directory that a service cannot use."""
     home = service.home
     if any(home.is_relative_to(folder) for folder in EMPTIED):
-        raise UsageError(f"{home} is emptied from time to time, and a service sees one of its own there: move the home")
+        raise UsageError(
+            f"{home} is in a temporary directory, which is cleaned up regularly and hidden from services: "
+            "move the data directory"
+        )
     command = [*service.command, "run", "--home", str(home)]
     words = " ".join(map(quoted, command))
     if service.credential is not None:
@@ -100,14 +109,14 @@ def unit(service: Service) -> str:
     sections = {
         "Unit": [
             "Description=Lucid node",
-            "# The Tor network and recordings both need a clock that is right.",
+            "# Both Tor and recordings need a correct clock.",
             f"After=network.target time-sync.target tor.service tor@default.service {FIREWALL} {CLOCK}",
             f"Wants={FIREWALL} {CLOCK}",
             *_mounts(service),
         ],
         "Service": [
             "Type=notify",
-            "# A colon: no dollar sign is taken for a variable.",
+            "# The colon turns off the expansion of environment variables.",
             f"ExecStart=:{words}",
             f"User={service.user}",
             f"Group={service.group}",
@@ -115,12 +124,12 @@ def unit(service: Service) -> str:
             *([f"LoadCredentialEncrypted={CREDENTIAL}:{service.credential}"] if service.credential else []),
             "Restart=on-failure",
             "RestartSec=5",
-            "# 2: the settings are wrong, and trying again changes nothing.",
+            "# Exit code 2 means invalid settings, which a restart cannot fix.",
             "RestartPreventExitStatus=2",
-            "# A busy machine takes its time to load the program, and is no reason to begin again.",
+            "# A busy machine can be slow to load the program.",
             "TimeoutStartSec=300",
             f"WatchdogSec={WATCHDOG_S}",
-            "# SIGTERM is for the daemon, which ends its tor itself; whatever is left after that is killed.",
+            "# SIGTERM goes to the daemon, which stops its own tor. Remaining processes are then killed.",
             "KillMode=mixed",
             "TimeoutStopSec=15",
             "",
@@ -133,13 +142,13 @@ def unit(service: Service) -> str:
         "Install": ["WantedBy=multi-user.target"],
     }
     made = "\n\n".join("\n".join([f"[{name}]", *lines]) for name, lines in sections.items())
-    return (
-        f"# Written by `lucid-node service install`, which writes it anew; local changes go into a drop-in.\n{made}\n"
-    )
+    return f"# Generated and overwritten by `lucid-node service install`. Put local changes into a drop-in.\n{made}\n"
 
 
 def _mounts(service: Service) -> list[str]:
-    """Return the lines that make the node start after its disks are mounted; it would write to an empty mount point otherwise."""
+    """Return the lines that make the node start after its disks are mounted; it would write to an empty mount point
+    otherwise.
+    """
     required = dict.fromkeys([service.home, *service.parts, *service.needs])
     lines = [f"RequiresMountsFor={quoted(str(path))}" for path in required]
     places = [place for path in (*service.writes, *service.reads) for place in (path, *path.parents)]
@@ -150,14 +159,16 @@ def _mounts(service: Service) -> list[str]:
 
 
 def _mount_unit(path: Path) -> str:
-    """Return the name of the unit that would mount a path (systemd.unit(5), "String Escaping"); empty for / and overlong names."""
+    """Return the name of the unit that would mount a path (systemd.unit(5), "String Escaping"); empty for / and
+    overlong names.
+    """
     escaped = re.sub(rb"^\.|[^A-Za-z0-9:_./]", lambda found: rb"\x%02x" % found[0][0], os.fsencode(path).strip(b"/"))
     name = f"{escaped.decode().replace('/', '-')}.mount"
     return name if escaped and len(name) <= _UNIT_NAME_MAX else ""
 
 
 def _files(service: Service) -> list[str]:
-    """The home and what its settings name can be written and nothing else, and of other people's homes nothing can be seen."""
+    """Return the lines that allow writing only to the data directory and configured paths, and hide users' homes."""
     home, needs = service.home, service.needs
     lines = ["UMask=0077", "ProtectSystem=strict", "PrivateTmp=yes", "PrivateDevices=yes", "ProtectHome=tmpfs"]
     lines += [f"BindReadOnlyPaths={quoted(str(path))}" for path in needs if _is_hidden(path) and path != home]
@@ -177,11 +188,11 @@ def _is_hidden(path: Path) -> bool:
 
 
 def network(reach: Reach) -> list[str]:
-    """The lines of a unit that leave it so much of the network."""
+    """Return the lines that restrict a unit to the given network access."""
     match reach:
         case Reach.NONE:
             return [
-                "# Tor is reached through unix sockets: there is no network here that anything could leak into.",
+                "# Tor is reached through Unix sockets, so the service has no network that could leak.",
                 "PrivateNetwork=yes",
                 "RestrictAddressFamilies=AF_UNIX",
                 "IPAddressDeny=any",
@@ -194,8 +205,11 @@ def network(reach: Reach) -> list[str]:
             ]
         case Reach.INTERNET:
             return [
-                "# tor is a child of the daemon and has to reach its relays, so no address is denied here, and what keeps",
-                '# the daemon from them is its own audit hook. With tor.mode = "system" this becomes PrivateNetwork=yes.',
+                "# tor is a child of the daemon and must reach its relays, so no address is denied here. The daemon's",
+                (
+                    '# own audit hook blocks its other connections. With tor.mode = "system" this becomes '
+                    "PrivateNetwork=yes."
+                ),
                 "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6",
             ]
 
@@ -222,7 +236,7 @@ RestrictSUIDSGID=yes
 SystemCallArchitectures=native
 SystemCallFilter=@system-service
 SystemCallFilter=~@privileged @resources
-# Of setpriv, through which children are started so that they die with the daemon; there is no capability to set.
+# For setpriv, which starts child processes so that they die with the daemon. No capability can be gained.
 SystemCallFilter=capset
 SystemCallErrorNumber=EPERM
 LimitCORE=0

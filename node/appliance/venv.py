@@ -1,6 +1,6 @@
-"""A Python environment made of wheels alone: by unpacking, without pip and without network, also for another architecture.
+"""Builds a virtual environment by unpacking wheels, without pip or a network, also for another architecture.
 
-    FOLDER/pyvenv.cfg  bin/python → the machine's Python  bin/PROGRAM  lib/pythonX.Y/site-packages/
+The result has pyvenv.cfg, bin/python (a link to the system's Python), the programs, and lib/pythonX.Y/site-packages.
 
 Source: the binary distribution format (PEP 427), entry points and pyvenv.cfg (PEP 405).
 """
@@ -25,13 +25,14 @@ _SHEBANG_BYTES_MAX: Final = 127
 def make_environment(
     folder: Path, at: Path, python: Path, minor: str, wheels: Iterable[Path], before: Path | None = None
 ) -> None:
-    """Fill a new folder, which will be used at another place, for a Python as "3.11"; raises Usage, OSError.
+    """Build an environment in `folder` that will be used at `at`, for a Python version such as "3.11".
 
-    What is the same in an environment from `before` is linked to, and not written again: the disk may be an SD card.
+    Files that are unchanged from the environment `before` are hard-linked to spare SD cards. Raises UsageError or
+    OSError.
     """
     interpreter = at / "bin" / "python"
     if " " in str(at) or len(f"#!{interpreter} -P".encode()) > _SHEBANG_BYTES_MAX:
-        raise UsageError(f"{at} cannot hold programs: take a folder with a short name and without blanks")
+        raise UsageError(f"programs cannot be installed in {at}: choose a shorter path without spaces")
     packages, programs = folder / "lib" / f"python{minor}" / "site-packages", folder / "bin"
     packages.mkdir(parents=True)
     programs.mkdir()
@@ -48,30 +49,30 @@ def make_environment(
 
 
 def take_compiled(ours: Path, made: Path) -> None:
-    """Spare the compiler what is compiled here already: most packages are the same in the next version."""
+    """Copy the bytecode of unchanged modules from the running environment, since most packages do not change."""
     for source in made.rglob("*.py"):
         if source.stat().st_nlink > 1:
-            continue  # an older version has it as well, with what was compiled of it
+            continue  # linked from an older version, with its bytecode
         known = ours / source.relative_to(made)
         compiled = known.parent / "__pycache__" / f"{known.stem}.{sys.implementation.cache_tag}.pyc"
         if compiled.exists() and known.read_bytes() == source.read_bytes():
             cache = source.parent / "__pycache__"
             cache.mkdir(exist_ok=True)
             shutil.copyfile(compiled, cache / compiled.name)
-            shutil.copystat(known, source)  # by which Python knows whether it is that of this source
+            shutil.copystat(known, source)  # Python validates bytecode by the source's modification time
 
 
 def compile_below(folder: Path, made: Path, at: Path, python: Path | str = sys.executable, *options: str) -> None:
-    """Compile a folder of what was made here and will be used at another place: nothing can be written there, and each start would do it.
+    """Compile a directory that will be used read-only at another path, so that it is not compiled on every start.
 
-    The Python is isolated, since a setting of the shell's may have it write elsewhere.
+    Python runs in isolated mode, because an environment variable could redirect the bytecode.
     """
     command = [python, "-I", "-m", "compileall", "-q", "-j0", *options, "-s", made, "-p", at, folder]
     subprocess.run(command, check=False, capture_output=True)
 
 
 def _linked(known: Path, item: ZipInfo, target: Path) -> bool:
-    """Whether a file is in an older version as well, by its size and CRC-32, and could be linked to with what is compiled of it."""
+    """Hard-link a file and its bytecode from an older version if size and CRC-32 match; return whether that worked."""
     try:
         if known.stat().st_size != item.file_size or crc32(known.read_bytes()) != item.CRC:
             return False
@@ -86,7 +87,7 @@ def _linked(known: Path, item: ZipInfo, target: Path) -> bool:
 
 
 def _unpack(wheel: Path, packages: Path, before: Path | None) -> None:
-    """What a wheel has for the folder of packages; its manual pages and headers stay out."""
+    """Unpack a wheel into site-packages, without its man pages and headers."""
     try:
         with ZipFile(wheel) as archive:
             for item in archive.infolist():
@@ -104,11 +105,11 @@ def _unpack(wheel: Path, packages: Path, before: Path | None) -> None:
                 with archive.open(item) as source, target.open("wb") as out:
                     shutil.copyfileobj(source, out)
     except (BadZipFile, EOFError, NotImplementedError, IndexError) as error:
-        raise UsageError(f"{wheel.name} is no wheel: {error}") from error
+        raise UsageError(f"{wheel.name} is not a valid wheel: {error}") from error
 
 
 def _programs(packages: Path) -> Iterator[tuple[str, str, str]]:
-    """The programs of our own wheel: name, module, function."""
+    """Yield the name, module and function of each of Lucid's console scripts."""
     for file in packages.glob("lucid_node-*.dist-info/entry_points.txt"):
         found = configparser.ConfigParser(delimiters=("=",))
         found.read_string(file.read_text())

@@ -1,7 +1,7 @@
-"""What others could see or take of a node: permissions of its files, and sockets that lead off this machine.
+"""Checks for exposure: file permissions, and sockets that lead off this machine.
 
-The sockets are those that the kernel lists for the daemon's processes, so no library that opened one by itself is missed.
-The daemon may have unix sockets and loopback; its tor, a child, may connect to wherever it likes and listen nowhere else.
+The sockets are read from the kernel, so one that a library opened is found too. The daemon may use only Unix sockets
+and loopback. Its child tor may connect anywhere, but may listen only on loopback.
 """
 
 import ipaddress
@@ -21,7 +21,7 @@ _LISTEN: Final = 0x0A
 
 
 def permissions(home: Home) -> Iterator[Finding]:
-    """Who may read or write what."""
+    """Check the owner and mode of the data directory and its secret files."""
     if not home.path.exists():
         return
     about = home.path.stat()
@@ -29,30 +29,32 @@ def permissions(home: Home) -> Iterator[Finding]:
         yield Finding("home.foreign", f"{home.path} belongs to another user: run this command as that user", stops=True)
         return
     if about.st_mode & 0o077:
-        yield Finding("home.open", f"others can look into it: chmod 700 {home.path}")
+        yield Finding("home.open", f"other users can read the data directory: run chmod 700 {home.path}")
     yield from readonly(home)
     if (closed := ownership.locked(home.path, whole=True)) is not None:
         yield Finding("file.foreign", ownership.mend(home.path, closed), stops=True)
         return
-    for path in (home.vault, home.tpm, home.onion, home.control):  # secrets, and the socket that takes orders
+    for path in (home.vault, home.tpm, home.onion, home.control):  # secrets and the control socket
         with suppress(FileNotFoundError):
             found = path.lstat()
             if found.st_uid != about.st_uid:
-                mend = f"chown --reference={home.path} {path}"
-                yield Finding("file.foreign", f"{path} belongs to another user than its home: {mend}", stops=True)
+                mend = f"run chown --reference={home.path} {path}"
+                yield Finding(
+                    "file.foreign", f"{path} has a different owner than the data directory: {mend}", stops=True
+                )
             elif found.st_mode & 0o077:
-                yield Finding("file.open", f"others can use {path}: chmod 600 {path}")
+                yield Finding("file.open", f"other users can access {path}: run chmod 600 {path}")
 
 
 def readonly(home: Home) -> Iterator[Finding]:
-    """Whether nothing can be written, as after errors of the disk, when the kernel mounts it anew for reading alone."""
+    """Check that the data directory is writable. The kernel remounts a disk read-only after errors."""
     if not os.access(home.path, os.W_OK):
-        mend = "see `dmesg` for errors of its disk, mount it writable, or chmod u+w"
-        yield Finding("home.readonly", f"{home.path} cannot be written: {mend}", stops=True)
+        mend = "check `dmesg` for disk errors, remount the disk read-write, or run chmod u+w"
+        yield Finding("home.readonly", f"{home.path} is not writable: {mend}", stops=True)
 
 
 class Open(NamedTuple):
-    """A socket of a process that could carry packets."""
+    """An IP socket of a process."""
 
     table: str
     local: str
@@ -61,21 +63,21 @@ class Open(NamedTuple):
 
     @property
     def leaves(self) -> bool:
-        """Whether an end of it is off this machine, or open to others."""
+        """Whether it is bound or connected to a non-loopback address."""
         return not _is_loopback(self.local) or not (self.listens or _is_loopback(self.peer))
 
 
 def sockets(pid: int) -> list[Open]:
-    """The internet sockets of a process; raises OSError where they may not be seen."""
+    """Return the IP sockets of a process. Raises OSError without permission to see them."""
     own = set[str]()
     for entry in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(FileNotFoundError):  # closed meanwhile
+        with suppress(FileNotFoundError):  # closed in the meantime
             target = os.readlink(entry)
             if target.startswith("socket:["):
                 own.add(target[8:-1])
     found = []
     for table in _TABLES:
-        with suppress(FileNotFoundError):  # without IPv6
+        with suppress(FileNotFoundError):  # the kernel has no IPv6
             for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
                 fields = line.split()
                 if fields[9] in own:
@@ -85,29 +87,29 @@ def sockets(pid: int) -> list[Open]:
 
 
 def leaks(daemon: int) -> Iterator[Finding]:
-    """What of the daemon and its tor is open to others, or goes past tor."""
+    """Check the daemon and its children for sockets that listen publicly or bypass Tor."""
     try:
         yield from _leaks(f"the daemon ({daemon})", sockets(daemon), may_connect=False)
         for child in _children(daemon):
-            with suppress(FileNotFoundError, ProcessLookupError):  # ended meanwhile
-                yield from _leaks(f"its child ({child})", sockets(child), may_connect=True)
+            with suppress(FileNotFoundError, ProcessLookupError):  # exited in the meantime
+                yield from _leaks(f"the daemon's child process ({child})", sockets(child), may_connect=True)
     except OSError as error:
-        mend = "ask again while it answers, or see them by `sudo ss -tuwap`"
-        yield Finding("leak.unknown", f"the daemon's sockets cannot be seen ({error.strerror}): {mend}")
+        mend = "try again while it is running, or list them with `sudo ss -tuwap`"
+        yield Finding("leak.unknown", f"cannot inspect the daemon's sockets ({error.strerror}): {mend}")
 
 
 def _leaks(whose: str, found: Iterable[Open], *, may_connect: bool) -> Iterator[Finding]:
     for one in found:
         if one.leaves and one.listens:
-            mend = "stop it, and take out what opened that port"
+            mend = "stop the node and remove whatever opened that port"
             yield Finding(
-                "leak.listening", f"{whose} listens for others at {one.local} ({one.table}): {mend}", stops=True
+                "leak.listening", f"{whose} listens publicly on {one.local} ({one.table}): {mend}", stops=True
             )
         elif one.leaves and not may_connect:
-            mend = "it shows where this node is; stop it, and take out what opened that connection"
+            mend = "this reveals the node's IP address; stop the node and remove whatever opened that connection"
             yield Finding(
                 "leak.connection",
-                f"{whose} reaches past tor, {one.local} to {one.peer} ({one.table}): {mend}",
+                f"{whose} has a connection that bypasses Tor, from {one.local} to {one.peer} ({one.table}): {mend}",
                 stops=True,
             )
 
@@ -121,7 +123,7 @@ def _children(pid: int) -> list[int]:
 
 
 def _address(text: str) -> str:
-    """ADDRESS:PORT of what the kernel writes as 0100007F:1F90, words in the machine's byte order."""
+    """Convert the kernel's notation (0100007F:1F90, 32-bit words in host byte order) to ADDRESS:PORT."""
     digits, _, port = text.partition(":")
     packed = b"".join(int(digits[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(digits), 8))
     address = ipaddress.ip_address(packed)

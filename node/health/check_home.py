@@ -1,4 +1,4 @@
-"""What is wrong with a home: its folder, settings, keys and records."""
+"""Checks of the data directory: its disk, settings, keys, records and backups."""
 
 import re
 import time
@@ -28,13 +28,15 @@ from node.wallet.vault import needs_passphrase
 from pipeline.proofs.manifest import Signed, open_opening
 
 YOUNGEST: Final = 10
-"""Sessions whose keys are looked at: later ones have later keys, but for a clock that was wrong."""
+"""The number of recent sessions whose key generation is checked. Later sessions have later keys unless the clock was
+wrong.
+"""
 
 
 def folder(home: Home) -> Iterator[Finding]:
-    """Whether its disk is there, and its settings are right."""
+    """Check that the data directory's disk is mounted and its settings are valid."""
     if (place := mounts.unmounted(home.path)) is not None:
-        is_home = home.version.exists()  # an old line of /etc/fstab, or one that was made there by mistake
+        is_home = home.version.exists()  # a stale line in /etc/fstab, or a directory created on the empty mount point
         yield Finding("home.unmounted", mounts.mend(home.path, place), stops=not is_home)
         if not is_home:
             return
@@ -45,27 +47,32 @@ def folder(home: Home) -> Iterator[Finding]:
         yield Finding("home.invalid", str(error), stops=True)
     if re.search(r'[\s,"]', str(home.path)):
         yield Finding(
-            "home.name", f"tor cannot be told of {home.path}, with a space, comma or quote: move the home", stops=True
+            "home.name",
+            f"tor cannot use {home.path} because the path contains a space, comma or quote: move the data directory",
+            stops=True,
         )
 
 
 def vault(home: Home) -> Iterator[Finding]:
-    """The keys, and whether a passphrase closes them."""
+    """Check that the key vault exists, is current and is protected by a passphrase."""
     try:
         closed = needs_passphrase(home.vault.read_bytes())
     except FileNotFoundError:
-        advice = "`lucid-node init` makes one, and `lucid-node keys import FILE` restores yours"
+        advice = "create one with `lucid-node init`, or restore yours with `lucid-node keys import FILE`"
         yield Finding("vault.missing", home.interrupted_restore() or f"there is no key vault: {advice}", stops=True)
     except OSError as error:
-        yield Finding("vault.unreadable", f"{home.vault} cannot be read ({reason(error)}): check its owner", stops=True)
+        yield Finding("vault.unreadable", f"cannot read {home.vault} ({reason(error)}): check its owner", stops=True)
     except CommandError as error:
         yield Finding("vault.damaged", str(error), stops=True)
     else:
         if lacks_keys(home):
             yield Finding("vault.outdated", KEYS_MISSING)
         if not closed:
-            mend = "run `lucid-node keys export --out FILE` with a passphrase, then `lucid-node keys import FILE --home NEW_HOME`"
-            yield Finding("vault.plaintext", f"the keys lie in the clear, which is for tests only: {mend}")
+            mend = (
+                "run `lucid-node keys export --out FILE` with a passphrase, "
+                "then `lucid-node keys import FILE --home NEW_HOME`"
+            )
+            yield Finding("vault.plaintext", f"the keys are stored unencrypted, which is meant for tests only: {mend}")
         elif recovery.is_only_here(recovery.GENERATED):
             yield Finding(
                 "vault.unsaved",
@@ -75,34 +82,36 @@ def vault(home: Home) -> Iterator[Finding]:
             try:
                 unseal(home.tpm)
             except CommandError as error:
-                yield Finding("vault.tpm", f"the vault does not open by itself: {error}")
+                yield Finding("vault.tpm", f"the TPM cannot unlock the vault: {error}")
 
 
 def records(home: Home) -> Iterator[Finding]:
-    """A store that is behind, files that it does not know, and what the owner's retention will delete."""
+    """Check for an outdated store, orphaned chunk files, and sessions that the retention policy is about to delete."""
     try:
         with read_only(home.store) as reader:
             behind, (files, count), due = is_behind(reader.get, home.redo), noted(reader), reader.count(DUE)
             taken, free = reader.room()
     except FileNotFoundError:
         if home.redo.exists():
-            yield Finding("store.missing", f"the records are gone from {home.store}: {MEND}", stops=True)
+            yield Finding("store.missing", f"the record store is missing from {home.store}: {MEND}", stops=True)
         return
     except (OSError, StoreDamagedError):
-        return  # told where the restore drill is looked at
+        return  # reported by the check of the restore test
     if behind:
-        yield Finding("store.behind", f"the records are older than this home: {MEND}")
+        yield Finding("store.behind", f"the record store is out of date: {MEND}")
     if is_worth_it(taken, free):
-        mend = "start the node anew, with as much room on the disk as its rows take, and it gives them back"
-        yield Finding("store.loose", f"{size(free)} of the {size(taken)} of the store are free room: {mend}")
+        mend = "restart the node to compact it, which needs as much free disk space as the live records use"
+        yield Finding("store.loose", f"{size(free)} of the store's {size(taken)} is unused: {mend}")
     if files:
-        mend = "`lucid-node recover` tells more, `lucid-node delete --unknown` frees the room"
+        mend = "run `lucid-node recover` for details, or `lucid-node delete --unknown` to free the space"
         yield Finding(
-            "store.unknown", f"{counted(files, 'sealed file')} ({size(count)}) in no record, and kept: {mend}"
+            "store.unknown", f"found {counted(files, 'chunk file')} ({size(count)}) of no known session: {mend}"
         )
     if due:
-        mend = "`lucid-node hold SESSION` keeps one, store.retention keeps all"
-        yield Finding("retention.due", f"{counted(due, 'session')} will be deleted within a day, by age: {mend}")
+        mend = "keep a session with `lucid-node hold SESSION`, or change store.retention to keep all"
+        yield Finding(
+            "retention.due", f"the retention policy will delete {counted(due, 'session')} within a day: {mend}"
+        )
 
 
 def backed_up(home: Home) -> Iterator[Finding]:
@@ -110,14 +119,14 @@ def backed_up(home: Home) -> Iterator[Finding]:
     try:
         config = home.config()
     except CommandError:
-        return  # told where the settings are looked at
+        return  # reported by the check of the settings
     account = account_of(home)
     if wanted := late(account, Millis(time.time_ns() // 1_000_000)) if config.backup_to else incomplete(account):
         yield Finding("backup.late", wanted)
 
 
 def drilled(home: Home) -> Iterator[Finding]:
-    """Whether an export of the keys was tried that still opens everything."""
+    """Check that a key export that covers all current keys has passed a restore test."""
     if not has_store(home.store):
         return
     try:

@@ -1,4 +1,4 @@
-"""What a node needs to reach its network: the file it joined by, and a tor that is there, new enough and its own to command."""
+"""Checks of network access: the network file, and a tor that is installed, recent enough and controllable."""
 
 import re
 import shutil
@@ -26,7 +26,7 @@ _REPLY_BYTES: Final = 4096
 
 
 def membership(home: Home) -> Iterator[Finding]:
-    """The network that the home has joined, and that its settings fit it."""
+    """Check that the node has joined a network and that its settings fit that network."""
     try:
         terms = joined(home)
         if terms is not None:
@@ -37,18 +37,19 @@ def membership(home: Home) -> Iterator[Finding]:
     if terms is None:
         yield Finding(
             "network.none",
-            "this home has joined no network, so its recordings stay on this disk alone: `lucid-node network join FILE`",
+            "this node has joined no network, so its recordings are stored only on this disk: "
+            "run `lucid-node network join FILE`",
         )
 
 
 def tor(home: Home) -> Iterator[Finding]:
-    """The tor that the settings name; nothing where the network is not over Tor."""
+    """Check the configured tor, if the network runs over Tor."""
     try:
         config, terms = home.config(), joined(home)
         if terms is None or carrier_of(home, terms) is not Carrier.TOR:
             return
     except CommandError:
-        return  # told where the settings and the network are looked at
+        return  # reported by the checks of the settings and the network
     if config.tor_mode == "system":
         yield from _system(home, config)
     elif config.tor_mode == "external":
@@ -61,8 +62,8 @@ def tor(home: Home) -> Iterator[Finding]:
                 ["tor", "--version"], capture_output=True, text=True, check=False, timeout=ANSWER_S
             ).stdout
         except subprocess.TimeoutExpired:
-            mend = f"look at this machine's load and at the disk that {shutil.which('tor')} is on"
-            yield Finding("tor.frozen", f"`tor --version` says nothing within {ANSWER_S:g} s: {mend}", stops=True)
+            mend = f"check the system load and the disk that holds {shutil.which('tor')}"
+            yield Finding("tor.frozen", f"`tor --version` timed out after {ANSWER_S:g} s: {mend}", stops=True)
             return
         yield from _old(home, config, said)
         try:
@@ -90,13 +91,13 @@ def _system(home: Home, config: Config) -> Iterator[Finding]:
     said = _protocol(control)
     if not said:
         mend = "restart it (`systemctl restart tor`)"
-        yield Finding("tor.frozen", f"tor at {spelled(control)} does not answer: {mend}", stops=True)
+        yield Finding("tor.frozen", f"tor at {spelled(control)} is not responding: {mend}", stops=True)
         return
     yield from _old(home, config, said)
     methods = re.search(r"METHODS=([A-Z,]+)", said)
     if methods is not None and "NULL" in methods[1].split(","):
         mend = "set CookieAuthentication 1 in its torrc and reload it"
-        yield Finding("tor.open", f"tor at {spelled(control)} takes orders from everybody on this machine: {mend}")
+        yield Finding("tor.open", f"tor at {spelled(control)} accepts commands from any user on this machine: {mend}")
 
 
 def _answering(place: str, code: str) -> Iterator[Finding]:
@@ -108,11 +109,13 @@ def _answering(place: str, code: str) -> Iterator[Finding]:
     try:
         _connected(endpoint).close()
     except PermissionError:
-        mend = "add this user to the group of that socket (Debian: `adduser NAME debian-tor`) and log in anew"
-        yield Finding(code, f"{spelled(endpoint)} is not open to this user: {mend}", stops=True)
+        mend = "add this user to the socket's group (Debian: `adduser NAME debian-tor`) and log in again"
+        yield Finding(code, f"this user may not access {spelled(endpoint)}: {mend}", stops=True)
     except OSError as error:
-        mend = "start tor (`systemctl start tor`), or name the right place in config.toml"
-        yield Finding(code, f"no tor answers at {spelled(endpoint)} ({error.strerror or error}): {mend}", stops=True)
+        mend = "start tor (`systemctl start tor`), or correct the address in config.toml"
+        yield Finding(
+            code, f"cannot connect to tor at {spelled(endpoint)} ({error.strerror or error}): {mend}", stops=True
+        )
 
 
 def _connected(endpoint: Endpoint) -> socket.socket:
@@ -132,7 +135,7 @@ def _connected(endpoint: Endpoint) -> socket.socket:
 
 
 def _protocol(control: Endpoint) -> str:
-    """What tor says of itself to strangers: its version, and how to authenticate; empty when it says nothing."""
+    """Return tor's PROTOCOLINFO response (version and authentication methods); empty if it does not respond."""
     try:
         with _connected(control) as sock:
             sock.sendall(b"PROTOCOLINFO 1\r\nQUIT\r\n")

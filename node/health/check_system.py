@@ -1,4 +1,4 @@
-"""What the machine lacks: programs, packages, disk and a clock that is right. Nothing here asks the network."""
+"""Checks of the system: programs, libraries, disk and clock. None of them uses the network."""
 
 import calendar
 import os
@@ -26,7 +26,7 @@ PYTHON_MIN: Final = (3, 11)
 DISK_LOW_BYTES: Final = 1_000_000_000
 DISK_FULL_BYTES: Final = 100_000_000
 CLOCK_S: Final = 3600
-"""How far ahead of our clock a consensus may begin: an onion is not found by clocks that are hours off."""
+"""How far in our future a Tor consensus may start. Onion services are unreachable with a clock that is hours off."""
 
 _NEEDED: Final = re.compile(r"([A-Za-z0-9._-]+)>=([0-9.]+)")
 _CONSENSUS: Final = re.compile(r"^valid-after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)$", re.MULTILINE)
@@ -34,14 +34,14 @@ _HEAD_BYTES: Final = 4096
 
 
 def python(_home: Home) -> Iterator[Finding]:
-    """The Python that runs this."""
+    """Check the Python version."""
     if sys.version_info[:2] < PYTHON_MIN:
         found = ".".join(map(str, sys.version_info[:3]))
-        yield Finding("python.old", f"Python {found} is too old: 3.11 or later", stops=True)
+        yield Finding("python.old", f"Python {found} is too old: install 3.11 or later", stops=True)
 
 
 def packages(_home: Home) -> Iterator[Finding]:
-    """The libraries that the distribution asks for, each at least as new as it asks."""
+    """Check that each required library is installed in at least the required version."""
     for text in requires("lucid-node") or ():
         needed = _NEEDED.match(text)
         if needed is None or "extra ==" in text:
@@ -51,12 +51,13 @@ def packages(_home: Home) -> Iterator[Finding]:
             found = version(name)
         except PackageNotFoundError:
             yield Finding(
-                "package.missing", f"the library {name} is not installed: `./lucid install` again", stops=True
+                "package.missing", f"the library {name} is not installed: run `./lucid install` again", stops=True
             )
             continue
         if _number(found) < _number(least):
             yield Finding(
-                "package.old", f"the library {name} is {found} and {least} is needed: `./lucid install` again"
+                "package.old",
+                f"the library {name} has version {found}, but {least} is required: run `./lucid install` again",
             )
 
 
@@ -65,7 +66,7 @@ def _number(text: str) -> tuple[int, ...]:
 
 
 def program(name: str, package: str, *, stops: bool = False) -> Check:
-    """Whether a program is installed."""
+    """Return a check that a program is installed."""
 
     def check(_home: Home) -> Iterator[Finding]:
         if shutil.which(name) is None:
@@ -75,55 +76,59 @@ def program(name: str, package: str, *, stops: bool = False) -> Check:
 
 
 def free_bytes(home: Home) -> int:
-    """What is free where the home lies, or would."""
+    """Return the free space on the disk where the data directory is, or would be created."""
     folder = next(path for path in (home.path, *home.path.parents) if path.exists())
     return shutil.disk_usage(folder).free
 
 
 def disk(home: Home) -> Iterator[Finding]:
-    """Its errors, room, and whether what was promised to others fits into it."""
+    """Check the disk for errors, for free space, and for room for the replicas that the node has offered to store."""
     yield from failing(home)
     free = free_bytes(home)
     if free < DISK_LOW_BYTES:
         full = free < DISK_FULL_BYTES
         yield Finding(
-            "disk.full" if full else "disk.low", f"only {size(free)} are free for {home.path}: free 1 GB or more", full
+            "disk.full" if full else "disk.low", f"only {size(free)} is free for {home.path}: free at least 1 GB", full
         )
     try:
         config = home.config()
     except CommandError:
-        return  # told where the settings are looked at
+        return  # reported by the check of the settings
     own, most = ChunkFiles(home.chunks).usage(), config.quota_gb * 10**9
     if most and own >= most:
-        mend = f"raise store.quota_gb in {home.settings}, or nothing more is recorded"
-        yield Finding(
-            "quota.full", f"your own chunks take {size(own)} of the {config.quota_gb} GB that they may: {mend}"
-        )
+        mend = f"raise store.quota_gb in {home.settings} to continue recording"
+        yield Finding("quota.full", f"your own chunks use {size(own)} of the {config.quota_gb} GB quota: {mend}")
     promised = config.replicas_gb * 10**9 - (ReplicaFiles(home.replicas).usage() if home.replicas.exists() else 0)
     if promised > free:
         yield Finding(
             "quota.promised",
-            f"store.replicas_gb promises others {size(promised)} more and {size(free)} are free: lower it, or free the room",
+            f"store.replicas_gb offers other nodes {size(promised)} more, but only {size(free)} is free: lower it, "
+            "or free disk space",
         )
 
 
 def failing(home: Home, system: Path = Path("/sys")) -> Iterator[Finding]:
-    """Whether the file system has found errors in itself, as on a card that wears out; ext4 counts them."""
+    """Check ext4's error counter, which rises when an SD card wears out, for example."""
     device = home.path.stat().st_dev
     with suppress(OSError, ValueError):
         name = os.path.basename(os.readlink(system / f"dev/block/{os.major(device)}:{os.minor(device)}"))
         if count := int((system / "fs/ext4" / name / "errors_count").read_text()):
-            mend = "`lucid-node backup --chunks` to another disk, then replace this one, or let `e2fsck` mend it"
+            mend = (
+                "back up to another disk with `lucid-node backup --chunks`, "
+                "then replace this disk or repair it with `e2fsck`"
+            )
             yield Finding("disk.failing", f"the disk of {home.path} ({name}) has had errors, {count} so far: {mend}")
 
 
 def clock(home: Home) -> Iterator[Finding]:
-    """Against what must have been signed before now, and against whoever keeps the time of this machine."""
+    """Check the clock against signed timestamps that must be in the past, and check that it is synchronised."""
     now = time.time()
     for what, since in _signed(home):
         if now < since - CLOCK_S:
             yield Finding(
-                "clock.behind", f"the clock says {moment(int(now * 1000))}, before {what} was made: set it", stops=True
+                "clock.behind",
+                f"the clock shows {moment(int(now * 1000))}, which is before {what} was created: set the clock",
+                stops=True,
             )
             return
     if service.BOOTED.exists() and shutil.which("timedatectl"):
@@ -132,18 +137,18 @@ def clock(home: Home) -> Iterator[Finding]:
         if said == "no":
             yield Finding(
                 "clock.unsynchronised",
-                "nothing keeps the clock right, and recordings carry its time: apt-get install systemd-timesyncd",
+                "the clock is not synchronised, and recordings carry its time: apt-get install systemd-timesyncd",
             )
 
 
 def _signed(home: Home) -> Iterator[tuple[str, float]]:
-    """What others signed, and when, in seconds since 1970."""
+    """Yield documents that others signed, each with its time in Unix seconds."""
     try:
         terms = joined(home)
     except CommandError:
-        terms = None  # told where the network is looked at
+        terms = None  # reported by the check of the network
     if terms is not None:
-        yield "the network's file", terms.issued / 1000
+        yield "the network file", terms.issued / 1000
     for name in ("cached-microdesc-consensus", "cached-consensus"):
         try:
             with (home.tor / "data" / name).open(encoding="ascii", errors="replace") as file:
@@ -152,11 +157,11 @@ def _signed(home: Home) -> Iterator[tuple[str, float]]:
             continue
         if found is not None:
             parsed = time.strptime(found[1] + " UTC", "%Y-%m-%d %H:%M:%S %Z")
-            yield "tor's newest list of relays", float(calendar.timegm(parsed))
+            yield "tor's latest list of relays", float(calendar.timegm(parsed))
 
 
 def boot(_home: Home) -> Iterator[Finding]:
-    """The service, where one is installed."""
+    """Check the systemd service, if one is installed."""
     if not service.UNIT.exists() or not service.BOOTED.exists():
         return
     try:
@@ -165,12 +170,12 @@ def boot(_home: Home) -> Iterator[Finding]:
         yield Finding("service.unknown", str(error))
         return
     if said.get("ActiveState") == "failed":
-        mend = "`journalctl -u lucid-node -e` shows why, `systemctl restart lucid-node` tries again"
+        mend = "find the cause with `journalctl -u lucid-node -e`, then run `systemctl restart lucid-node`"
         yield Finding("service.failed", f"the service has failed ({said.get('Result')}): {mend}", stops=True)
 
 
 def encoder(_home: Home) -> Iterator[Finding]:
-    """Whether FFmpeg can encode a screen."""
+    """Check that FFmpeg can encode video."""
     import trio
 
     from pipeline.sources.capture import NoEncoderError, probe
@@ -182,7 +187,7 @@ def encoder(_home: Home) -> Iterator[Finding]:
 
 
 def screen(wanted: str | None, _home: Home) -> Iterator[Finding]:
-    """Whether a display, or that of the environment, can be seen."""
+    """Check that the given display, or the environment's, can be captured."""
     import trio
 
     from pipeline.sources.capture import CaptureUnavailableError, screen_size
@@ -190,7 +195,7 @@ def screen(wanted: str | None, _home: Home) -> Iterator[Finding]:
 
     name = wanted or display()
     if name is None:
-        mend = "name one with --display :N, or record a file with --input"
+        mend = "choose one with --display :N, or record a file with --input"
         yield Finding("display.none", f"no display is set: {mend}")
         return
     try:

@@ -1,1 +1,1 @@
-"""Releases of the program: published and signed, fetched, installed beside each other, and switched to."""
+"""Automatic updates: publishing and signing releases, downloading them, the health check, and rollback."""

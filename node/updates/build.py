@@ -1,7 +1,7 @@
-"""A release made from a checkout: the program's own wheel, and those of all pins for each platform, as the lock files have them.
+"""Builds a release from a checkout: Lucid's own wheel, and the wheels of all locked dependencies for each platform.
 
-Pins are fetched as wheels also for other processors. One that has none for a platform is built where it is this machine's, and
-named otherwise.
+Dependencies are downloaded as wheels, also for other architectures. One without a wheel is built if the platform is
+this machine's, and reported otherwise.
 """
 
 import re
@@ -18,13 +18,13 @@ from node.appliance.release_info import Wheelhouse, here, platform_of
 from node.exits import UnavailableError, UsageError
 
 GLIBC: Final = ("2_36", "2_34", "2_28", "2_17", "2_12", "2_5")
-"""Whose wheels Debian 12 and Ubuntu 24.04 can load, by the version of the C library that they ask for."""
+"""The glibc versions of the manylinux wheels that Debian 12 and Ubuntu 24.04 can load."""
 AT_ONCE: Final = 8
 _PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--no-input", "-q")
 
 
 def version_of(checkout: Path) -> str:
-    """The version that a checkout is; raises Usage for what is no checkout."""
+    """Return the version of a checkout. Raises UsageError if the directory is not one."""
     try:
         table = tomllib.loads((checkout / "pyproject.toml").read_text())["project"]
         return str(table["version"]) if table["name"] == "lucid-node" else _no_checkout(checkout)
@@ -33,33 +33,31 @@ def version_of(checkout: Path) -> str:
 
 
 def _no_checkout(folder: Path) -> str:
-    raise UsageError(
-        f"{folder} is no checkout of this program, from which alone a release can be built: use its ./lucid release"
-    )
+    raise UsageError(f"{folder} is not a checkout of Lucid: build a release with ./lucid release in a checkout")
 
 
 def pins(lock: Path) -> dict[str, frozenset[str]]:
-    """Each pin of a lock file as NAME==VERSION, with the SHA-256 of all its files."""
+    """Return each pin of a lock file as NAME==VERSION, with the SHA-256 hashes of its files."""
     text = lock.read_text().replace("\\\n", " ")
     found = re.findall(r"^([a-z0-9][\w.-]*==[^\s;]+)(.*)$", text, re.MULTILINE)
     return {pin: frozenset(re.findall(r"--hash=sha256:([0-9a-f]{64})", rest)) for pin, rest in found}
 
 
 def own_wheel(checkout: Path, into: Path) -> Path:
-    """The program's wheel; raises Unavailable."""
+    """Build Lucid's own wheel. Raises UnavailableError."""
     before = set(into.glob("lucid_node-*.whl"))
     for old in before:
         old.unlink()
     done = _pip("wheel", "--no-deps", "--no-build-isolation", "-w", str(into), str(checkout))
     if done:
-        raise UnavailableError(f"the program's own wheel could not be built: {done}")
+        raise UnavailableError(f"cannot build Lucid's wheel: {done}")
     return next(into.glob("lucid_node-*.whl"))
 
 
 def wheelhouse(
     lock: Path, python: str, machine: str, folder: Path, tell: Callable[[int, int], None] = lambda _done, _all: None
 ) -> list[Path]:
-    """The wheels of all pins for a platform, in a folder that keeps them for the next time; raises Unavailable."""
+    """Return the wheels of all pins for a platform, cached in `folder`. Raises UnavailableError."""
     folder.mkdir(parents=True, exist_ok=True)
     wanted = pins(lock)
     known = {_digest(file): file for file in folder.glob("*.whl")}
@@ -77,18 +75,18 @@ def wheelhouse(
     if refused:
         names = ", ".join(refused)
         raise UnavailableError(
-            f"there is no wheel for {machine} and Python {python} of {names}: {next(iter(refused.values()))}"
+            f"there is no wheel of {names} for {machine} and Python {python}: {next(iter(refused.values()))}"
         )
     return [found[pin] for pin in wanted]
 
 
 def listed(houses: Mapping[str, Sequence[Path]]) -> tuple[Wheelhouse, ...]:
-    """Wheelhouses by their platforms, as a release lists them."""
+    """Convert the wheels of each platform to the form in which a release lists them."""
     return tuple(Wheelhouse(one, tuple(sorted(file.name for file in files))) for one, files in houses.items())
 
 
 def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: Path) -> tuple[Path | None, str]:
-    """The wheel of one pin, or why there is none."""
+    """Return the wheel of one pin, or None and the reason."""
     own = folder / f".{pin}"
     own.mkdir(exist_ok=True)
     lock = own / "pin"
@@ -109,10 +107,10 @@ def _fetch(pin: str, hashes: frozenset[str], python: str, machine: str, folder: 
 
 
 def _pip(*words: str) -> str:
-    """Run pip; empty if it did, or else what it said last."""
+    """Run pip; return an empty string on success, else its last error line."""
     done = subprocess.run([*_PIP, *words], capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
     said = [line for line in done.stderr.splitlines() if line.startswith("ERROR")] or done.stderr.splitlines()
-    return "" if done.returncode == 0 else (said[-1] if said else f"pip ended with {done.returncode}")
+    return "" if done.returncode == 0 else (said[-1] if said else f"pip exited with code {done.returncode}")
 
 
 def _digest(file: Path) -> str:

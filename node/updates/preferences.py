@@ -1,4 +1,6 @@
-"""What a node's owner wants of its updates, kept in his home: the updater, which is root's, looks there."""
+"""The owner's update preferences. They are stored in the data directory, where the updater, running as root, reads
+them.
+"""
 
 from dataclasses import dataclass
 from typing import Annotated, ClassVar
@@ -16,17 +18,17 @@ from pipeline import durable
 
 @dataclass(frozen=True, slots=True)
 class UpdateWish:
-    """Said by `lucid-node update`, or on the node's page."""
+    """The preferences set with `lucid-node update` or in the web UI."""
 
     VERSION: ClassVar = 1
     pinned: Annotated[str, Most(40)] = ""
-    """The version to stay at, whatever is newer; empty for none."""
+    """The version to stay at; empty for none."""
     now: Millis = NEVER
-    """When the owner last wanted the newest release at once."""
+    """When the owner last requested an immediate update."""
 
 
 def wished(home: Home) -> UpdateWish:
-    """What is wanted; nothing where nobody said anything that can be read."""
+    """Load the preferences; the defaults if they are missing or unreadable."""
     try:
         return unpack(UpdateWish, contents(home.updates, 1000, "wish"))
     except (UnavailableError, MalformedError):
@@ -34,9 +36,9 @@ def wished(home: Home) -> UpdateWish:
 
 
 def wish(home: Home, wanted: UpdateWish) -> None:
-    """Want it from now on; raises Unavailable."""
+    """Store the preferences. Raises UnavailableError."""
     try:
         with in_name_of(home.path):
             durable.replace(home.updates, pack(wanted), 0o644)
     except OSError as error:
-        raise UnavailableError(f"{home.updates} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"cannot write {home.updates}: {reason(error)}") from error

@@ -1,7 +1,7 @@
-"""From one version to another, and back by itself where the new one does not do well.
+"""Switches versions, and rolls back automatically if the new one fails its health check.
 
-Each step is written down before it is taken. Whoever finds a trial under way, after a kill or a power cut, takes it up where it
-was, and ends at a version that runs: the wanted one, else the last that did well, else one before that.
+Each step is recorded before it is taken. After a crash or power failure the next run resumes the switch and ends at a
+working version: the wanted one, else the last healthy one, else an earlier one.
 """
 
 import subprocess
@@ -14,22 +14,22 @@ from node.appliance.release_info import NEVER
 
 WHY_MAX = 400
 OFFLINE: Final = "the node did not come back into its network"
-"""So a trouble begins that may be the line's as well as the version's."""
+"""The prefix of a failure that may be caused by the connection instead of the version. It is stored in the state."""
 OFFLINE_TRIES: Final = 3
 
 
 class JudgedNode(Protocol):
-    """The node of this machine, which runs whatever `current` leads to."""
+    """This machine's node, which runs the version that `current` links to."""
 
     def restart(self) -> None:
-        """Have it end, and start as the version that is current now."""
+        """Restart the node with the current version."""
 
     def trouble(self, version: str) -> str:
-        """Wait until it is clear how it does; empty if well, or else what is wrong."""
+        """Wait for the result of the health check; return an empty string if it passed, else the reason."""
 
 
 def switch(versions: Versions, node: JudgedNode, wanted: str, number: int, now: Millis) -> bool:
-    """Switch to an installed version; whether the node runs it in the end."""
+    """Switch to an installed version, and return whether the node runs it afterwards."""
     state = versions.state()
     before = versions.running
     versions.keep(replace(state, trial=Trial(now, before, wanted, number, (), ""), waits="", waits_since=NEVER))
@@ -38,7 +38,7 @@ def switch(versions: Versions, node: JudgedNode, wanted: str, number: int, now: 
 
 
 def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
-    """Bring a trial that is under way to its end; nothing where there is none."""
+    """Complete the switch that is in progress, if there is one."""
     while (trial := (state := versions.state()).trial) is not None:
         known = [trial.wanted, *(one for one in state.proven if one != trial.wanted)]
         left = [one for one in known if one not in trial.failed and versions.has(one)]
@@ -70,37 +70,41 @@ def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
 
 
 def _tried(versions: Versions, node: JudgedNode, version: str) -> str:
-    """What is wrong with a version once the node runs it, empty if nothing is."""
+    """Run the node with a version; return an empty string if it is healthy, else the reason."""
     versions.point(versions.current, version)
     node.restart()
     return node.trouble(version)
 
 
 def _give_up(versions: Versions, node: JudgedNode, trial: Trial, now: Millis) -> None:
-    """No version does well, so none is to blame: the machine is, or its network. The one from before stays, and is not judged."""
+    """Return to the previous version without a check. If every version fails, the machine or its network is at
+    fault.
+    """
     state = versions.state()
     back = next((one for one in (trial.before, *state.proven) if one and versions.has(one)), trial.wanted)
     versions.point(versions.current, back)
     node.restart()
-    done = Switch(now, trial.before, back, (), f"no version does well on this machine now: {trial.why}"[:WHY_MAX])
+    done = Switch(
+        now, trial.before, back, (), f"no version passes the health check on this machine: {trial.why}"[:WHY_MAX]
+    )
     versions.keep(replace(state, trial=None, history=(done, *state.history)[:HISTORY_MAX]))
 
 
 class ProgramAlone:
-    """A version where no service runs a node: it does well if the program starts."""
+    """The health check for a machine without a service: a version is healthy if its program starts."""
 
     def __init__(self, versions: Versions) -> None:
         self._versions = versions
 
     def restart(self) -> None:
-        """There is nothing to restart."""
+        """Do nothing: there is no service to restart."""
 
     def trouble(self, version: str) -> str:
-        """Whether it starts, and can look after updates itself."""
+        """Check that the version starts and can manage updates."""
         command = [str(self._versions.program(version)), "update", "status", "--json"]
         try:
             done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=300)
         except (OSError, subprocess.TimeoutExpired) as error:
-            return f"its program does not start: {error}"
+            return f"the program does not start: {error}"
         last = (done.stderr or done.stdout).strip().splitlines()[-1:]
-        return f"its program ends with {done.returncode}: {''.join(last)}" if done.returncode else ""
+        return f"the program exited with code {done.returncode}: {''.join(last)}" if done.returncode else ""

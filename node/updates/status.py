@@ -1,4 +1,4 @@
-"""How it stands with a machine's updates, for people and programs; quick to load, since every look at a node asks for it."""
+"""The status of automatic updates. This module is quick to import, because every health check uses it."""
 
 import time
 from collections.abc import Iterator
@@ -11,11 +11,11 @@ from node.config import Home
 from node.updates.preferences import wished
 
 TOLD_MS: Final = 14 * 24 * HOUR_MS
-"""So long the owner is told of a release that did not do well."""
+"""How long a failed update is reported."""
 
 
 def told(home: Home, versions: Versions) -> dict[str, Any]:
-    """How it stands with the updates, for people and programs."""
+    """Return the update status, as `update status --json` prints it."""
     state, wish = versions.state(), wished(home)
     running = versions.running
     return {
@@ -39,13 +39,15 @@ def told(home: Home, versions: Versions) -> dict[str, Any]:
 
 
 def updates(home: Home) -> Iterator[Finding]:
-    """What the owner should know: a release that waits, one that did not do well, or releases that cannot be looked at."""
+    """Report a failed update, a failed check for updates, and an update that is waiting."""
     facts = told(home, Versions.ours())
     last = next(iter(facts["history"]), None)
     if last is not None and last["why"] and time.time() * 1_000 - last["at"] < TOLD_MS:
         failed = ", ".join(last["failed"]) or "a release"
-        yield Finding("update.failed", f"{failed} did not do well, and {last['after']} runs again: {last['why']}")
+        yield Finding(
+            "update.failed", f"{failed} failed its health check and was rolled back to {last['after']}: {last['why']}"
+        )
     if facts["trouble"]:
         yield Finding("update.unseen", facts["trouble"])
     if facts["waits"]:
-        yield Finding("update.waits", f"{facts['newest']} waits: {facts['waits']}")
+        yield Finding("update.waits", f"the update to {facts['newest']} is waiting: {facts['waits']}")

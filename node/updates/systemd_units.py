@@ -1,7 +1,9 @@
-"""The systemd units that keep a node up to date: a service of root's, when it is due, and what starts it at the owner's wish.
+"""The updater's systemd units: a service that runs as root, its timer, and a path unit for the owner's requests.
 
-It runs the version that last did well, so that a bad release cannot keep the node from going back. It reads releases by the sockets
-of the node's tor and has no network of its own. Source: systemd.exec(5), systemd.timer(5), systemd.path(5); docs/operations.md.
+The service runs the last healthy version, so a bad release cannot prevent its own rollback. It has no network of its
+own and downloads releases through the sockets of the node's tor.
+
+Source: systemd.exec(5), systemd.timer(5), systemd.path(5).
 """
 
 from collections.abc import Mapping
@@ -21,7 +23,7 @@ UNITS: Final = Path("/etc/systemd/system")
 
 
 def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float) -> Mapping[str, str]:
-    """The text of each unit, by its file's name; raises Usage for paths that no unit can name."""
+    """Return the text of each unit by file name. Raises UsageError for a path that a unit cannot hold."""
     words = " ".join(
         map(
             quoted,
@@ -47,7 +49,7 @@ def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float)
             "Service": [
                 "Type=oneshot",
                 f"ExecStart=:{words}",
-                "# No release, or none that can be had now, is no failure; whoever is killed goes on at once.",
+                "# A missing or unreachable release is not a failure. A killed updater resumes at once.",
                 "SuccessExitStatus=1 3",
                 "Restart=on-abnormal",
                 "RestartSec=5",
@@ -74,12 +76,12 @@ def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float)
             ],
         },
         f"{NAME}.timer": {
-            "Unit": ["Description=When to look for updates of the Lucid node"],
+            "Unit": ["Description=Periodic check for updates of the Lucid node"],
             "Timer": ["OnBootSec=5min", "OnUnitInactiveSec=1h", "RandomizedDelaySec=30min"],
             "Install": ["WantedBy=timers.target"],
         },
         f"{NAME}.path": {
-            "Unit": ["Description=What the owner of the Lucid node wants of its updates"],
+            "Unit": ["Description=Watch the update preferences of the Lucid node"],
             "Path": [f"PathChanged={str(home.updates).replace('%', '%%')}"],
             "Install": ["WantedBy=paths.target"],
         },
@@ -93,18 +95,18 @@ def units(versions: Versions, home: Home, socks: Endpoint | None, well_s: float)
 
 
 def install(texts: Mapping[str, str]) -> None:
-    """Put the units in place, and begin to look; raises Unavailable."""
+    """Install and start the units. Raises UnavailableError."""
     try:
         for name, text in texts.items():
             durable.replace(UNITS / name, text.encode(), 0o644)
     except OSError as error:
-        raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
+        raise UnavailableError(f"cannot write {error.filename}: {reason(error)}") from error
     service.run("systemctl", "daemon-reload")
     service.run("systemctl", "enable", "--now", f"{NAME}.timer", f"{NAME}.path")
 
 
 def uninstall() -> None:
-    """Stop looking for updates; nothing where nobody does."""
+    """Stop and remove the units, if they are installed."""
     if not (UNITS / f"{NAME}.timer").exists():
         return
     service.run("systemctl", "disable", "--now", f"{NAME}.timer", f"{NAME}.path")

@@ -1,7 +1,7 @@
-"""What a node takes from a folder of releases: nothing that enough keys have not signed, nothing older than it has seen.
+"""Downloads releases with TUF, which rejects anything that has too few signatures or is older than what was seen.
 
-The folder lies on this machine, as on a stick, or at an onion, which is asked through the node's own tor alone. A wheel whose
-transfer breaks off goes on where it was.
+The repository is a local directory, for example on a USB drive, or an onion service, which is reached only through the
+node's tor. An interrupted download resumes where it stopped.
 
 Source: python-tuf's client.
 """
@@ -37,25 +37,25 @@ from node.tor.onion import BadOnionError, parse_onion
 Found = TypeVar("Found")
 PIECE: Final = 1 << 16
 TRIES: Final = 8
-"""How often one file is taken up again."""
+"""The number of consecutive attempts to resume one file."""
 SILENCE_S: Final = 120.0
 _ISOLATION: Final = "lucid updates"
 _SAID: Final = (
     (
         ExpiredMetadataError,
-        "its list has expired: its publishers have to renew it, or the clock of this machine is wrong",
+        "its metadata has expired: the publishers must renew it, unless this machine's clock is wrong",
     ),
     (
         BadVersionNumberError,
-        "it shows an older list than this node has seen: it is behind, or somebody wants an old version back",
+        "its metadata is older than what this node has seen: the source is out of date, or this is a rollback attack",
     ),
-    (UnsignedMetadataError, "too few of its publishers' keys have signed it"),
-    (LengthOrHashMismatchError, "a file in it is not the one that was signed"),
+    (UnsignedMetadataError, "too few of the publishers' keys have signed it"),
+    (LengthOrHashMismatchError, "a file does not match its signed hash"),
 )
 
 
 def checked_source(text: str) -> str:
-    """Where releases are: a folder's whole path, or http://ADDRESS.onion; raises Usage for what leads past tor."""
+    """Validate an update source: an absolute path or http://ADDRESS.onion. Raises UsageError for anything else."""
     if text.startswith(("/", "file:///")):
         return text.removeprefix("file://").rstrip("/") or "/"
     found = re.fullmatch(r"(?:http://)?([^/:@?#%]+)(:\d{1,5})?((?:/[^?#\s]*)?)", text.strip(), re.IGNORECASE)
@@ -63,13 +63,14 @@ def checked_source(text: str) -> str:
         onion = parse_onion(found[1].lower() if found else text)
     except BadOnionError as error:
         raise UsageError(
-            f"{text} is neither a folder's whole path nor http://ADDRESS.onion: updates come through tor alone ({error})"
+            f"{text} is neither an absolute path nor http://ADDRESS.onion: "
+            f"updates are downloaded only through Tor ({error})"
         ) from error
     return f"http://{onion}.onion{found[2] or '' if found else ''}{found[3].rstrip('/') if found else ''}"
 
 
 class _FolderFetcher(FetcherInterface):
-    """Reads files."""
+    """Fetches from a local directory."""
 
     def _fetch(self, url: str) -> Iterator[bytes]:
         try:
@@ -77,13 +78,13 @@ class _FolderFetcher(FetcherInterface):
                 while piece := file.read(PIECE):
                     yield piece
         except FileNotFoundError as error:
-            raise DownloadHTTPError(f"{error.filename} is not there", 404) from error
+            raise DownloadHTTPError(f"{error.filename} does not exist", 404) from error
         except OSError as error:
-            raise DownloadError(f"{error.filename} cannot be read: {reason(error)}") from error
+            raise DownloadError(f"cannot read {error.filename}: {reason(error)}") from error
 
 
 class _OnionFetcher(FetcherInterface):
-    """Asks an onion by HTTP through a tor's SOCKS port, which alone knows what the name means."""
+    """Fetches from an onion service through tor's SOCKS port, which also resolves the name."""
 
     def __init__(self, socks: Endpoint) -> None:
         self._socks = socks
@@ -103,15 +104,17 @@ class _OnionFetcher(FetcherInterface):
                 return
 
     def _rest(self, url: str, done: int) -> Iterator[bytes]:
-        """A file from a byte on."""
+        """Yield a file's content from an offset."""
         with (
             closing(HttpClient(self._socks, _ISOLATION, SILENCE_S)) as client,
             client.stream("GET", url, {"range": f"bytes={done}-"} if done else {}) as answer,
         ):
-            if answer.status == HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:  # it was whole already
+            if answer.status == HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE:  # the download was already complete
                 return
             if answer.status not in {HTTPStatus.OK, HTTPStatus.PARTIAL_CONTENT}:
-                raise DownloadHTTPError(f"{urlsplit(url).path} was answered with {answer.status}", answer.status)
+                raise DownloadHTTPError(
+                    f"the request for {urlsplit(url).path} failed with HTTP {answer.status}", answer.status
+                )
             skip = done if answer.status == HTTPStatus.OK else 0
             for piece in answer.body:
                 if len(piece) > skip:
@@ -120,16 +123,18 @@ class _OnionFetcher(FetcherInterface):
 
 
 class ReleaseSource:
-    """A folder of releases as one node sees it; `trusted` keeps what it has seen, and begins with the root it was given."""
+    """A node's view of a release repository. `trusted` caches the verified metadata, starting from the given root."""
 
     def __init__(self, source: str, trusted: Path, root: bytes, socks: Endpoint | None) -> None:
-        """Raises Usage for a root that is none."""
+        """Open the repository. Raises UsageError for an invalid root."""
         self.source = source
         base = f"file://{quote(source)}"
         fetcher: FetcherInterface = _FolderFetcher()
         if not source.startswith("/"):
             if socks is None:
-                raise UsageError(f"{source} is an onion, and this home has no tor: take the releases from a folder")
+                raise UsageError(
+                    f"{source} is an onion service, but this node has no tor: use a directory as the update source"
+                )
             base, fetcher = source, _OnionFetcher(socks)
         self._wheels = trusted / "wheels"
         try:
@@ -144,16 +149,19 @@ class ReleaseSource:
                 bootstrap=root,
             )
         except RepositoryError as error:
-            raise UsageError(f"this is no root of releases that is signed by its own keys: {error}") from error
+            raise UsageError(f"this is not a valid, self-signed TUF root: {error}") from error
         except OSError as error:
-            raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"cannot write {error.filename}: {reason(error)}") from error
 
     def releases(self) -> tuple[Release, ...]:
-        """Those that there are now; raises Refuted for what was not signed so, Unavailable for what was not reached."""
+        """Return the current releases.
+
+        Raises CheckFailedError if verification fails, and UnavailableError if the source is unreachable.
+        """
         return self._taken(lambda: unpack(Releases, self._file(LISTED).read_bytes()).releases)
 
     def wheels(self, names: Sequence[str], tell: Callable[[int, int], None] = lambda _done, _all: None) -> list[Path]:
-        """These wheels, fetched where they are not here yet; raises as `releases` does."""
+        """Return the named wheels, downloading those that are not cached. Raises like `releases`."""
         found = []
         for done, name in enumerate(names):
             tell(done, len(names))
@@ -161,7 +169,7 @@ class ReleaseSource:
         return found
 
     def forget(self, needed: frozenset[str]) -> None:
-        """Remove the wheels that no kept version was made of."""
+        """Delete the cached wheels that are not in `needed`."""
         for file in self._wheels.iterdir():
             if file.name not in needed:
                 file.unlink()
@@ -169,7 +177,7 @@ class ReleaseSource:
     def _file(self, name: str) -> Path:
         target = self._updater.get_targetinfo(name)
         if target is None or not re.fullmatch(r"[\w.+-]+", name):
-            raise RepositoryError(f"it lists no {name}")
+            raise RepositoryError(f"it does not list {name}")
         return Path(self._updater.find_cached_target(target) or self._updater.download_target(target))
 
     def _taken(self, take: Callable[[], Found]) -> Found:
@@ -177,12 +185,13 @@ class ReleaseSource:
             return take()
         except RepositoryError as error:
             said = next((words for kind, words in _SAID if isinstance(error, kind)), str(error))
-            raise CheckFailedError(f"nothing was taken from {self.source}: {said}") from error
+            raise CheckFailedError(f"rejected the update source {self.source}: {said}") from error
         except MalformedError as error:
             raise CheckFailedError(
-                f"nothing was taken from {self.source}: its list is for another version of this program ({error})"
+                f"rejected the update source {self.source}: its list of releases is for another version of Lucid "
+                f"({error})"
             ) from error
         except DownloadError as error:
-            raise UnavailableError(f"{self.source} was not reached: {error}") from error
+            raise UnavailableError(f"cannot reach {self.source}: {error}") from error
         except OSError as error:
-            raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"cannot write {error.filename}: {reason(error)}") from error

@@ -1,11 +1,11 @@
-"""A folder of releases as its publishers keep it, by The Update Framework (TUF): who may sign what, until when, and what is there.
+"""The publishers' side of a release repository, following The Update Framework (TUF).
 
     FOLDER/metadata/N.root.json  N.targets.json  N.snapshot.json  timestamp.json     what nodes read
     FOLDER/targets/SHA256.NAME                                                       the list of releases, and wheels
-    FOLDER/staged/                                                                   what still lacks signatures
+    FOLDER/staged/                                                                   changes that await signatures
 
-Two of three keys sign who may sign (root), and two of three what is released (targets): they stay with people, offline. One more
-key says every few weeks that this is still the newest: without it a mirror could show an old folder for ever.
+The root role (which keys may sign) and the targets role (what is released) each need two of three offline keys. An
+online key signs a fresh timestamp every few weeks; without it a mirror could serve an old repository indefinitely.
 
 Source: the TUF specification 1.0, python-tuf.
 """
@@ -29,39 +29,42 @@ from node.exits import UnavailableError, UsageError, reason
 from pipeline import durable
 
 DAYS: Final[Mapping[str, int]] = {Root.type: 730, Targets.type: 365, Snapshot.type: 60, Timestamp.type: 30}
-"""How long each is good: long enough for keys that lie in a drawer, short enough that a node notices when it is shown old ones."""
+"""The validity of each role: long enough for offline keys, short enough that a node notices stale metadata."""
 KEYS: Final[Mapping[str, tuple[int, int]]] = {Root.type: (3, 2), Targets.type: (3, 2)}
-"""Of the keys of people: how many there are, and how many have to sign."""
+"""The number of keys and the signature threshold of each offline role."""
 SIGNED: Final = (Root.type, Targets.type)
 _SPELLED: Final = JSONSerializer(compact=True)
 
 
 def signer(seed: bytes) -> CryptoSigner:
-    """What signs with an Ed25519 key."""
+    """Return the signer for an Ed25519 seed."""
     return CryptoSigner(Ed25519PrivateKey.from_private_bytes(seed))
 
 
 def public(key: bytes) -> SSlibKey:
-    """The public half of an Ed25519 key, as metadata has it."""
+    """Convert an Ed25519 public key to its form in the metadata."""
     return SSlibKey.from_crypto(Ed25519PublicKey.from_public_bytes(key))
 
 
 class ReleaseFolder:
-    """The folder; each change is staged first, and takes effect once enough keys have signed it."""
+    """A release repository. Each change is staged, and takes effect once enough keys have signed it."""
 
     def __init__(self, folder: Path, now: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
         self.path, self._now = folder, now
         self._metadata, self._targets, self._staged = folder / "metadata", folder / "targets", folder / "staged"
 
     def begin(self, people: Mapping[str, Sequence[SSlibKey]], online: SSlibKey) -> None:
-        """Make the folder and stage its first root and an empty list of releases; raises Usage, Unavailable."""
+        """Create the repository, and stage its first root and an empty list of releases.
+
+        Raises UsageError or UnavailableError.
+        """
         if self._metadata.exists():
-            raise UsageError(f"{self.path} has releases already; nothing was changed")
+            raise UsageError(f"{self.path} is already a release repository; nothing was changed")
         try:
             for folder in (self._metadata, self._targets, self._staged):
                 folder.mkdir(parents=True)
         except OSError as error:
-            raise UnavailableError(f"{error.filename} cannot be made: {reason(error)}") from error
+            raise UnavailableError(f"cannot create {error.filename}: {reason(error)}") from error
         root = Root(version=1, expires=self._until(Root.type))
         for role, keys in people.items():
             for key in keys:
@@ -75,40 +78,44 @@ class ReleaseFolder:
 
     @property
     def root(self) -> Root:
-        """Who may sign: as it is in force, or else as it is staged first."""
+        """The published root, or the first staged one if none is published yet."""
         found: Root = (self._newest(Root.type) or self._next(Root.type)).signed
         return found
 
     def releases(self) -> tuple[Release, ...]:
-        """The releases, those that still lack signatures among them."""
+        """Return the releases, including those that await signatures."""
         target = self._next(Targets.type).signed.targets.get(LISTED)
         return () if target is None else unpack(Releases, self._file(target).read_bytes()).releases
 
     def had(self, version: str) -> bool:
-        """Whether there ever was a release of that version here."""
+        """Return whether this version was ever released here."""
         return any(self._targets.glob(f"*.lucid_node-{version}-*.whl"))
 
     def list_releases(
         self, change: Callable[[tuple[Release, ...]], tuple[Release, ...]], wheels: Iterable[Path] = ()
     ) -> None:
-        """Stage another list of releases, with wheels that it needs; the oldest of too many leave it, and wheels that none needs."""
+        """Stage a changed list of releases and its wheels. The oldest releases over the limit and unused wheels are
+        dropped.
+        """
         made, listed = self._next(Targets.type), Releases(change(self.releases())[:RELEASES_MAX])
         needed = {name for one in listed.releases for each in one.wheelhouses for name in each.wheels}
         known = {name: target for name, target in made.signed.targets.items() if name in needed}
         for wheel in wheels:
             known[wheel.name] = self._add(wheel.name, wheel.read_bytes())
         if missing := sorted(needed - known.keys()):
-            raise UsageError(f"a release needs {', '.join(missing)}, and nobody has given that")
+            raise UsageError(f"a release needs the missing wheels {', '.join(missing)}")
         known[LISTED] = self._add(LISTED, pack(listed))
         made.signed.targets = known
         self._stage(made)
 
     def replace_key(self, old: str, new: SSlibKey) -> list[str]:
-        """Stage a root in which another key has the place of one, which is named by the first digits of its id; of which roles."""
+        """Stage a root that replaces the key with an ID prefix, and return the affected roles."""
         made = self._next(Root.type)
         ids = [one for one in made.signed.keys if old and one.startswith(old)]
         if len(ids) != 1:
-            raise UsageError(f"{len(ids)} keys begin with {old or 'nothing'}: `lucid-node release show DIR` lists them")
+            raise UsageError(
+                f"{len(ids)} keys match the ID prefix {old!r}: list the keys with `lucid-node release show DIR`"
+            )
         roles = [role for role, held in made.signed.roles.items() if ids[0] in held.keyids]
         for role in roles:
             made.signed.revoke_key(ids[0], role)
@@ -117,14 +124,14 @@ class ReleaseFolder:
         return roles
 
     def renew(self) -> None:
-        """Stage root and list of releases as they are, good for longer."""
+        """Stage the unchanged root and list of releases with a new expiry."""
         for role in SIGNED:
             self._stage(self._next(role))
 
     def sign(self, signers: Sequence[CryptoSigner]) -> dict[str, int]:
-        """Sign what is staged with the keys that may, and put in force what enough have signed; how many still lack, by role.
+        """Sign the staged changes and publish those that reach their threshold; return the missing signatures by role.
 
-        With the online key it also says anew that this is the newest.
+        With the online key, also sign a fresh snapshot and timestamp.
         """
         for role in SIGNED:
             if (self._staged / f"{role}.json").exists():
@@ -135,7 +142,9 @@ class ReleaseFolder:
         return self.lacks()
 
     def lacks(self) -> dict[str, int]:
-        """How many signatures what is staged still lacks, by role; `timestamp` where only the online key has to follow."""
+        """Return the number of missing signatures by role; `timestamp` appears when the online key still has to
+        sign.
+        """
         found = {}
         for role in SIGNED:
             if (self._staged / f"{role}.json").exists():
@@ -147,7 +156,7 @@ class ReleaseFolder:
         return found
 
     def expires(self) -> dict[str, datetime]:
-        """Until when each part is good."""
+        """Return the expiry of each role."""
         parts = {role: self._newest(role) for role in DAYS}
         return {role: made.signed.expires for role, made in parts.items() if made is not None}
 
@@ -167,17 +176,17 @@ class ReleaseFolder:
                 and (listed := self._newest(Targets.type))
                 and _lacking(listed, made.signed, Targets.type)
             ):
-                self._stage(listed)  # one of its signatures counts no more
+                self._stage(listed)  # one of its signatures is no longer valid
 
     def _judges(self, made: "Metadata[Any]", role: str) -> list[Root]:
-        """By whose keys something is judged: a root by its own and by those of the one before it."""
+        """Return the roots whose thresholds apply. A new root must satisfy both its own and the previous root's."""
         before = self._newest(Root.type)
         return [one for one in (before and before.signed, made.signed if role == Root.type else None) if one] or [
             self.root
         ]
 
     def _vouch(self, root: Root, signers: Sequence[CryptoSigner]) -> None:
-        """Say that this is the newest, where the key for that is at hand."""
+        """Sign a new snapshot and timestamp, if the online key is among the signers."""
         online = next((one for one in signers if one.public_key.keyid in root.roles[Timestamp.type].keyids), None)
         listed, before, last = self._newest(Targets.type), self._newest(Snapshot.type), self._newest(Timestamp.type)
         if online is None or listed is None:
@@ -193,7 +202,7 @@ class ReleaseFolder:
             durable.replace(self._metadata / f"{name}.json", made.to_bytes(_SPELLED), 0o644)
 
     def _stage(self, made: "Metadata[Any]") -> None:
-        """Keep a change to be signed, under the next number."""
+        """Stage a change for signing, under the next version number."""
         role, before = made.signed.type, self._newest(made.signed.type)
         made.signed.version = 1 if before is None else before.signed.version + 1
         made.signed.expires = self._until(role)
@@ -201,13 +210,13 @@ class ReleaseFolder:
         durable.replace(self._staged / f"{role}.json", made.to_bytes(_SPELLED), 0o644)
 
     def _next(self, role: str) -> "Metadata[Any]":
-        """What is staged, or else in force; raises Usage where there is neither."""
+        """Return a role's staged metadata, or else its published metadata. Raises UsageError if there is neither."""
         with suppress(FileNotFoundError):
             return _read(self._staged / f"{role}.json")
         found = self._newest(role)
         if found is None:
             raise UsageError(
-                f"{self.path} has no releases: `lucid-node release begin DIR --keys KEYS` makes such a folder"
+                f"{self.path} is not a release repository: create one with `lucid-node release init DIR --keys KEYS`"
             )
         return found
 
@@ -237,10 +246,10 @@ def _read(file: Path) -> "Metadata[Any]":
     try:
         return Metadata.from_bytes(data)
     except (DeserializationError, RepositoryError) as error:
-        raise UsageError(f"{file} is damaged: take it from a copy of this folder") from error
+        raise UsageError(f"{file} is damaged: restore it from a copy of the repository") from error
 
 
 def _lacking(made: "Metadata[Any]", root: Root, role: str) -> int:
-    """How many signatures something lacks by the keys of a root."""
+    """Return how many more signatures the metadata needs under a root."""
     found = root.get_verification_result(role, made.signed_bytes, made.signatures)
     return max(0, found.threshold - len(found.signed))

@@ -1,4 +1,4 @@
-"""One look at the releases, and what follows from it: nothing, a reason to wait, or a switch."""
+"""One run of the updater: check for releases, then do nothing, wait, or switch versions."""
 
 import os
 from collections.abc import Callable, Iterator, Sequence
@@ -21,15 +21,17 @@ from node.updates.rollback import JudgedNode, settle, switch
 from node.updates.tuf_client import ReleaseSource
 
 PATIENCE_MS: Final = 72 * HOUR_MS
-"""So long a release waits for recordings to end. A recorder outlives the daemon's restart, but a guest's desktop does not."""
+"""How long an update waits for recordings to end. A recorder survives the daemon's restart, but a shared desktop does
+not.
+"""
 PAUSE_MS: Final = 24 * HOUR_MS
-"""After a trial for which no version was blamed, before the next try."""
+"""The delay before retrying an update whose failure was not attributed to the version."""
 
 Tell = Callable[[int, int], None]
 
 
 def choose(state: UpdateState, wish: UpdateWish, releases: Sequence[Release], now: Millis) -> Release | None:
-    """The release that this node shall run, None if that is the one that it runs."""
+    """Return the release that this node should switch to, or None if it already runs the right one."""
     running, forced = state.proven[0] if state.proven else "", wish.now > state.asked or not state.proven
     good = [one for one in releases if forced or one.version not in state.bad]
     if wish.pinned:
@@ -41,36 +43,41 @@ def choose(state: UpdateState, wish: UpdateWish, releases: Sequence[Release], no
 
 
 def _since(history: Sequence[Switch], known: Sequence[Switch]) -> list[Switch]:
-    """The switches that came after those that were known, the last one first."""
+    """Return the switches that happened after the known ones, most recent first."""
     return list(takewhile(lambda one: one not in known[:1], history))
 
 
 def _alert(one: Switch) -> Alert:
     if one.why:
-        failed = f"{', '.join(one.failed)} did not do well, and " if one.failed else ""
-        return Alert("ReleaseFailed", f"{failed}{one.after} runs: {one.why}")
-    return Alert("ReleaseRuns", f"{one.after} runs, after {one.before or 'no release'}", Severity.INFO)
+        failed = f"{', '.join(one.failed)} failed its health check, and " if one.failed else ""
+        return Alert("ReleaseFailed", f"{failed}the node runs {one.after}: {one.why}")
+    return Alert(
+        "ReleaseRuns", f"the node was updated to {one.after} (previous version: {one.before or 'none'})", Severity.INFO
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Updating:
-    """The updates of one home's node."""
+    """The updater of one node."""
 
     home: Home
     versions: Versions
     node: JudgedNode
     socks: Endpoint | None
-    """Of the home's tor."""
+    """The SOCKS endpoint of the node's tor."""
     name: Callable[[], bytes]
-    """The node's id, empty while nobody knows it."""
+    """Returns the node ID; empty while it is unknown."""
 
     def look(self, now: Millis) -> tuple[Release, ...]:
-        """The releases that there are, noted as seen; raises Ended, which is noted as well."""
+        """Check for releases and record the result. Raises CommandError, which is also recorded."""
         with self._noting(now):
             return self._seen()
 
     def run(self, now: Millis, tell: Tell = lambda _done, _all: None) -> bool:
-        """End what was begun, look, and take what shall run; whether the node runs another version than before. Raises Ended."""
+        """Finish an interrupted switch, check for releases and apply the one that is due.
+
+        Returns whether the version changed. Raises CommandError.
+        """
         before, known = self.versions.running, self.versions.state().history
         try:
             self._run(now, tell)
@@ -95,13 +102,13 @@ class Updating:
                 self._forget(releases)
             elif wish.pinned and all(wish.pinned != one for one in (before, *(one.version for one in releases))):
                 raise CheckFailedError(
-                    f"{wish.pinned} is pinned, and there is no such release: `lucid-node update unpin`"
+                    f"{wish.pinned} is pinned, but there is no such release: run `lucid-node update unpin`"
                 )
             self.versions.keep(replace(self.versions.state(), asked=wish.now))
 
     @contextmanager
     def _noting(self, now: Millis) -> Iterator[None]:
-        """Note that we look, and why nothing came of it: whoever asked for it may not be root, and reads it there."""
+        """Record the time of a check and any error in the state, where a user without root can read them."""
         state = self.versions.state()
         self.versions.keep(replace(state, looked=now, waits="", trouble=""))
         try:
@@ -122,35 +129,37 @@ class Updating:
     def _install(self, wanted: Release, tell: Tell) -> None:
         names = wanted.wheels(here())
         if not names:
-            raise CheckFailedError(f"{wanted.version} is not made for {here()}: its publishers have to add that")
+            raise CheckFailedError(
+                f"{wanted.version} is not available for {here()}: ask its publishers to add that platform"
+            )
         if not self.versions.has(wanted.version):
             wheels = self._source(self.versions.state()).wheels(names, tell)
             self.versions.install(wanted.version, wheels)
 
     def _waits(self, wanted: str, now: Millis, *, at_once: bool) -> str:
-        """Why the switch has to wait; empty if it need not."""
+        """Return why the switch must wait, or an empty string."""
         state = self.versions.state()
         last = state.history[0] if state.history else None
         is_again = last is not None and (wanted in last.failed or not last.failed)
         if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
-            return f"{last.why}; it is tried again after {moment(last.at + PAUSE_MS)}"
+            return f"{last.why}; the update will be retried after {moment(last.at + PAUSE_MS)}"
         session = next((one.name for one in self.home.journal_folders() if is_recording(one)), None)
         end = (state.waits_since or now) + PATIENCE_MS
         if session is None or now >= end:
             return ""
-        return f"session {session[:12]} is being recorded: its end is waited for, until {moment(end)} at the latest"
+        return f"session {session[:12]} is being recorded: waiting for it to end, until {moment(end)} at the latest"
 
     def _source(self, state: UpdateState) -> ReleaseSource:
         if not state.source and self.versions.running:
             raise UnavailableError(SOURCE_LOST)
         if not state.source:
             raise UnavailableError(
-                "this machine follows no releases: `sudo lucid-node update follow SOURCE --root FILE` begins with it"
+                "automatic updates are off: turn them on with `sudo lucid-node update follow SOURCE --root FILE`"
             )
         return ReleaseSource(state.source, self.versions.trusted, self.versions.root.read_bytes(), self.socks)
 
     def _forget(self, releases: Sequence[Release]) -> None:
-        """Make room: only wheels of versions that may be wanted again stay."""
+        """Free disk space: keep only the wheels of versions that are still installed."""
         self.versions.prune()
         kept = frozenset(name for one in releases if self.versions.has(one.version) for name in one.wheels(here()))
         self._source(self.versions.state()).forget(kept)
