@@ -1,1 +1,1 @@
-"""What a MONTH pays to whom, and how it is paid."""
+"""Payouts: calculating each payout period's payroll, and paying it in USDT on TRON."""

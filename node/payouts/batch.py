@@ -1,10 +1,12 @@
-"""A batch of payments, from which each signer's node makes the transactions itself: nobody signs bytes that came from elsewhere.
+"""A batch of payments. Each signer's node builds the transactions from it, so nobody signs bytes from elsewhere.
 
-    Payroll ── who is not paid yet, at which fee ──→ PayrollBatch ─┬─ compliance: its word for each node worker's payment
-                                                            └─ `transactions`, the same on every node ──→ signed, two of three
+A batch lists the unpaid part of a payroll and the fee. The compliance key attests the payments to node operators (KYC).
+Every node then derives the same transactions, which a 2-of-3 multisig signs.
 
-A payment's id follows from network, MONTH and account, and the routers pay an id once. So whatever is made, signed or sent
-twice, nobody is paid twice. Source: docs/protocol.md §8; contracts/tron/src.
+A payment's ID is derived from the network, the payout period and the account, and the routers pay each ID only once.
+Nobody is therefore paid twice, even if a batch is prepared, signed or sent twice.
+
+Source: docs/protocol.md §8; contracts/tron/src.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,45 +29,45 @@ PAYMENTS_MAX: Final = 10_000
 BATCH_BYTES_MAX: Final = 16 << 20
 SIGNERS, NEEDED = 3, 2
 SIGNING: Final = 2
-"""The treasury's permission that two of the three signers have: the first active one."""
+"""The ID of the treasury's 2-of-3 permission, which is its first active permission."""
 
 
 @dataclass(frozen=True, slots=True)
 class PayoutAddress:
-    """Where an account wants its USDT, if not at its own address on TRON; signed with the account's key."""
+    """An account's signed request to be paid at an address other than its own TRON address."""
 
     VERSION: ClassVar = 1
     account: Annotated[Address, Size(20)]
     to: Annotated[Address, Size(20)]
     since: Millis
-    """Of two, the later one counts."""
+    """The later of two requests applies."""
     signature: Annotated[bytes, Size(65)]
 
     def check(self, network: Network) -> None:
-        """Raises Malformed unless the account itself says so."""
+        """Raise MalformedError unless the account itself signed the request."""
         if signer_of_digest(wish(network, self.account, self.to, self.since), self.signature) != self.account:
-            raise MalformedError(f"0x{self.account.hex()} has not signed that it wants its USDT elsewhere")
+            raise MalformedError(f"the payout address of 0x{self.account.hex()} is not signed by that account")
 
 
 def wish(network: Network, account: Address, to: Address, since: Millis) -> Digest:
-    """What an account signs to be paid elsewhere."""
+    """Return the digest that an account signs to set its payout address."""
     return digest("payout address", network, account + to + since.to_bytes(8, "big"))
 
 
 @dataclass(frozen=True, slots=True)
 class ComplianceWord:
-    """The compliance key's word for one payment."""
+    """The compliance key's KYC attestation for one payment."""
 
     VERSION: ClassVar = 1
     kyc: Annotated[Digest, Size(32)]
-    """Of the papers that were seen; the compliance officer keeps them."""
+    """The hash of a reference to the identity documents, which the compliance officer keeps."""
     expires_s: int
     signature: Annotated[bytes, Size(65)]
 
 
 @dataclass(frozen=True, slots=True)
 class PayrollPayment:
-    """What one account is paid of a MONTH."""
+    """One account's payment for a payout period."""
 
     VERSION: ClassVar = 1
     account: Annotated[Address, Size(20)]
@@ -76,7 +78,7 @@ class PayrollPayment:
 
     @property
     def to(self) -> Address:
-        """Where it goes."""
+        """The recipient's address."""
         return self.account if self.elsewhere is None else self.elsewhere.to
 
 
@@ -87,25 +89,25 @@ class PayrollBatch:
     VERSION: ClassVar = 1
     month: int
     payroll: Annotated[Digest, Size(32)]
-    """The hash of the MONTH's list, which every node computes."""
+    """The hash of the payroll, which every node calculates."""
     made: Millis
     expires: Millis
     block: int
     block_id: Annotated[Digest, Size(32)]
-    """Of TRON, to which the transactions refer."""
+    """The TRON block that the transactions refer to."""
     fee: int
-    """µUSDT that each payment costs, taken out of it."""
+    """The fee in µUSDT that is deducted from each payment."""
     fee_limit: int
-    """Sun that one payment may cost at the most."""
+    """The maximum cost of one payment, in sun."""
     to_router: int
     to_kyc_router: int
-    """µUSDT that the treasury gives the routers first."""
+    """The µUSDT that the treasury first transfers to this router; likewise `to_router`."""
     payments: Annotated[tuple[PayrollPayment, ...], Most(PAYMENTS_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """One signer's signatures of all transactions, in their order."""
+    """One signer's signatures of all transactions of a batch, in order."""
 
     VERSION: ClassVar = 1
     signer: Annotated[Address, Size(20)]
@@ -114,7 +116,7 @@ class Approval:
 
 @dataclass(frozen=True, slots=True)
 class BatchFile:
-    """What goes from signer to signer."""
+    """A batch with its signatures, as passed between signers."""
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
@@ -123,29 +125,29 @@ class BatchFile:
 
 
 class PayrollOrder(NamedTuple):
-    """A transaction of a batch, and what it does."""
+    """A transaction of a batch, with its recipient and amount."""
 
     raw: bytes
     to: Address
     amount: int
     payment: PayrollPayment | None
-    """None for the treasury's own transfers to the routers."""
+    """None for the treasury's transfers to the routers."""
 
 
 def is_ready(payment: PayrollPayment) -> bool:
-    """Whether it can be paid: a node worker's waits for the compliance key's word."""
+    """Return whether a payment can be made. One to a node operator needs a KYC attestation first."""
     return payment.attestation is not None or not payment.is_worker
 
 
 def net(batch: PayrollBatch, payment: PayrollPayment) -> int:
-    """What arrives, in µUSDT."""
+    """Return the amount after the fee, in µUSDT."""
     return settle(payment.gross, batch.fee, 0).net
 
 
 def transactions(network: Network, payouts: Payouts, batch: PayrollBatch) -> list[PayrollOrder]:
-    """The transactions of a batch, the same on every node: the routers get their money first, then they pay.
+    """Build a batch's transactions, which are the same on every node: first the routers are funded, then they pay.
 
-    For those who are not attested yet a router gets nothing.
+    A router gets no funds for payments that are not attested yet.
     """
     ref = BlockRef(batch.block, batch.block_id)
 
@@ -177,71 +179,71 @@ def _payment(network: Network, batch: PayrollBatch, one: PayrollPayment) -> rout
 
 
 def check_payable(batch: PayrollBatch) -> None:
-    """Raises Refuted for a batch that pays nobody yet: a signature would keep the compliance key from attesting it."""
+    """Raise CheckFailedError for a batch that pays nobody yet, because a signature would prevent its attestation."""
     if not any(map(is_ready, batch.payments)):
         raise CheckFailedError(
-            "nobody can be paid by this yet, since all are people whose nodes work: the compliance key comes first, by "
-            "`lucid-node payout attest --approved FILE`"
+            "nobody in this batch can be paid yet, because all recipients are node operators without a KYC "
+            "attestation: first run `lucid-node payout attest --approved FILE` with the compliance key"
         )
 
 
 def to_attest(
     network: Network, payouts: Payouts, batch: PayrollBatch, one: PayrollPayment, kyc: Digest, expires_s: int
 ) -> Digest:
-    """What the compliance key signs for a payment."""
+    """Return the digest that the compliance key signs for a payment."""
     return routers.attestation(payouts.tron, payouts.kyc_router, _payment(network, batch, one), kyc, expires_s)
 
 
 def attested(batch: PayrollBatch, words: Mapping[Address, ComplianceWord]) -> PayrollBatch:
-    """The batch with the compliance key's words for some accounts."""
+    """Return the batch with attestations added for the given accounts."""
     payments = [replace(one, attestation=words.get(one.account, one.attestation)) for one in batch.payments]
     return replace(batch, payments=tuple(payments))
 
 
 def check_approval(orders: Sequence[PayrollOrder], approval: Approval) -> None:
-    """Raises Malformed unless one signer has signed each transaction of a batch."""
+    """Raise MalformedError unless the signer has signed every transaction of the batch."""
     if len(approval.signatures) != len(orders):
         raise MalformedError(
-            f"{len(approval.signatures)} signatures for {len(orders)} transactions: it is of another batch"
+            f"{len(approval.signatures)} signatures for {len(orders)} transactions: they belong to another batch"
         )
     for order, signature in zip(orders, approval.signatures, strict=True):
         if signer_of(order.raw, signature) != approval.signer:
-            raise MalformedError(f"0x{approval.signer.hex()} has signed something else than this batch")
+            raise MalformedError(f"the signatures of 0x{approval.signer.hex()} do not match this batch")
 
 
 def merged(files: Sequence[BatchFile]) -> BatchFile:
-    """The approvals of several files of one batch together; raises Malformed for files of different ones."""
+    """Merge the approvals of several files of one batch. Raises MalformedError for files of different batches."""
     first = files[0]
     if any((one.network, one.batch) != (first.network, first.batch) for one in files):
-        raise MalformedError("these files are of different batches")
+        raise MalformedError("these files belong to different batches")
     found = {one.signer: one for file in files for one in file.approvals}
     return replace(first, approvals=tuple(found[signer] for signer in sorted(found))[:SIGNERS])
 
 
 def signed(orders: Sequence[PayrollOrder], approvals: Sequence[Approval]) -> Iterator[SignedTransaction]:
-    """The transactions as they are broadcast, with as many signatures as are needed: each one more costs bytes."""
+    """Yield the transactions for broadcast, with no more signatures than needed, because each one costs bandwidth."""
     for at, order in enumerate(orders):
         yield SignedTransaction(order.raw, tuple(one.signatures[at] for one in approvals[:NEEDED]))
 
 
 def read_batch(data: bytes) -> BatchFile:
-    """The batch that bytes spell; raises Malformed, also for payments out of order or twice."""
+    """Decode a batch file. Raises MalformedError, also for unsorted or duplicate payments."""
     if len(data) > BATCH_BYTES_MAX:
-        raise MalformedError(f"a batch has {BATCH_BYTES_MAX >> 20} MB at most")
+        raise MalformedError(f"a batch file may have at most {BATCH_BYTES_MAX >> 20} MB")
     file = unpack(BatchFile, data)
     accounts = [one.account for one in file.batch.payments]
     if accounts != sorted(set(accounts)):
-        raise MalformedError("its payments are not in their order, or one is there twice")
+        raise MalformedError("the payments are unsorted or contain a duplicate")
     for one in file.batch.payments:
         if one.elsewhere is not None:
             if one.elsewhere.account != one.account:
-                raise MalformedError("a payment goes where another account wants its own")
+                raise MalformedError("a payment uses the payout address of another account")
             one.elsewhere.check(file.network)
     return file
 
 
 def read_address(network: Network, data: bytes) -> PayoutAddress:
-    """An account's wish to be paid elsewhere; raises Malformed unless it is its own."""
+    """Decode a payout address. Raises MalformedError unless its account signed it."""
     found = unpack(PayoutAddress, data)
     found.check(network)
     return found

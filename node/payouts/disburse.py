@@ -1,9 +1,8 @@
-"""A signed batch sent to TRON, whole, whatever dies meanwhile.
+"""Sends a signed batch to TRON completely, even across crashes.
 
-    HOME/payrolls/MONTH-….batch ──→ the routers' money, until it is there for good ──→ all payments ──→ what became of each
-
-Each transaction is in the outbox before anybody else has it, by the MONTH and the account that it is for. A batch that was begun goes on
-at the next start. The routers pay no id twice, whoever else sends the same MONTH.
+The batch is stored in HOME/payrolls. The routers are funded first; once that is final, all payments are sent. Each
+transaction is stored in the outbox, keyed by payout period and account, before it is broadcast, and an unfinished batch
+resumes at the next start. The routers pay no ID twice, even if another node sends the same period.
 """
 
 import math
@@ -38,29 +37,29 @@ from pipeline import durable
 
 LOOK_S: Final = 0.5
 AGAIN_S: Final = 60.0
-"""What could not be done now is tried again so often."""
+"""The retry interval after a temporary failure."""
 PAYING, FUNDING = "payout", "payout funds"
-"""What the outbox knows these transactions by."""
+"""The outbox key prefixes of these transactions."""
 SUFFIX: Final = ".batch"
 
 
 class Disbursed(NamedTuple):
-    """A transaction of a batch, and what became of it."""
+    """A transaction of a batch and its outcome."""
 
     order: PayrollOrder
     sent: TronSending
 
 
 Tell = Callable[[int, int], Awaitable[None]]
-"""Is told how many transactions of how many have come to an end."""
+"""A progress callback that receives the numbers of finished and of all transactions."""
 
 
 async def _to_nobody(_done: int, _of: int) -> None:
-    """Nobody waits."""
+    """Discard progress reports."""
 
 
 class Disbursing:
-    """Sends one node's batches; `signers` tells who signs now."""
+    """Sends one node's batches. `signers` returns the current signers."""
 
     def __init__(
         self,
@@ -74,12 +73,14 @@ class Disbursing:
         self._stirred = trio.Event()
 
     async def send(self, file: BatchFile, tell: Tell = _to_nobody) -> list[Disbursed]:
-        """Send a batch that two of the signers have signed, and wait until it is over; raises Refuted, Unavailable."""
+        """Send a batch that has two signatures and wait for the outcome. Raises CheckFailedError or
+        UnavailableError.
+        """
         orders, approvals = await self._approved(file)
         place = self._keep(file)
         try:
             return await self._sent(file, list(zip(orders, signed(orders, approvals), strict=True)), place, tell)
-        except trio.Cancelled:  # who waited has gone, as by Ctrl-C: `run` sees to the rest
+        except trio.Cancelled:  # the caller went away, for example with Ctrl-C; `run` sends the rest
             self._stirred.set()
             raise
 
@@ -92,7 +93,7 @@ class Disbursing:
         if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
             place.unlink(missing_ok=True)
             raise UnavailableError(
-                f"the routers did not get their money ({lost[0].reason or lost[0].state.name.lower()}), so nobody was paid: "
+                f"funding the routers failed ({lost[0].reason or lost[0].state.name.lower()}), so nobody was paid: "
                 "prepare another batch"
             )
         payments = {key: one for key, one in posted.items() if key not in funding}
@@ -101,19 +102,21 @@ class Disbursing:
         return found
 
     async def begin(self, file: BatchFile) -> None:
-        """Have `run` send a batch, for whoever does not wait for the end; raises Refuted, Unavailable."""
+        """Queue a batch for `run` to send, without waiting. Raises CheckFailedError or UnavailableError."""
         await self._approved(file)
         self._keep(file)
         self._stirred.set()
 
     def progress(self, file: BatchFile) -> Mapping[str, int]:
-        """How many transactions of a batch this node has sent, by what has become of them."""
+        """Count the transactions of a batch that this node has sent, by state."""
         orders = transactions(file.network, self._payouts, file.batch)
         rows = [self._outbox.status(self._key(file, one)) for one in orders]
         return Counter(row.state.name.lower() for row in rows if row is not None)
 
     async def _approved(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
-        """A batch's transactions, and the signatures of those who sign now; raises Refuted where there are too few."""
+        """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if there are too
+        few.
+        """
         orders = transactions(file.network, self._payouts, file.batch)
         now = await self._signers()
         approvals = [one for one in file.approvals if one.signer in now]
@@ -124,7 +127,8 @@ class Disbursing:
             raise CheckFailedError(str(error)) from error
         if len(approvals) < NEEDED:
             raise CheckFailedError(
-                f"this batch has {len(approvals)} of the {NEEDED} signatures that it needs: `lucid-node payout sign`"
+                f"this batch has {len(approvals)} of the {NEEDED} signatures that it needs: "
+                "run `lucid-node payout sign`"
             )
         return orders, approvals
 
@@ -136,7 +140,7 @@ class Disbursing:
     async def _over(
         self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, tell: Tell
     ) -> list[Disbursed]:
-        """Have transactions sent, and see each to its end. Who is being paid by another batch, or was, is left to that."""
+        """Send transactions and wait for their outcomes. An account that another batch pays or has paid is skipped."""
         rows = {key: self._outbox.status(key) for key in posted}
         await self._outbox.put(
             {key: one for key, (_, one) in posted.items() if (row := rows[key]) is None or row.state not in OPEN}
@@ -151,10 +155,10 @@ class Disbursing:
 
     def _row(self, key: Key) -> TronSending:
         row = self._outbox.status(key)
-        assert row is not None, "it was put there"
+        assert row is not None, "the transaction was put into the outbox"
         return row
 
-    # ------------------------------------------------------------------ what was begun
+    # ------------------------------------------------------------------ unfinished batches
 
     def _keep(self, file: BatchFile) -> Path:
         place = self._folder / f"{file.batch.month}-{file.batch.made}{SUFFIX}"
@@ -162,7 +166,7 @@ class Disbursing:
             self._folder.mkdir(mode=0o700, exist_ok=True)
             durable.replace(place, pack(file))
         except OSError as error:
-            raise UnavailableError(f"{self._folder} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
         return place
 
     def _begun(self) -> Iterator[BatchFile]:
@@ -173,7 +177,7 @@ class Disbursing:
                 self._log.warning("payout.damaged", file=str(place), reason=str(error), mend="prepare another batch")
 
     async def run(self) -> None:
-        """Go on with what was begun, before this start or by `begin`, until cancelled."""
+        """Send unfinished and queued batches until cancelled."""
         while True:
             self._stirred, again_s = trio.Event(), math.inf
             for file in self._begun():

@@ -1,10 +1,10 @@
-"""Batches that wait for signatures: a folder of files, in which the signatures of one batch come together.
+"""The inbox of batches that await signatures: a directory in which each batch's signatures are collected.
 
-    payout pass FILE ─┐                                      ┌─→ payout attest, sign, send without a FILE: the newest
-    other nodes ──────┴─→ HOME/payrolls/inbox/MONTH-….batch ─┴─→ other nodes (node/control/passing)
+Batches arrive from `payout distribute` and from other nodes (signature_exchange.py), and are stored in
+HOME/payrolls/inbox. `payout attest`, `sign` and `send` use the newest one unless they are given a file.
 
-Nothing of a batch is believed but the signatures, each of which is checked before it is kept. What the payments are is reviewed when
-somebody signs. Batches go once they have expired.
+Every signature is verified before it is stored. The payments themselves are verified when a signer signs. Expired
+batches are deleted.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Iterator
@@ -25,27 +25,27 @@ from node.tron.transactions import EXPIRES_MS_MAX
 from pipeline import durable
 
 BATCHES_MAX: Final = 16
-"""At once; each is there for a day at the most."""
+"""The capacity of the inbox. A batch stays for at most a day."""
 AHEAD_MS: Final = 3_600_000
-"""Clocks differ. A batch far ahead of them would be taken for the newest for days."""
+"""The tolerated clock skew. A batch from further in the future would count as the newest for days."""
 
 
 class WaitingBatch(NamedTuple):
-    """A batch of the inbox."""
+    """A batch in the inbox."""
 
     place: Path
     file: BatchFile
     is_news: bool = False
-    """Whether it, or a signature, was not here before."""
+    """Whether the batch or one of its signatures is new to this inbox."""
 
 
 def batch_id(file: BatchFile) -> str:
-    """What payments are known by, whoever has signed them."""
+    """Return a batch's ID, which does not depend on its signatures."""
     return digest("batch", file.network, pack(file.batch)).hex()
 
 
 def waiting(folder: Path) -> list[WaitingBatch]:
-    """The batches of an inbox, the one to sign or send next first: the newest, with the most attestations and signatures."""
+    """List an inbox with the batch to handle next first: the newest, with the most attestations and signatures."""
     found = [WaitingBatch(place, file) for place, file in _read(folder)]
     return sorted(found, key=_rank, reverse=True)
 
@@ -57,22 +57,20 @@ def _rank(one: WaitingBatch) -> tuple[int, int, int, str]:
 
 def _read(folder: Path) -> Iterator[tuple[Path, BatchFile]]:
     for place in sorted(folder.glob("*.batch")):
-        with suppress(
-            OSError, MalformedError
-        ):  # one that goes just now, or that somebody has damaged: the others send it again
+        with suppress(OSError, MalformedError):  # just removed, or damaged; the other nodes will send it again
             yield place, read_batch(place.read_bytes())
 
 
 class WaitingMonths(NamedTuple):
-    """MONTHs whose newest payments can still get what they lack."""
+    """The payout periods whose newest batch is unexpired and still incomplete."""
 
     unattested: list[int]
-    """Nobody can be paid before the compliance key has said of whom it saw papers."""
+    """Periods in which nobody can be paid without a KYC attestation."""
     unsigned: list[int]
 
 
 def lacking(folder: Path, now: Millis) -> WaitingMonths:
-    """What has to be done for the batches of an inbox."""
+    """Return the periods whose batches need an attestation or a signature."""
     newest = dict[int, BatchFile]()
     for one in waiting(folder):
         newest.setdefault(one.file.batch.month, one.file)
@@ -84,7 +82,7 @@ def lacking(folder: Path, now: Millis) -> WaitingMonths:
 
 
 class BatchInbox:
-    """The inbox of one home; `signers` tells who signs now."""
+    """One node's inbox. `signers` returns the current signers."""
 
     def __init__(
         self,
@@ -98,21 +96,24 @@ class BatchInbox:
         self._signers, self._now, self._one = signers, now, trio.Lock()
 
     async def take(self, file: BatchFile) -> WaitingBatch:
-        """Keep a batch, with the signatures that it has and those that are here already; raises Refuted, Unavailable."""
+        """Store a batch, merging its signatures with those already here. Raises CheckFailedError or
+        UnavailableError.
+        """
         if file.network != self._network:
-            raise CheckFailedError("this batch is of another network")
+            raise CheckFailedError("this batch belongs to another network")
         if file.batch.expires <= self._now():
             raise CheckFailedError("this batch has expired: prepare another one")
         if file.batch.made > self._now() + AHEAD_MS or file.batch.expires > file.batch.made + EXPIRES_MS_MAX:
             raise CheckFailedError(
-                "this batch is of the future, or is to last for over a day: look at the clock where it was made"
+                "this batch is dated in the future or valid for more than a day: "
+                "check the clock of the node that prepared it"
             )
         signers, now = await self._signers(), self._now()
         async with self._one:
             return await trio.to_thread.run_sync(self._take, file, signers, now)
 
     async def batches(self) -> list[WaitingBatch]:
-        """What waits here; those that have expired are removed."""
+        """Remove expired batches and return the others."""
         return await trio.to_thread.run_sync(self._fresh, self._now())
 
     def _fresh(self, now: Millis) -> list[WaitingBatch]:
@@ -128,12 +129,12 @@ class BatchInbox:
         ours = kept.get(place)
         known = set() if ours is None else set(ours.approvals)
         if ours is None and len(kept) >= BATCHES_MAX:
-            raise CheckFailedError(f"{BATCHES_MAX} batches wait here already: they go within a day")
+            raise CheckFailedError(f"the inbox already holds {BATCHES_MAX} batches: they expire within a day")
         try:
             orders = transactions(self._network, self._payouts, file.batch)
             for one in set(file.approvals) - known:
                 if one.signer not in signers:
-                    raise CheckFailedError(f"0x{one.signer.hex()} has signed this batch, and is none of the signers")
+                    raise CheckFailedError(f"0x{one.signer.hex()} has signed this batch but is not one of the signers")
                 check_approval(orders, one)
         except MalformedError as error:
             raise CheckFailedError(str(error)) from error
@@ -143,5 +144,5 @@ class BatchInbox:
                 self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
                 durable.replace(place, pack(whole))
             except OSError as error:
-                raise UnavailableError(f"{self._folder} cannot be written: {reason(error)}") from error
+                raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
         return WaitingBatch(place, whole, whole != ours)

@@ -1,4 +1,4 @@
-"""What came into a network's treasury in a MONTH: the transfers of USDT that TRON calls solid."""
+"""The treasury's income in a payout period: the USDT transfers that TRON has solidified (made final)."""
 
 from collections.abc import Sequence
 from typing import Final, Protocol
@@ -12,16 +12,16 @@ TRANSFER: Final = Digest(keccak256(b"Transfer(address,address,uint256)"))
 
 
 class TronLogs(Protocol):
-    """TRON, as far as it is asked here."""
+    """The part of the TRON client that this module uses."""
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """A contract's solid events from one millisecond to before another, all of them; raises Unavailable."""
+        """Return all of a contract's solid events from `since_ms` to before `until_ms`. Raises UnavailableError."""
 
 
 async def income(tron: TronLogs, payouts: Payouts, span: MonthSpan) -> int:
-    """µUSDT that others paid into the treasury; what came from itself or its routers is its own money. Raises Unavailable."""
+    """Return the µUSDT paid into the treasury, except by itself or its routers. Raises UnavailableError."""
     wanted = [TRANSFER, None, _word(payouts.treasury)]
     found = await tron.logs(payouts.usdt, wanted, span.begins, span.ends)
     own = {*map(_word, (payouts.treasury, payouts.router, payouts.kyc_router))}

@@ -1,4 +1,4 @@
-"""The compliance key's word for a batch's payments: of whom papers were seen. Their hash goes to the chain, the papers stay."""
+"""KYC attestations by the compliance key. Only a hash goes on chain; the identity documents stay with the officer."""
 
 import re
 from collections.abc import Mapping
@@ -14,11 +14,11 @@ from node.tron.addresses import parse
 from node.value_parsers import line
 
 HEADING_CHARS_MAX: Final = 20
-"""A longer first word is no column's name: it is an address, perhaps with a slip."""
+"""A longer first field is not a column heading but an address, possibly mistyped."""
 
 
 def people(text: str, name: str) -> dict[Address, str]:
-    """Whose papers were seen, and which: a line for each with his address, and what the compliance officer calls them."""
+    """Parse the list of approved people: one line each, with an address and a reference to the identity documents."""
     found, has_heading = dict[Address, str](), False
     for number, row in enumerate(text.splitlines(), 1):
         first, rest, *_ = *re.split(r"\s*[;,|]\s*|\s+", line(row), maxsplit=1), ""
@@ -35,11 +35,11 @@ def people(text: str, name: str) -> dict[Address, str]:
 
 
 def vouched(file: BatchFile, payouts: Payouts, seen: Mapping[Address, str], key: bytes, expires_s: int) -> BatchFile:
-    """The batch with the word of the compliance key for everybody who was seen; raises Usage for one that is signed."""
+    """Return the batch with an attestation for each approved account. Raises UsageError if it is already signed."""
     if file.approvals:
         raise UsageError(
-            "these payments are signed already, and an attestation would change what was signed: have them sent, and the MONTH "
-            "prepared again for those who are left"
+            "these payments are already signed, and an attestation would change what was signed: send them, "
+            "then prepare the payout period again for the remaining recipients"
         )
     words = {}
     for one in file.batch.payments:

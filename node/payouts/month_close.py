@@ -1,11 +1,13 @@
-"""MONTHs closed by one node: it asks its chain and TRON, and keeps what follows, so that the next MONTH can follow from it.
+"""Closes payout periods: calculates each payroll from the chain and TRON, and stores it for the next period.
 
-    the MONTH's end is final ──→ who holds LUCID, who registered ─┐
-    solid transfers into the treasury ────────────────────────────┼──→ payroll ──→ HOME/payrolls/MONTH.payroll
-    payroll of the MONTH before ──────────────────────────────────┘
+    balances and registrations at the period's final end ──┐
+    solid transfers into the treasury ─────────────────────┼──→ HOME/payrolls/PERIOD.payroll
+    the previous payroll ──────────────────────────────────┘
 
-Balances that add up to the supply are those of all holders, whoever named them. A node whose chain begins later than a MONTH takes
-the accounts from another's list, proves them so, and keeps the result as MONTH.taken: what it could not see it signs no payment for.
+A set of balances that adds up to the total supply must include every token holder, wherever the list of accounts came
+from. A node whose chain starts after a period does can therefore take the accounts from another node's payroll and
+verify them that way. It stores the result as PERIOD.taken, and signs no payments for a period that it could not verify
+completely.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
@@ -42,26 +44,26 @@ from pipeline import durable
 
 PAGE_BLOCKS: Final = 2_000
 PAGE_ACCOUNTS: Final = 2_000
-"""Asked for at once, so that blocks that come meanwhile wait for a moment alone."""
+"""The query size, kept small so that new blocks are delayed only briefly."""
 Tell = Callable[[str], Awaitable[None]]
-"""Is told how far it is."""
+"""A callback for progress messages."""
 
 
 async def _to_nobody(_said: str) -> None:
-    """Nobody waits."""
+    """Discard progress messages."""
 
 
 class ListVerdict(NamedTuple):
-    """What a node says of another's list."""
+    """The result of checking another node's payroll."""
 
     difference: str | None
-    """The first one; None where both are equal."""
+    """The first difference; None if the payrolls are equal."""
     not_proven: tuple[str, ...]
-    """What this node took from the list."""
+    """The inputs that this node could not verify and took from the other payroll."""
 
 
 class Closing:
-    """The payrolls of one network."""
+    """Calculates and stores the payrolls of one network."""
 
     def __init__(
         self, chain: Chain, terms: NetworkTerms, calendar: Timeline, folder: Path, tron: TronBlocks | None
@@ -71,60 +73,61 @@ class Closing:
 
     @property
     def payouts(self) -> Payouts:
-        """What the network's file says of payouts; raises Unavailable."""
+        """The payout configuration in the network file. Raises UnavailableError if there is none."""
         found = payouts_of(self._terms)
         if found is None:
-            raise UnavailableError("this network pays nothing out: its file names no treasury")
+            raise UnavailableError("this network has no payouts: its network file names no treasury")
         return found
 
     @property
     def _asked(self) -> TronBlocks:
         if self._tron is None:
             raise UnavailableError(
-                "this node asks no node of TRON: name two, of different operators, under [tron] in config.toml, and start it anew"
+                "no TRON node is configured: add two, run by different operators, under [tron] in config.toml, "
+                "then restart the node"
             )
         return self._tron
 
     @property
     def name(self) -> str:
-        """The network's."""
+        """The network's name."""
         return self._terms.genesis.name
 
     @property
     def last(self) -> int:
-        """The last MONTH whose end is final; below 0 before there is one."""
+        """The last payout period whose end is final; negative if there is none yet."""
         return self._chain.participant.final.hour // self._terms.genesis.timing.month_hours - 1
 
     def span(self, month: int) -> MonthSpan:
-        """When a MONTH is."""
+        """Return the start and end of a payout period."""
         hours = self._terms.genesis.timing.month_hours
         return MonthSpan(month, *(self._calendar.starts(at * hours) for at in (month, month + 1)))
 
     def file_of(self, month: int) -> tuple[Path, bool]:
-        """Where the payroll that `known` gave is kept, and whether this node saw all that it follows from."""
+        """Return the path of a period's stored payroll, and whether this node verified all of its inputs."""
         own, taken = (self._folder / f"{month}.{kind}" for kind in ("payroll", "taken"))
         return (taken, False) if taken.exists() else (own, True)
 
     async def closed(self, month: int, tell: Tell = _to_nobody) -> Payroll:
-        """The payroll of a MONTH, all of it worked out by this node; raises Usage, Unavailable."""
+        """Return a period's payroll, calculated entirely by this node. Raises UsageError or UnavailableError."""
         self._check(month)
         async with self._one:
             return await self._closed(month, tell)
 
     async def known(self, month: int, tell: Tell = _to_nobody) -> Payroll:
-        """The same, also where another's list had to complete what this node could not see."""
+        """Return a period's payroll, even one that was completed from another node's."""
         self._check(month)
         async with self._one:
             return await self._known(month, tell)
 
     async def catch_up(self) -> None:
-        """Close all MONTHs that are over, on a node that takes part in payouts; raises Usage, Unavailable."""
+        """Close all finished periods, if this node takes part in payouts. Raises UsageError or UnavailableError."""
         payouts = payouts_of(self._terms)
         if payouts is not None and self._tron is not None and self.last >= payouts.first_month:
             await self.known(self.last)
 
     async def received(self, accounts: Collection[Address]) -> PaymentsSeen:
-        """What TRON shows of payments to accounts, for all MONTHs that are closed; raises Unavailable."""
+        """Return the payments to the given accounts that TRON shows for all closed periods. Raises UnavailableError."""
         payouts, tron, file = self.payouts, self._asked, self._folder / "received"
         first, until = self.span(payouts.first_month), (await tron.newest()).time
         over = range(first.month, self._calendar.hour(until) // self._terms.genesis.timing.month_hours)
@@ -133,7 +136,7 @@ class Closing:
             return await received(tron, payouts, file, ours, first.ends, until)
 
     async def check(self, listed: Payroll, tell: Tell = _to_nobody) -> ListVerdict:
-        """Work out the same MONTH, and compare; raises Refuted, Usage, Unavailable."""
+        """Calculate the same period and compare it with the given payroll. Raises CommandError."""
         if listed.network != self._terms.network:
             raise CheckFailedError("this is the payroll of another network")
         self._check(listed.month)
@@ -149,14 +152,14 @@ class Closing:
     def _check(self, month: int) -> None:
         first = self.payouts.first_month
         if month < first:
-            raise UsageError(f"MONTH {month} pays nothing: the first with payouts is {first}")
+            raise UsageError(f"payout period {month} has no payouts: they start with period {first}")
         if month > self.last:
             span = self.span(month)
             raise UnavailableError(
-                f"MONTH {month} is not closed yet: that takes a final block after {moment(span.ends)}"
+                f"payout period {month} is not closed yet: that requires a final block after {moment(span.ends)}"
             )
 
-    # ------------------------------------------------------------------ one MONTH after the other
+    # ------------------------------------------------------------------ closing periods in order
 
     async def _closed(self, month: int, tell: Tell) -> Payroll:
         kept = await self._kept(month, "payroll")
@@ -164,14 +167,14 @@ class Closing:
             kept, unseen = await self._work_out(month, tell)
             if unseen:
                 raise UnavailableError(
-                    f"this node's chain begins after MONTH {month} did, so it cannot tell {' and '.join(unseen)}: "
-                    "ask a node that has the whole chain"
+                    f"this node's chain starts after the start of payout period {month}, "
+                    f"so it cannot determine {' and '.join(unseen)}: use a node that has the whole chain"
                 )
             await self._keep(kept, "payroll")
         return kept
 
     async def _before(self, month: int, tell: Tell) -> Payroll | None:
-        """The payroll of the MONTH before; those that it follows from are closed one after the other, however many they are."""
+        """Return the previous period's payroll, first closing any earlier periods in order."""
         earlier, made = range(self.payouts.first_month, month), None
         kept = next((one for one in reversed(earlier) if self.file_of(one)[0].exists()), earlier.start)
         for one in range(kept, month):
@@ -182,12 +185,12 @@ class Closing:
         return await self._kept(month, "taken") or await self._closed(month, tell)
 
     async def _work_out(self, month: int, tell: Tell, listed: Payroll | None = None) -> tuple[Payroll, tuple[str, ...]]:
-        """A MONTH's payroll, and what of it this node did not see itself."""
+        """Return a period's payroll, and the inputs that this node could not verify."""
         tron, before, span = self._asked, await self._before(month, tell), self.span(month)
         found, unseen = await self._snapshot(span, before, tell, listed)
-        await tell(f"MONTH {month}: income")
+        await tell(f"payout period {month}: income")
         came = await income(tron, self.payouts, span)
-        await tell(f"MONTH {month}: shares")
+        await tell(f"payout period {month}: shares")
         return await trio.to_thread.run_sync(closed, self._terms.network, span, found, came, before), unseen
 
     # ------------------------------------------------------------------ the chain
@@ -201,7 +204,7 @@ class Closing:
             for at in (span.month, span.month + 1)
         ]
         while self._chain.participant.head().payload != self._chain.head:
-            await self._chain.moved()  # the branch that is asked has to be the one with the final block
+            await self._chain.moved()  # query the branch that contains the final block
         begin, last, name, whole = await self._chain.executor.ask("between", *times)
         rows = [] if listed is None else listed.rows()
         unseen = []
@@ -215,11 +218,11 @@ class Closing:
             last, name = (0, b"") if listed is None else (listed.block, listed.payload)
             if last >= whole:
                 raise CheckFailedError(
-                    f"MONTH {span.month} was over before block {last}, which the list calls its last"
+                    f"payout period {span.month} ended before block {last}, which the payroll gives as its last block"
                 )
         known = {one.account for one in (rows if before is None else [*rows, *before.rows()])}
         for page in _pages(max(whole, 1 if before is None else begin), begin, last):
-            await tell(f"MONTH {span.month}: holders, block {page.start} of {last}")
+            await tell(f"payout period {span.month}: token holders, block {page.start} of {last}")
             given, registered = await self._chain.executor.ask("named_in", page.start, page.stop - 1)
             known |= {*map(Address, given)}
             workers |= {*map(Address, registered)} if page.start >= begin else set()
@@ -229,10 +232,12 @@ class Closing:
     async def _balances(
         self, span: MonthSpan, block: int, accounts: Sequence[Address], tell: Tell
     ) -> Mapping[Address, int]:
-        """What those who share have after a block; raises Unavailable unless the supply was found whole."""
+        """Return the balances that share the income after a block. Raises UnavailableError if any supply is unaccounted
+        for.
+        """
         found = dict[Address, int]()
         for at in range(0, len(accounts), PAGE_ACCOUNTS):
-            await tell(f"MONTH {span.month}: balances, {at} of {len(accounts)}")
+            await tell(f"payout period {span.month}: balances, {at} of {len(accounts)}")
             page = accounts[at : at + PAGE_ACCOUNTS]
             had = await self._chain.executor.ask("balances", self._chain.head, block, page)
             found |= {one: amount for one, word in zip(page, had, strict=True) if (amount := number_of(word))}
@@ -240,19 +245,20 @@ class Closing:
         (supply,) = await self._chain.executor.calls(self._chain.head, PLACES["LucidToken"], asked)
         if (missing := number_of(supply or b"") - sum(found.values())) != 0:
             raise UnavailableError(
-                f"the holders of {missing / 10**18:.6f} LUCID are not known here: this node's chain begins after they got them. "
-                "Check the list of a node that has the whole chain: `lucid-node payroll check FILE`"
+                f"the holders of {missing / 10**18:.6f} LUCID are unknown, because this node's chain starts after "
+                "they received it: check the payroll of a node that has the whole chain with `lucid-node payroll "
+                "check FILE`"
             )
         return sharing(found)
 
-    # ------------------------------------------------------------------ what is kept
+    # ------------------------------------------------------------------ storage
 
     async def _kept(self, month: int, kind: str) -> Payroll | None:
         def read() -> Payroll | None:
             try:
                 return read_payroll((self._folder / f"{month}.{kind}").read_bytes())
             except (OSError, MalformedError):
-                return None  # it is worked out anew
+                return None  # it will be calculated again
 
         return await trio.to_thread.run_sync(read)
 
@@ -264,11 +270,11 @@ class Closing:
         try:
             await trio.to_thread.run_sync(write)
         except OSError as error:
-            raise UnavailableError(f"{self._folder} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
 
 
 def _pages(first: int, begin: int, last: int) -> Iterator[range]:
-    """The numbers from the first to the last, a page after the other; one begins where the MONTH does."""
+    """Split a range of block numbers into pages, one of which starts at the period's first block, `begin`."""
     while first <= last:
         end = min(first + PAGE_BLOCKS, last + 1)
         if first < begin < end:

@@ -1,10 +1,8 @@
-"""A MONTH's payroll: who is due what of its income, in bytes that every node computes alike. No effects.
+"""The payroll of a payout period: each account's share of the income, encoded identically on every node. Pure.
 
-    Snapshot, income ─┐
-                      ├── `closed` ──→ Payroll ── `pack` ──→ the same bytes on every node
-    payroll before it ┘                   └── entitlements ──→ Merkle root
+A payroll is calculated from a snapshot of the chain, the income and the previous payroll. It contains the Merkle root
+of its entitlements and the hash of the previous payroll, so two equal payrolls also have the same history.
 
-Each payroll names the one before it by its hash. So two that are equal have the same past, too.
 Source: docs/protocol.md §8; consensus/rewards/revenue.py.
 """
 
@@ -25,15 +23,15 @@ from consensus.signing import digest
 
 PAYROLL_BYTES_MAX: Final = (1 << 26) + 1_024
 NOTHING_BEFORE: Final = Digest(bytes(32))
-"""What the first payroll names in place of one before it."""
+"""The hash of the previous payroll in the first payroll."""
 _HOLDING: Final = Struct(">20s16sQ?")
 HOLDERS_MAX: Final = 1_000_000
-"""So many accounts share an income, those with the most LUCID: whoever sends dust to ever more accounts stops nobody's payment."""
+"""Only this many of the largest holders share the income, so sending dust to many accounts cannot block payouts."""
 _LEAF: Final = Struct(">20sQ?")
 
 
 class MonthSpan(NamedTuple):
-    """A MONTH on the calendar: from its first millisecond to the first one after it."""
+    """A payout period, from its first millisecond to the first millisecond after it."""
 
     month: int
     begins: Millis
@@ -41,41 +39,41 @@ class MonthSpan(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """What the chain says at a MONTH's end."""
+    """The state of the chain at the end of a payout period."""
 
     block: int
-    """The number of the MONTH's last block."""
+    """The number of the period's last block."""
     payload: Digest
-    """That block's name on the execution layer."""
+    """That block's hash on the execution layer."""
     balances: Mapping[Address, int]
-    """Base units of LUCID of all who have any."""
+    """Every non-zero balance, in base units of LUCID."""
     workers: Collection[Address]
-    """Accounts that registrations of the MONTH named."""
+    """The accounts named in the period's node registrations."""
 
 
 class PayrollRow(NamedTuple):
-    """An account with LUCID, or with something that rolled on."""
+    """An account that holds LUCID or has an amount carried over."""
 
     account: Address
     lucid: int
-    """Base units."""
+    """In base units."""
     due: int
-    """µUSDT, with what rolled on from before; below 10 USDT it rolls on again."""
+    """In µUSDT, including any amount carried over. Less than 10 USDT is carried over again."""
     is_worker: bool
 
 
 class Entitlement(NamedTuple):
-    """What is paid to an account, in µUSDT before fees."""
+    """The amount payable to an account, in µUSDT before fees."""
 
     account: Address
     gross: int
     is_worker: bool
-    """Whether a registration of the MONTH named the account: workers are paid through the router that asks for an attestation."""
+    """Whether the account registered a node in the period. Such accounts are paid through the KYC router."""
 
 
 @dataclass(frozen=True, slots=True)
 class Payroll:
-    """A closed MONTH; all money in µUSDT."""
+    """A closed payout period. All amounts of money are in µUSDT."""
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
@@ -95,18 +93,18 @@ class Payroll:
     holdings: Annotated[bytes, Most(1 << 26)]
 
     def rows(self) -> list[PayrollRow]:
-        """All holdings, in the order of accounts."""
+        """Decode the holdings, sorted by account."""
         return [
             PayrollRow(Address(account), int.from_bytes(lucid, "big"), due, is_worker)
             for account, lucid, due, is_worker in _HOLDING.iter_unpack(self.holdings)
         ]
 
     def entitlements(self) -> list[Entitlement]:
-        """Who is paid, in the order of accounts: the leaves of `root`."""
+        """Return the payable amounts, sorted by account. They are the leaves of `root`."""
         return [Entitlement(one.account, one.due, one.is_worker) for one in self.rows() if one.due >= PAYABLE_MIN]
 
     def close(self) -> MonthClose:
-        """The same as `revenue.close_month` gave it."""
+        """Reconstruct the result of `revenue.close_month`."""
         due = {one.account: one.due for one in self.rows() if one.due}
         rolled = {account: gross for account, gross in due.items() if gross < PAYABLE_MIN}
         paid = {account: gross for account, gross in due.items() if gross >= PAYABLE_MIN}
@@ -115,14 +113,14 @@ class Payroll:
 
 
 def sharing(balances: Mapping[Address, int], most: int = HOLDERS_MAX) -> Mapping[Address, int]:
-    """Those with the most LUCID; of equal ones the lower accounts."""
+    """Return the largest balances. Ties go to the lower account."""
     if len(balances) <= most:
         return balances
     return dict(sorted(balances.items(), key=lambda one: (-one[1], one[0]))[:most])
 
 
 def closed(network: Network, span: MonthSpan, found: Snapshot, income: int, before: Payroll | None) -> Payroll:
-    """A MONTH's payroll; `before` is that of the MONTH before, None for the first with payouts."""
+    """Calculate a period's payroll. `before` is the previous one, or None for the first period with payouts."""
     made = close_month(Books() if before is None else before.close().books, income, found.balances)
     due, workers = {**made.entitlements, **made.books.rolled}, frozenset(found.workers)
     accounts = sorted({*due, *(account for account, lucid in found.balances.items() if lucid)})
@@ -150,45 +148,45 @@ def closed(network: Network, span: MonthSpan, found: Snapshot, income: int, befo
 
 
 def payment_id(network: Network, month: int, account: Address) -> Digest:
-    """What the routers know by which an account is paid for a MONTH: they pay no id twice."""
+    """Return the ID of an account's payment for a period. The routers pay no ID twice."""
     return digest("payment", network, month.to_bytes(8, "big") + account)
 
 
 def root_of(entitlements: Collection[Entitlement]) -> Digest:
-    """The Merkle root over entitlements in their order."""
+    """Return the Merkle root of entitlements in the given order."""
     return root([leaf(_LEAF.pack(*one)) for one in entitlements])
 
 
 def name_of(payroll: Payroll) -> Digest:
-    """What the next MONTH's payroll calls this one."""
+    """Return a payroll's hash, by which the next payroll refers to it."""
     return Digest(blake3(pack(payroll)).digest())
 
 
 def read_payroll(data: bytes) -> Payroll:
-    """The payroll that bytes spell; raises Malformed for all that `closed` would not make."""
+    """Decode a payroll. Raises MalformedError for anything that is not in canonical form."""
     made = unpack(Payroll, data)
     if len(made.holdings) % _HOLDING.size:
-        raise MalformedError("a payroll that ends within a holding")
+        raise MalformedError("the payroll ends in the middle of a holding")
     rows = made.rows()
     if any(one.account >= other.account for one, other in pairwise(rows)):
-        raise MalformedError("a payroll whose accounts are not in their order")
+        raise MalformedError("the payroll's accounts are not sorted")
     if (
         any(not one.lucid and not one.due for one in rows)
         or b"".join([_HOLDING.pack(one.account, one.lucid.to_bytes(16, "big"), one.due, one.is_worker) for one in rows])
         != made.holdings
     ):
-        raise MalformedError("a payroll with a holding in another spelling than its own")
+        raise MalformedError("the payroll has a holding that is not in canonical form")
     if made.root != root_of(made.entitlements()):
-        raise MalformedError("a payroll whose Merkle root is not that of its entitlements")
+        raise MalformedError("the payroll's Merkle root does not match its entitlements")
     return made
 
 
 def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
-    """Where two payrolls part first, as a sentence; None for equal ones."""
+    """Describe the first difference between two payrolls; None if they are equal."""
     for field, what in _COMPARED.items():
         own, other = getattr(ours, field), getattr(theirs, field)
         if own != other:
-            return f"{what} is {_told(field, own)} by this node, and {_told(field, other)} in the list"
+            return f"{what} is {_told(field, own)} on this node, but {_told(field, other)} in the file"
     own_rows, other_rows = ({one.account: one for one in payroll.rows()} for payroll in (ours, theirs))
     for account in sorted({*own_rows, *other_rows}):
         one, another = (rows.get(account, PayrollRow(account, 0, 0, False)) for rows in (own_rows, other_rows))
@@ -196,25 +194,25 @@ def first_difference(ours: Payroll, theirs: Payroll) -> str | None:
             own, other = getattr(one, field), getattr(another, field)
             if own != other:
                 return (
-                    f"0x{account.hex()} {what}: {_told(field, own)} by this node, and {_told(field, other)} in the list"
+                    f"0x{account.hex()} {what}: {_told(field, own)} on this node, but {_told(field, other)} in the file"
                 )
     return None
 
 
 _COMPARED: Final = {
     "network": "the network",
-    "month": "the MONTH",
-    "begins": "the MONTH's first millisecond",
-    "ends": "the MONTH's end",
-    "block": "the number of its last block",
-    "payload": "its last block",
+    "month": "the payout period",
+    "begins": "the start of the period",
+    "ends": "the end of the period",
+    "block": "the number of the last block",
+    "payload": "the hash of the last block",
     "income": "the income",
-    "before": "the payroll of the MONTH before",
-    "stimulus": "what the vault gives",
-    "distributable": "what is distributed",
-    "vault": "what the vault has",
+    "before": "the hash of the previous payroll",
+    "stimulus": "the reserve vault's contribution",
+    "distributable": "the distributed amount",
+    "vault": "the reserve vault's balance",
     "goal": "the number of the next goal",
-    "dust": "what did not divide",
+    "dust": "the rounding remainder",
 }
 _MONEY: Final = ("income", "stimulus", "distributable", "vault", "dust", "due")
 
@@ -234,5 +232,5 @@ def _told(field: str, value: object) -> str:
 
 
 def usdt(amount: int) -> str:
-    """µUSDT as people write USDT, with all six places."""
+    """Format µUSDT as USDT with six decimal places."""
     return f"{amount // USDT}.{amount % USDT:06}"

@@ -1,6 +1,6 @@
-"""A MONTH's batch prepared on one node, and reviewed on each signer's, both by what TRON and the chain say there.
+"""Prepares a payout period's batch on one node, and reviews it on each signer's node. Nothing here signs.
 
-Nothing here signs. A reviewer works the MONTH out himself; what he cannot follow he refuses, by name.
+A reviewer calculates the period independently from TRON and the chain, and rejects the batch at the first difference.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -29,83 +29,83 @@ from node.tron.responses import BlockAt, Prices, TronAccount, TronLog, Viewed
 from node.tron.transactions import ContractCall, read, txid
 
 LASTS_MS: Final = 23 * 3_600_000
-"""Signers may live far apart; TRON takes 24 hours at the most."""
+"""A batch's validity. Signers may be in different time zones; TRON allows at most 24 hours."""
 FEE_MAX: Final = 10 * USDT
-"""More than a payment costs however dear energy is: a preparer's mistake."""
+"""More than a payment costs at any energy price, so a higher fee is the preparer's mistake."""
 MARGIN: Final = 2
-"""A payment may cost so many times its estimate: the token's energy factor changes every six hours."""
+"""The fee limit as a multiple of the estimate, because the token's energy factor changes every six hours."""
 PAYMENT_BYTES: Final = 640
-"""Of a router's payment with an attestation and two signatures."""
+"""The size of a router payment with an attestation and two signatures."""
 ROUTER_ENERGY: Final = 63_000
-"""What a router takes beside the token's transfer, at the most (contracts/tron/energy.json)."""
+"""The maximum energy that a router uses in addition to the token transfer (contracts/tron/energy.json)."""
 
 
 class TronViews(Protocol):
-    """TRON, as far as it is asked here."""
+    """The part of the TRON client that this module uses."""
 
     async def newest(self) -> BlockAt:
-        """The newest block that stays."""
+        """Return the newest solid block."""
 
     async def account(self, address: Address) -> TronAccount:
-        """What an account has."""
+        """Return an account's state."""
 
     async def prices(self) -> Prices:
-        """What energy and bytes cost."""
+        """Return the prices of energy and bandwidth."""
 
     async def view(self, contract: Address, data: bytes, caller: Address) -> Viewed:
-        """What a contract would answer."""
+        """Simulate a contract call."""
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """A contract's solid events."""
+        """Return a contract's solid events."""
 
 
 async def paid(tron: TronViews, payouts: Payouts, since: Millis, until: Millis) -> dict[Digest, Digest]:
-    """The ids of what both routers have paid between two moments, each with its transaction."""
+    """Return the transaction of each payment ID that either router paid between two times."""
     logs = [log for router in (payouts.router, payouts.kyc_router) for log in await tron.logs(router, [], since, until)]
     return {one.id: log.txid for log in logs if (one := routers.paid(log.topics, log.data)) is not None}
 
 
 async def balance(tron: TronViews, payouts: Payouts, account: Address) -> int:
-    """An account's µUSDT."""
+    """Return an account's balance in µUSDT."""
     return int.from_bytes(
         (await tron.view(payouts.usdt, routers.call("balanceOf(address)", account), account)).output, "big"
     )
 
 
 def _cost(prices: Prices, count: int, energy: int) -> int:
-    """Sun that so many of a batch's transactions burn, which lack so much energy together."""
+    """Return the sun that `count` transactions burn if they must buy `energy` in total."""
     return prices.energy * energy + count * (prices.byte * PAYMENT_BYTES + prices.multisig)
 
 
 class MonthLists(Protocol):
-    """The payrolls that this node works out (node/payouts/closing)."""
+    """The source of this node's payrolls (month_close.py)."""
 
     async def closed(self, month: int) -> Payroll:
-        """A MONTH's list; raises Usage, Unavailable."""
+        """Return a period's payroll. Raises UsageError or UnavailableError."""
 
 
 class Reviewed(NamedTuple):
-    """A batch as this node understands it."""
+    """A batch that this node has verified."""
 
     orders: list[PayrollOrder]
     waiting: list[PayrollPayment]
-    """Payments that the compliance key has said nothing of yet."""
+    """The payments that have no KYC attestation yet."""
 
 
 class PreparedBatch(NamedTuple):
-    """A batch, and whom it cannot pay."""
+    """A batch, and the payments that it could not include."""
 
     batch: PayrollBatch
     later: int
-    """Payments for which the routers' limit for a day, or a batch, has no room."""
+    """The number of payments deferred by the routers' daily cap or the batch size."""
     too_large: tuple[PayrollPayment, ...]
-    """Those above what a router pays at once, for ever."""
+    """The payments above a router's fixed per-payment cap."""
 
 
 class Preparing:
-    """Batches of one network, on one node."""
+    """Prepares and reviews the batches of one network."""
 
     def __init__(
         self, network: Network, payouts: Payouts, lists: MonthLists, tron: TronViews, now: Callable[[], Millis]
@@ -113,7 +113,7 @@ class Preparing:
         self._network, self._payouts, self._lists, self._tron, self._now = network, payouts, lists, tron, now
 
     async def prepare(self, month: int, trx_price: int, wishes: Mapping[Address, PayoutAddress]) -> PreparedBatch:
-        """The payments of a MONTH that are not made yet; `trx_price` is µUSDT a TRX. Raises Refuted, Usage, Unavailable."""
+        """Prepare a batch of a period's unpaid payments. `trx_price` is in µUSDT per TRX. Raises CommandError."""
         payroll = await self._lists.closed(month)
         newest = await self._tron.newest()
         done = await paid(self._tron, self._payouts, payroll.ends, newest.time)
@@ -124,18 +124,19 @@ class Preparing:
         ]
         if not due:
             why = (
-                f"all {len(payroll.entitlements())} payments of it are made"
+                f"all {len(payroll.entitlements())} payments have been made"
                 if done
                 else "nobody is due 10 USDT or more"
             )
-            raise CheckFailedError(f"MONTH {month} has nothing to pay: {why}")
+            raise CheckFailedError(f"payout period {month} has nothing to pay: {why}")
         prices = await self._tron.prices()
         energy = await self._energy()
         sun = _cost(prices, 1, energy)
         fee = -(-sun * trx_price // 1_000_000)
         if fee > FEE_MAX:
             raise UsageError(
-                f"a payment would cost {fee / USDT:.2f} USDT, over {FEE_MAX // USDT}: is a TRX worth {trx_price / USDT} USDT?"
+                f"the fee per payment would be {fee / USDT:.2f} USDT, more than {FEE_MAX // USDT}: "
+                f"is one TRX really worth {trx_price / USDT} USDT?"
             )
         batch = PayrollBatch(
             month,
@@ -154,7 +155,10 @@ class Preparing:
         return PreparedBatch(await self._funded(replace(batch, payments=payable), prices, energy), later, too_large)
 
     async def _payable(self, batch: PayrollBatch) -> tuple[tuple[PayrollPayment, ...], tuple[PayrollPayment, ...]]:
-        """What the routers would pay today, and what is above their limit; each refusal would cost a fee. Raises Unavailable."""
+        """Return the payments that the routers would accept today, and those above their per-payment cap.
+
+        Each rejected payment would cost a fee. Raises UnavailableError.
+        """
         payable, too_large, most = list[PayrollPayment](), list[PayrollPayment](), 0
         for router, is_worker in ((self._payouts.router, False), (self._payouts.kyc_router, True)):
             most, left = [await self._number(router, one) for one in ("paymentCap()", "leftToday(address)")]
@@ -168,28 +172,28 @@ class Preparing:
                     left -= amount
         if not payable:
             raise UnavailableError(
-                "the routers have paid all that they may today: prepare this MONTH again after midnight UTC"
+                "the routers have reached their daily cap: prepare this payout period again after midnight UTC"
                 if len(too_large) < len(batch.payments)
-                else f"each of these payments is above {most / USDT:,.2f} USDT, the most that a router pays at once, for ever"
+                else f"each of these payments is above the routers' fixed cap of {most / USDT:,.2f} USDT per payment"
             )
         first = sorted(payable, key=lambda one: one.account)[:PAYMENTS_MAX]
         return tuple(first), tuple(too_large)
 
     async def _number(self, router: Address, function: str) -> int:
-        """The first number that a router answers with."""
+        """Call a router's view function and return the first word of the result."""
         said = [self._payouts.treasury] if function.endswith("(address)") else []
         return int.from_bytes(
             (await self._tron.view(router, routers.call(function, *said), self._payouts.treasury)).output[:32], "big"
         )
 
     async def _energy(self) -> int:
-        """What a payment takes: tried out with the treasury's own money, since a router without any would refuse."""
+        """Estimate a payment's energy with a transfer from the treasury, because an unfunded router would revert."""
         data = routers.call("transfer(address,uint256)", self._payouts.compliance, 1)
         sample = await self._tron.view(self._payouts.usdt, data, self._payouts.treasury)
         return sample.energy + ROUTER_ENERGY
 
     async def _funded(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
-        """The batch with what the routers lack; raises Unavailable where the treasury has not got it."""
+        """Add the funding that the routers need. Raises UnavailableError if the treasury cannot cover it."""
         payouts, lacks = self._payouts, []
         for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):
             wanted = sum(net(batch, one) for one in batch.payments if one.is_worker is is_worker)
@@ -198,52 +202,59 @@ class Preparing:
         sun, needs = treasury.sun, _cost(prices, count, max(0, count * energy - treasury.energy))
         if sun < needs:
             raise UnavailableError(
-                f"these payments burn up to {needs / 1_000_000:.0f} TRX, and the treasury has {sun / 1_000_000:.2f}: "
-                f"send the rest to {written(payouts.treasury)}, or lend it energy by `lucid-node wallet lend TRX --to ADDRESS`"
+                f"these payments burn up to {needs / 1_000_000:.0f} TRX, but the treasury has {sun / 1_000_000:.2f}: "
+                f"send the rest to {written(payouts.treasury)}, or lend it energy with `lucid-node wallet lend TRX "
+                "--to ADDRESS`"
             )
         has = await balance(self._tron, payouts, payouts.treasury)
         if has < sum(lacks):
             raise UnavailableError(
-                f"the treasury has {has / USDT:.2f} USDT, and these payments take {sum(lacks) / USDT:.2f}: "
-                "nobody is paid before the rest is there"
+                f"the treasury has {has / USDT:.2f} USDT, but these payments need {sum(lacks) / USDT:.2f}: "
+                "nobody is paid until the rest arrives"
             )
         return replace(batch, to_router=lacks[0], to_kyc_router=lacks[1])
 
     async def why(self, order: PayrollOrder) -> str | None:
-        """Why a payment that failed would fail now, too, in words; None if it would not."""
+        """Simulate a failed payment again; return why it would still fail, or None."""
         call = read(order.raw).operation
-        assert isinstance(call, ContractCall), "a batch has no other transactions"
+        assert isinstance(call, ContractCall), "a batch contains only contract calls"
         tried = await self._tron.view(call.contract, call.data, call.owner)
         return None if tried.refusal is None else routers.refusal(tried.output)
 
     async def check_news(self, file: BatchFile) -> None:
-        """Raises Refuted where another batch has paid some of this one: the routers would get too much, and refuse for a fee."""
+        """Raise CheckFailedError if another batch has made some of these payments.
+
+        The routers would be overfunded, and each rejected payment would cost a fee.
+        """
         batch = file.batch
         begin, now = (await self._lists.closed(batch.month)).ends, (await self._tron.newest()).time
         done, own = await paid(self._tron, self._payouts, begin, now), transactions(self._network, self._payouts, batch)
         names = {payment_id(self._network, batch.month, one.account) for one in batch.payments}
         if others := {done[one] for one in names if one in done} - {txid(one.raw) for one in own}:
             raise CheckFailedError(
-                f"{len(others)} of these payments are made already, by another batch: prepare MONTH {batch.month} again for the rest"
+                f"{len(others)} of these payments were already made by another batch: "
+                f"prepare payout period {batch.month} again for the rest"
             )
 
     async def review(self, file: BatchFile) -> Reviewed:
-        """What a batch does, once this node has worked out the same; raises Refuted with the first thing that it cannot follow."""
+        """Verify a batch against this node's own payroll. Raises CheckFailedError at the first difference."""
         batch = file.batch
         if file.network != self._network:
-            raise CheckFailedError("this batch is of another network")
+            raise CheckFailedError("this batch belongs to another network")
         payroll = await self._lists.closed(batch.month)
         if batch.payroll != name_of(payroll):
             raise CheckFailedError(
-                f"this batch follows another list of MONTH {batch.month} than this node's: `lucid-node payroll check FILE` names the difference"
+                f"this batch is based on a different payroll for period {batch.month} than this node's: "
+                "find the difference with `lucid-node payroll check FILE`"
             )
         due = {one.account: (one.gross, one.is_worker) for one in payroll.entitlements()}
         for one in batch.payments:
             if due.get(one.account) != (one.gross, one.is_worker):
-                raise CheckFailedError(f"0x{one.account.hex()} is not due what this batch pays it")
+                raise CheckFailedError(f"0x{one.account.hex()} is not due the amount that this batch pays it")
         if not 0 <= batch.fee <= FEE_MAX:
             raise CheckFailedError(
-                f"this batch takes {batch.fee / USDT:.2f} USDT out of each payment, over {FEE_MAX // USDT}"
+                f"this batch deducts a fee of {batch.fee / USDT:.2f} USDT from each payment, "
+                f"more than {FEE_MAX // USDT}"
             )
         for router, given, is_worker in (
             (self._payouts.router, batch.to_router, False),
@@ -251,8 +262,8 @@ class Preparing:
         ):
             wanted = sum(net(batch, one) for one in batch.payments if one.is_worker is is_worker)
             if given > wanted:
-                raise CheckFailedError(f"this batch gives the router 0x{router.hex()} more than its payments take")
+                raise CheckFailedError(f"this batch gives the router 0x{router.hex()} more than its payments need")
         if batch.expires <= self._now():
-            raise CheckFailedError("this batch has expired: prepare another one; nobody is paid twice by it")
+            raise CheckFailedError("this batch has expired: prepare another one; nobody will be paid twice")
         orders = transactions(self._network, self._payouts, batch)
         return Reviewed(orders, [one for one in batch.payments if not is_ready(one)])

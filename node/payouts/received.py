@@ -1,7 +1,4 @@
-"""What this node's accounts were paid, as TRON shows it: looked for once, and kept.
-
-the routers' events since the last look ──→ payments whose ids are ours ──→ HOME/payrolls/received
-"""
+"""Finds the payments to this node's accounts in the routers' events, and caches them in HOME/payrolls/received."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -21,17 +18,19 @@ from node.tron.routers import paid
 from pipeline import durable
 
 STEP_MS: Final = 30 * 86_400_000
-"""What was found is kept after so much of TRON's time: a year takes 4,000 questions, and one of them will fail."""
+"""Progress is stored after this much TRON time, because scanning a year takes 4,000 requests and one is likely to
+fail.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class SeenPayment:
-    """A payment that TRON showed."""
+    """A payment found on TRON."""
 
     VERSION: ClassVar = 1
     id: Annotated[Digest, Size(32)]
     amount: int
-    """µUSDT that arrived."""
+    """The µUSDT received."""
     txid: Annotated[Digest, Size(32)]
     at: Millis
 
@@ -46,21 +45,21 @@ class PaymentsSeen:
 
 
 class TronBlocks(TronLogs, Protocol):
-    """TRON, as far as it is asked here."""
+    """The part of the TRON client that this module uses."""
 
     async def newest(self) -> BlockAt:
-        """The newest block that stays."""
+        """Return the newest solid block."""
 
     async def block(self, number: int) -> BlockAt:
-        """A block by its number."""
+        """Return the block with a number."""
 
 
 async def received(
     tron: TronBlocks, payouts: Payouts, file: Path, ours: Collection[Digest], since: Millis, until: Millis
 ) -> PaymentsSeen:
-    """What was paid of the payments that are ours from a time to another; what an earlier look has found is in the file.
+    """Return our payments between two times, continuing from the results cached in `file`.
 
-    `ours` are all that there can be by then: others would be missed for ever.
+    `ours` must contain every payment ID that is possible by `until`; any other would be missed permanently.
     """
     known = await trio.to_thread.run_sync(_read, file) or PaymentsSeen(since, ())
     while known.until < until:
@@ -75,7 +74,7 @@ async def received(
         try:
             await trio.to_thread.run_sync(_write, file, known)
         except OSError as error:
-            raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
+            raise UnavailableError(f"cannot write {file}: {reason(error)}") from error
     return known
 
 
@@ -83,7 +82,7 @@ def _read(file: Path) -> PaymentsSeen | None:
     try:
         return unpack(PaymentsSeen, file.read_bytes())
     except (OSError, MalformedError):
-        return None  # TRON is looked through anew
+        return None  # TRON will be scanned again
 
 
 def _write(file: Path, found: PaymentsSeen) -> None:

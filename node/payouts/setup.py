@@ -1,10 +1,11 @@
-"""How a network begins to pay: a treasury on TRON that two of three signers open, and the two routers that it pays by.
+"""Sets up a network's payouts: a 2-of-3 multisig treasury on TRON, and the two routers that pay from it.
 
-    author's account ── TRX ──→ treasury's first key ── its last act ──→ two of three signers
-                     └─ creates ──→ PayoutRouterV0, PayoutRouterKYC        then the author signs a newer network file
+The founder's account funds the treasury and deploys PayoutRouterV0 and PayoutRouterKYC. The treasury's initial key,
+which is derived from the founder's, then hands control to the three signers and has no rights afterwards. Finally the
+founder signs a new revision of the network file.
 
-Each transaction is in the outbox before it is sent. Asked again after a death, the founding goes on with the same ones, so nothing is
-paid for twice. The treasury's first key follows from the author's, and has no say in it afterwards.
+Each transaction is stored in the outbox before it is sent. If the set-up is repeated after a crash, it continues with
+the same transactions, so nothing is paid twice.
 """
 
 from collections.abc import Awaitable, Callable
@@ -34,16 +35,16 @@ from pipeline.sealing.seal import expand, extract
 
 TRX: Final = 1_000_000
 DEPLOY_MOST: Final = 500 * TRX
-"""A router costs 60 to 160 TRX, by how dear energy is."""
+"""Deploying a router costs 60 to 160 TRX, depending on the price of energy."""
 TREASURY_SPARE: Final = 10 * TRX
-"""Beside the fee for its permissions: bytes, and a first transfer."""
+"""The treasury's funds beyond the fee for changing its permissions: for bandwidth and a first transfer."""
 LASTS_MS: Final = 600_000
 FOUNDING: Final = "founding"
-"""What the outbox knows these transactions by."""
+"""The outbox key prefix of these transactions."""
 
 
 class PayoutsWanted(NamedTuple):
-    """What the author decides."""
+    """The founder's choices."""
 
     usdt: Address
     signers: tuple[Address, Address, Address]
@@ -53,7 +54,7 @@ class PayoutsWanted(NamedTuple):
 
 
 class Founding:
-    """One network's founding by its author."""
+    """The set-up of one network's payouts by its founder."""
 
     def __init__(
         self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes, tell: Callable[[str], Awaitable[None]]
@@ -64,21 +65,22 @@ class Founding:
         self.treasury = address_of(self._first_key)
 
     async def costs(self) -> int:
-        """Sun that the author's account needs at the most."""
+        """Return the maximum sun that the founder's account needs."""
         return (await self._tron.prices()).permissions + TREASURY_SPARE + 2 * DEPLOY_MOST
 
     async def found(self, genesis: Digest, wanted: PayoutsWanted) -> Payouts:
-        """Do what is not done yet; raises Unavailable, Usage."""
+        """Carry out the steps that are not done yet. Raises UnavailableError or UsageError."""
         if (
             len({*wanted.signers, Address(bytes(20))}) != 4
-        ):  # TRON would refuse them last, when the routers are paid for
-            raise UsageError("payouts have three signers, each another one: nothing was sent")
+        ):  # TRON would reject them only in the last step, after the routers were paid for
+            raise UsageError("payouts need three different signers: nothing was sent")
         prices, author = await self._tron.prices(), await self._tron.account(self.author)
         if self._outbox.status((FOUNDING, "treasury")) is None and author.sun < (costs := await self.costs()):
             raise UnavailableError(
-                f"this takes up to {costs // TRX} TRX, and {author.sun / TRX:.2f} are at this node's account: send it the rest"
+                f"this costs up to {costs // TRX} TRX, but this node's account has {author.sun / TRX:.2f}: "
+                "send it the rest"
             )
-        await self._tell("the treasury comes to life")
+        await self._tell("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
         await self._done("treasury", given, self._secret)
         places = []
@@ -87,7 +89,7 @@ class Founding:
             code = routers.router(wanted.usdt, self.treasury, self.author, wanted.caps, compliance)
             raw = await self._done(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST)
             places.append(deployed_at(raw, self.author))
-        await self._tell("the signers take the treasury over")
+        await self._tell("handing the treasury to the signers")
         await self._done("signers", ruled_by(self.treasury, wanted.signers), self._first_key)
         router, kyc_router = places
         return Payouts(
@@ -102,7 +104,7 @@ class Founding:
         )
 
     async def _done(self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0) -> bytes:
-        """Have a transaction happen once, whatever dies meanwhile; its raw data."""
+        """Send a transaction exactly once, even across crashes, and return its raw data."""
         key = (FOUNDING, name)
         row = self._outbox.status(key)
         if row is None or row.state not in OPEN:
@@ -111,16 +113,17 @@ class Founding:
             await self._outbox.put({key: SignedTransaction(raw, (sign_digest(secret, txid(raw)),))})
         elif read(row.raw).operation != operation:
             raise UsageError(
-                f"the founding that was begun wanted something else of its step “{name}”: ask for the same"
+                f"an unfinished set-up used different values for the step “{name}”: "
+                "repeat the command with the same options"
             )
         try:
             row = await self._outbox.settled(key)
         except BroadcastRefusedError as error:
             raise UnavailableError(
-                f"TRON refuses the step “{name}” ({error}): ask again once that is mended"
+                f"TRON rejected the step “{name}” ({error}): fix the cause and repeat the command"
             ) from error
         if row.state is not OutcomeState.SOLID:
             raise UnavailableError(
-                f"the step “{name}” came to nothing on TRON ({row.reason or 'it expired'}): ask again"
+                f"the step “{name}” failed on TRON ({row.reason or 'it expired'}): repeat the command"
             )
         return row.raw

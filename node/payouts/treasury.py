@@ -1,6 +1,6 @@
-"""Who opens the treasury on TRON: the three whom the nodes vote for, once two of those before them have signed it over.
+"""Changes the treasury's signers on TRON to the three that the nodes have voted for.
 
-SignerRegistry of our chain ──→ change of the treasury's permissions ── two signatures ──→ TRON
+The vote is recorded in our chain's SignerRegistry. Two of the previous signers must sign the permission update.
 """
 
 from collections.abc import Collection
@@ -25,29 +25,29 @@ from node.tron.transactions import (
 from node.tron.worker_client import Tron
 
 _TIME_LEFT_MS: Final = EXPIRES_MS_MAX - 3_600_000
-"""For two people to sign in; an hour less than TRON takes, as its clock is not ours."""
+"""The time for two signers to sign: an hour less than TRON's maximum, to allow for clock skew."""
 _BYTES_SUN: Final = 1_000_000
-"""What the bytes of such a transaction cost at the most."""
+"""The maximum bandwidth cost of the permission update."""
 
 
 class TreasuryChange(NamedTuple):
-    """Who opens the treasury, and who should."""
+    """The treasury's current signers and the elected ones."""
 
     present: tuple[Address, ...]
     voted: tuple[Address, ...]
     raw: bytes | None
-    """What two of the present ones have to sign; None where nothing has to change."""
+    """The transaction that two current signers must sign; None if no change is needed."""
 
 
 def ruled_by(treasury: Address, signers: Collection[Address]) -> UpdatePermissions:
-    """The permissions of a treasury: two of its signers pay, and two of them change who they are."""
+    """Return the treasury's permissions: any two signers can pay, and any two can change the signers."""
     keys = tuple((one, 1) for one in signers)
     paying = TronPermission("payouts", NEEDED, keys, operations_of(ContractCall))
     return UpdatePermissions(treasury, TronPermission("owner", NEEDED, keys), (paying,))
 
 
 async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) -> TreasuryChange:
-    """What it takes for the treasury to follow the vote; raises Unavailable."""
+    """Prepare the change that makes the treasury follow the vote. Raises UnavailableError."""
     account, signers = await tron.account(treasury), tuple(voted)
     wanted = ruled_by(treasury, signers)
     owner = account.owner_permission
@@ -60,14 +60,18 @@ async def succession(treasury: Address, tron: Tron, voted: Collection[Address]) 
     takes = prices.permissions + prices.multisig + _BYTES_SUN
     if account.sun < takes:
         raise UnavailableError(
-            f"TRON takes {takes / 10**6:.0f} TRX for new signers, and the treasury has {account.sun / 10**6:.2f}: send it the rest"
+            f"TRON charges {takes / 10**6:.0f} TRX to change the signers, "
+            f"but the treasury has {account.sun / 10**6:.2f}: send it the rest"
         )
     newest = await tron.newest()
     return TreasuryChange(present, signers, draft(wanted, newest.ref, newest.time, newest.time + _TIME_LEFT_MS))
 
 
 async def lacks(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
-    """Of whom more signatures are needed; none where there are enough. Raises Malformed, Unavailable."""
+    """Return the keys that could still sign; empty if the threshold is reached.
+
+    Raises MalformedError or UnavailableError.
+    """
     said = read(signed.raw)
     owner = said.operation.owner
     account = await tron.account(owner)
@@ -82,5 +86,5 @@ async def lacks(tron: Tron, signed: SignedTransaction) -> tuple[Address, ...]:
 
 
 def _plain(one: TronPermission) -> tuple[int, frozenset[tuple[Address, int]], bytes]:
-    """What a permission says, whatever it is called and in whichever order."""
+    """Return a permission in a form that ignores its name and the order of its keys."""
     return one.threshold, frozenset(one.keys), one.operations

@@ -1,4 +1,4 @@
-"""A TRON of this machine alone, for tests and for networks without value. It is a sandbox: nobody agrees on anything here."""
+"""A local TRON emulator for tests and for networks with test money. It has no consensus."""
 
 from node.chain.bls_precompiles import defer
 

@@ -1,6 +1,6 @@
-"""A sandbox as a process: python -P -m node.sandbox FOLDER PORT BLOCK_MS LAG
+"""Runs the sandbox as a process: python -P -m node.sandbox FOLDER PORT BLOCK_MS LAG
 
-It says in one line of JSON where it is met, and serves until it is ended.
+It prints its address as one line of JSON, and serves until it is stopped.
 """
 
 import json

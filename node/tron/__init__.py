@@ -1,1 +1,1 @@
-"""TRON, as far as payouts need it: its wire format, and the one process that talks to it."""
+"""The TRON client for payouts: the wire format, and the one process that connects to TRON nodes."""

@@ -1,7 +1,7 @@
-"""TRON's addresses: those of our chain in another spelling, so that a node's account has the same key on both.
+"""TRON addresses. They encode the same 20 bytes as our chain's, so a node's account has one key on both.
 
-    T…                      base58 of 0x41 ‖ address ‖ the first four bytes of SHA-256, twice, of both
-    41… or 0x…              hex, with TRON's prefix or without it
+    T…                      base58 of 0x41 ‖ address ‖ the first four bytes of the double SHA-256 of both
+    41… or 0x…              hex, with or without TRON's prefix
 
 Source: tronprotocol/documentation, "Address".
 """
@@ -18,11 +18,11 @@ PREFIX: Final = b"\x41"
 _DIGITS: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 _CHECK_BYTES: Final = 4
 _SHOWN_MAX: Final = 80
-"""So many letters of what was typed are said back."""
+"""The number of input characters that an error message repeats."""
 
 
 def written(address: Address) -> str:
-    """T…, as wallets show it."""
+    """Format an address in base58 (T…), as wallets show it."""
     body = PREFIX + address
     number, text = int.from_bytes(body + _check(body), "big"), ""
     while number:
@@ -32,28 +32,32 @@ def written(address: Address) -> str:
 
 
 def parse(text: str) -> Address:
-    """The address that a text spells, as people copy it; raises Usage, which says what is wrong with it."""
+    """Parse an address, ignoring whitespace and punctuation copied with it. Raises UsageError with the cause."""
     plain, shown = "".join(line(text[:1000]).split()).strip("\"'`<>(),.;"), repr(text[:_SHOWN_MAX])
     if found := re.fullmatch("(?:0[xX])?(?:41)?([0-9a-fA-F]{40})", plain):
         if has_slip(found[1]):
-            raise UsageError(f"{shown} has a slip in it, by its capitals: copy the address anew")
+            raise UsageError(
+                f"{shown} contains a typo, because its capitalisation checksum is wrong: copy the address again"
+            )
         return Address(bytes.fromhex(found[1]))
     if not re.fullmatch(f"T[{_DIGITS}]{{33}}", plain):
-        raise UsageError(f"{shown} is no address of TRON: that is T and 33 letters and digits: {_fault(plain)}")
+        raise UsageError(
+            f"{shown} is not a TRON address, which is T followed by 33 letters and digits: {_fault(plain)}"
+        )
     number = 0
     for letter in plain:
         number = 58 * number + _DIGITS.index(letter)
-    data = number.to_bytes(25, "big")  # 34 digits that begin with T always fit
+    data = number.to_bytes(25, "big")  # 34 digits that start with T always fit
     body, check = data[:-_CHECK_BYTES], data[-_CHECK_BYTES:]
     if body[:1] != PREFIX or _check(body) != check:
-        raise UsageError(f"{shown} has a slip in it: its last letters do not fit the others. Copy the address anew")
+        raise UsageError(f"{shown} contains a typo, because its checksum is wrong: copy the address again")
     return Address(body[1:])
 
 
 def _fault(plain: str) -> str:
     if wrong := sorted(set(plain) - set(_DIGITS)):
-        return f"{wrong[0]!r} is in none of them"
-    return "copy it whole" if plain.startswith("T") else "this begins otherwise"
+        return f"{wrong[0]!r} is not allowed"
+    return "copy the whole address" if plain.startswith("T") else "it does not start with T"
 
 
 def _check(body: bytes) -> bytes:

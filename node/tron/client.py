@@ -1,7 +1,6 @@
-"""One node of TRON, run by somebody else: asked over HTTP, again if need be, and believed only in the form that answers have.
+"""The HTTP client for one third-party TRON node, with retries and strict validation of responses.
 
-    TronNode ── httpx ──┬─ tor's SOCKS port ──→ https://… or http://….onion
-                        └─ loopback, for a sandbox
+Requests go through tor's SOCKS port to an https or onion URL, or over loopback to a sandbox.
 
 Source: tronprotocol/documentation, "HTTP API" and "JSON-RPC API".
 """
@@ -41,31 +40,31 @@ from node.tron.responses import (
 from node.tron.transactions import SignedTransaction
 
 ANSWER_S: Final = 20.0
-"""Of one request; over Tor an answer takes seconds."""
+"""The timeout of one request. Over Tor a response takes seconds."""
 PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0)
-"""Between tries."""
+"""The delays between retries."""
 ANSWER_BYTES_MAX: Final = 32 << 20
 LOG_BLOCKS_MAX: Final = 5000
-"""Nodes answer for no more blocks at once."""
+"""The largest block range that TRON nodes accept in one event query."""
 BUSY: Final = {"SERVER_BUSY", "NO_CONNECTION", "NOT_ENOUGH_EFFECTIVE_CONNECTION", "BLOCK_UNSOLIDIFIED"}
 READ_BYTES: Final = 1 << 16
 Found = TypeVar("Found")
 
 
 class TronNode:
-    """Questions to one node; each raises Unavailable with the node's name when no good answer came in time."""
+    """Queries one node. Every method raises UnavailableError, with the node's name, if it gets no valid response."""
 
     def __init__(self, url: str, client: httpx.AsyncClient, obstacles: list[str]) -> None:
         self.url, self._client, self._obstacles = url.rstrip("/"), client, obstacles
-        """With the reason why tor did not reach it, if it did not."""
+        """`_obstacles` holds the reason if tor could not connect."""
 
     @property
     def name(self) -> str:
-        """What people know it by."""
+        """The URL without its scheme, for messages."""
         return self.url.partition("://")[2]
 
     async def _ask(self, path: str, body: Any, read: Callable[[Any], Found]) -> Found:
-        """An answer of the right form, however often it takes."""
+        """Send a request and parse the response, with retries."""
         why = ""
         for pause_s in (*PAUSES_S, None):
             self._obstacles.clear()
@@ -73,16 +72,16 @@ class TronNode:
                 with trio.fail_after(ANSWER_S):
                     return read(await self._answer(path, body))
             except trio.TooSlowError:
-                why = f"no answer within {ANSWER_S:g} s"
+                why = f"no response within {ANSWER_S:g} s"
             except httpx.HTTPError as error:
                 why = "".join(self._obstacles) or _reason(error)
             except BadTronResponseError as error:
-                why = f"an answer that is none of TRON's: {error}"
+                why = f"invalid response: {error}"
             if pause_s is not None:
                 await trio.sleep(pause_s)
         tries = len(PAUSES_S) + 1
         raise UnavailableError(
-            f"the TRON node {self.name} did not answer {path}, {tries} times ({why}): try again later"
+            f"the request for {path} to the TRON node {self.name} failed {tries} times ({why}): try again later"
         )
 
     async def _answer(self, path: str, body: Any) -> Any:
@@ -93,11 +92,11 @@ class TronNode:
             async for piece in response.aiter_bytes(READ_BYTES):
                 data += piece
                 if len(data) > ANSWER_BYTES_MAX:
-                    raise BadTronResponseError(f"over {ANSWER_BYTES_MAX} bytes")
+                    raise BadTronResponseError(f"more than {ANSWER_BYTES_MAX} bytes")
         try:
             said = json.loads(data)
         except (ValueError, RecursionError) as error:
-            raise BadTronResponseError("no JSON" if data else "nothing") from error
+            raise BadTronResponseError("not JSON" if data else "nothing") from error
         if isinstance(said, dict) and isinstance(said.get("Error"), str):
             raise BadTronResponseError(words(said["Error"].encode().hex()))
         return said
@@ -105,30 +104,30 @@ class TronNode:
     # ------------------------------------------------------------------ blocks
 
     async def solid(self) -> BlockAt:
-        """The newest block that stays."""
+        """Return the newest solid (final) block."""
         return await self._ask("walletsolidity/getblock", {"detail": False}, responses.block_in)
 
     async def block(self, number: int) -> BlockAt:
-        """The block of a number."""
+        """Return the block with a number."""
 
         def read(said: Any) -> BlockAt:
             found = responses.block_in(said)
             if found.ref.number != number:
-                raise BadTronResponseError(f"block {found.ref.number} for {number}")
+                raise BadTronResponseError(f"got block {found.ref.number} instead of {number}")
             return found
 
         return await self._ask("wallet/getblock", {"id_or_num": str(number), "detail": False}, read)
 
     async def first_since(self, time: Millis, solid: BlockAt) -> int:
-        """The number of the first block that is no earlier than a time, which has to be solid already."""
+        """Return the number of the first block at or after a time, which must already be solid."""
         if solid.time < time:
             raise UnavailableError(
-                f"TRON's blocks are solid up to {solid.time} ms, and {time} was asked for: try again in a minute"
+                f"TRON's blocks are solid up to {solid.time} ms, but {time} is needed: try again in a minute"
             )
         low, high, halve = await self.block(0), solid, False
         if low.time >= time:
             return 0
-        while high.ref.number - low.ref.number > 1:  # blocks come evenly, but for some that are missing
+        while high.ref.number - low.ref.number > 1:  # blocks are evenly spaced, except for missed ones
             between = high.ref.number - low.ref.number
             step = between // 2 if halve else between * (time - low.time) // max(1, high.time - low.time)
             found = await self.block(low.ref.number + min(max(step, 1), between - 1))
@@ -139,7 +138,7 @@ class TronNode:
     # ------------------------------------------------------------------ accounts and contracts
 
     async def account(self, address: Address) -> TronAccount:
-        """What an account has."""
+        """Return an account's state."""
         body = {"address": _hex(address), "visible": False}
         found = await together(
             partial(self._ask, "wallet/getaccount", body, whole),
@@ -148,18 +147,18 @@ class TronNode:
         return responses.account_in(*found)
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
-        """What would come of a call; without a contract, of deploying the code."""
+        """Simulate a call, or a deployment if there is no contract."""
         body = {"owner_address": _hex(caller), "data": data.hex(), "call_value": value, "visible": False}
         if contract is not None:
             body["contract_address"] = _hex(contract)
         return await self._ask("wallet/triggerconstantcontract", body, responses.view_in)
 
     async def prices(self) -> Prices:
-        """What TRON takes."""
+        """Return TRON's current prices."""
         return await self._ask("wallet/getchainparameters", {}, responses.prices_in)
 
     async def logs(self, contract: Address, topics: Sequence[bytes | None], first: int, last: int) -> list[TronLog]:
-        """A contract's events in some blocks, all of them."""
+        """Return all of a contract's events in a range of blocks."""
         found: list[TronLog] = []
         size = LOG_BLOCKS_MAX
         while first <= last:
@@ -167,7 +166,7 @@ class TronNode:
             some = await self._logs(contract, topics, first, end)
             if some is None and size == 1:
                 raise UnavailableError(
-                    f"the TRON node {self.name} does not tell the events of block {first}: ask another one"
+                    f"the TRON node {self.name} does not return the events of block {first}: use another node"
                 )
             if some is None:
                 size = max(1, size // 4)
@@ -179,7 +178,7 @@ class TronNode:
     async def _logs(
         self, contract: Address, topics: Sequence[bytes | None], first: int, last: int
     ) -> list[TronLog] | None:
-        """None where they are too many for one answer."""
+        """Return the events, or None if there are too many for one response."""
         wanted = [None if topic is None else "0x" + topic.hex() for topic in topics]
         asked = {"address": "0x" + contract.hex(), "topics": wanted, "fromBlock": hex(first), "toBlock": hex(last)}
         body = {"jsonrpc": "2.0", "id": 1, "method": "eth_getLogs", "params": [asked]}
@@ -189,7 +188,7 @@ class TronNode:
                 return None
             logs = responses.logs_in(said.get("result"))
             if any(log.contract != contract or not first <= log.block <= last for log in logs):
-                raise BadTronResponseError("events that were not asked for")
+                raise BadTronResponseError("events that were not requested")
             return logs
 
         return await self._ask("jsonrpc", body, read)
@@ -197,7 +196,7 @@ class TronNode:
     # ------------------------------------------------------------------ transactions
 
     async def send(self, signed: SignedTransaction) -> str | None:
-        """Hand a transaction over; why it is refused, None where it is not."""
+        """Broadcast a transaction; return why it was rejected, or None."""
 
         def read(said: Any) -> str | None:
             code = str(whole(said).get("code", ""))
@@ -210,8 +209,9 @@ class TronNode:
         return await self._ask("wallet/broadcasthex", {"transaction": signed.wire.hex()}, read)
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """What has become of a transaction."""
-        solid = await self.solid()  # before the question: what is not there afterwards will never be
+        """Return a transaction's outcome."""
+        # query this first: a transaction that is absent afterwards and has expired can never appear
+        solid = await self.solid()
         found = await self._ask(
             "walletsolidity/gettransactioninfobyid",
             {"value": name.hex()},
@@ -223,7 +223,7 @@ class TronNode:
 
 
 def _reason(error: BaseException) -> str:
-    """What an error says, or the one that it comes from: a certificate's is two below."""
+    """Return an error's message, or else its cause's. A certificate error is two levels down."""
     cause = error.__cause__ or error.__context__
     return str(error) or (_reason(cause) if cause is not None else type(error).__name__)
 
@@ -234,7 +234,7 @@ def _hex(address: Address) -> str:
 
 @asynccontextmanager
 async def open_node(url: str, socks: Endpoint | None) -> AsyncIterator[TronNode]:
-    """A node at a URL; through tor's SOCKS port, or directly where there is none."""
+    """Open a client for a URL, through tor's SOCKS port, or directly if `socks` is None."""
     options: dict[str, Any] = {"timeout": None, "trust_env": False, "follow_redirects": False}
     headers = {"accept-encoding": "identity", "user-agent": ""}
     if socks is None:
@@ -250,10 +250,13 @@ async def open_node(url: str, socks: Endpoint | None) -> AsyncIterator[TronNode]
 
 @asynccontextmanager
 async def _passage(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> AsyncIterator[str]:
-    """A socket for this process alone that leads to a host through tor, whose SOCKS port can be a unix socket, too."""
+    """Serve a socket, for this process only, that forwards to a host through Tor.
+
+    This also works when tor's SOCKS port is a Unix socket.
+    """
     host, port = url.host, url.port or (443 if url.scheme == "https" else 80)
     unnamed = socket.socket(socket.AF_UNIX)
-    unnamed.bind("")  # Linux gives it a name that is no file's
+    unnamed.bind("")  # Linux assigns an abstract address
     with trio.socket.from_stdlib_socket(unnamed) as listening:
         listening.listen()
 
@@ -274,7 +277,7 @@ async def _passage(url: httpx.URL, socks: Endpoint, obstacles: list[str]) -> Asy
 
 
 async def _carry(one: trio.SocketStream, other: trio.SocketStream) -> None:
-    """Everything both ways, until one side has no more to say."""
+    """Copy data in both directions until either side closes."""
     async with trio.open_nursery() as nursery:
 
         async def onwards(source: trio.SocketStream, to: trio.SocketStream) -> None:

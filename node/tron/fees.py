@@ -1,7 +1,8 @@
-"""What a transaction would cost now, by what TRON's own nodes say of prices, the account and the call.
+"""Estimates a transaction's fee from the prices, the account and the simulated call that TRON's nodes report.
 
-    energy     staked or lent energy first, then sun for each that is left; `limit` caps both, so it is made of all of it
-    bytes      staked bandwidth, else the free bytes of the day, else sun for each: one of them for all, never parts
+Energy comes from staked or lent energy first, and the rest is bought with sun. The fee limit caps both, so it is
+calculated from all of the energy. Bandwidth comes entirely from one source: staked bandwidth, else the free daily
+allowance, else sun.
 
 Source: developers.tron.network/docs, "Resource Model"; measured figures in contracts/tron/energy.json.
 """
@@ -13,26 +14,26 @@ from node.tron.transactions import SignedTransaction
 
 SIGNATURE_BYTES: Final = 65
 RESULT_BYTES: Final = 64
-"""Counted for what a block says of a transaction."""
+"""The bytes that TRON adds for the transaction's result in the block."""
 MARGIN_PERCENT: Final = 25
-"""How much dearer a call may get until it is in a block: a busy contract's energy changes every six hours."""
+"""The allowed rise in cost before the call is in a block. A busy contract's energy cost changes every six hours."""
 TRX: Final = 1_000_000
-"""Sun."""
+"""One TRX in sun."""
 
 
 class TronFee(NamedTuple):
-    """What a transaction takes."""
+    """The resources that a transaction uses."""
 
     energy: int
     bytes: int
     sun: int
-    """What is burned of the account's TRX, with what it has staked or is given a day taken off."""
+    """The sun burned, after staked resources and the free allowance are used."""
     full: int
-    """The same without any of that."""
+    """The sun that would be burned without those."""
 
 
 def limit_of(energy: int, prices: Prices) -> int:
-    """The fee limit for a call that takes so much energy."""
+    """Return the fee limit for a call that uses the given energy."""
     return energy * prices.energy * (100 + MARGIN_PERCENT) // 100
 
 
@@ -46,7 +47,7 @@ def fee_of(
     activates: bool = False,
     extra: int = 0,
 ) -> TronFee:
-    """The fee of a transaction; `activates`: it brings an account to life; `extra`: what its kind costs besides, in sun."""
+    """Estimate a transaction's fee. `activates` is whether it creates an account; `extra` is any fixed fee in sun."""
     size = len(SignedTransaction(raw, (bytes(SIGNATURE_BYTES),) * signatures).wire) + RESULT_BYTES
     bandwidth = prices.activation if activates else size * prices.byte
     is_free = not activates and size <= max(account.bandwidth, account.free_bandwidth)

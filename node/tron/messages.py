@@ -1,6 +1,7 @@
-"""TRON's protobuf messages, as far as a transaction of ours has them.
+"""The subset of TRON's protobuf messages that our transactions use.
 
-Strings are declared as bytes and enums as numbers: the same on the wire.
+Strings are declared as bytes and enums as numbers, which is the same on the wire.
+
 Source: tronprotocol/protocol, core/Tron.proto and core/contract/*.proto.
 """
 
@@ -36,7 +37,7 @@ _SPECS: Final = {
     "AccountPermissionUpdateContract": "1 bytes owner, 2 Permission holder, 4* Permission actives",
 }
 message: Final = message_classes("lucid.tron", _SPECS, "proto3")
-"""The class of a message, by its name."""
+"""Returns the message class with a name."""
 RAW, TRANSACTION = message("Raw"), message("Transaction")
 UNREADABLE: Final = DecodeError
-"""What a message raises for bytes that are none."""
+"""The exception for bytes that are not a valid message."""

@@ -1,10 +1,12 @@
-"""Transactions to TRON, each written down before anybody else has it, and sent until it counts or never can.
+"""The outbox for TRON: stores each transaction before it is broadcast, and resends it until its outcome is final.
 
-    put ── durable ──→ WAITING ── broadcast, again and again ──→ SOLID or FAILED: in a block that stays
-                                                           └──→ EXPIRED: a block that stays is later than its expiry
+    put ── durable ──→ WAITING ── broadcast repeatedly ──→ SOLID or FAILED: in a solid block
+                                                     └──→ EXPIRED: a solid block is later than its expiry
 
-What it is for is its key. While one transaction may still count, no other one is taken for that key: so nothing is paid twice,
-whenever this program is killed, and whatever a fork takes back. Source: docs/formats.md, "Store".
+A transaction's key states its purpose. While one transaction can still take effect, no other is accepted under its key,
+so nothing is paid twice after a crash or a fork.
+
+Source: docs/formats.md, "Store".
 """
 
 from collections import deque
@@ -26,98 +28,99 @@ from node.tron.responses import Outcome, OutcomeState
 from node.tron.transactions import RAW_BYTES_MAX, SignedTransaction, read, signer_of, txid
 
 TRON: Final = "tron"
-"""The table."""
+"""The name of the store's table."""
 EARLIER_MAX: Final = 64
 REASON_MAX: Final = 500
 LOOK_S: Final = 3.0
-"""TRON makes a block so often."""
+"""The polling interval, which is TRON's block time."""
 AT_ONCE: Final = 8
-"""Transactions that TRON's nodes are asked about at a time: of a thousand questions at once each would run out of its time."""
+"""The number of concurrent queries. With a thousand at once, each would time out."""
 NOWHERE: Final = Outcome(OutcomeState.WAITING)
 OPEN: Final = (OutcomeState.WAITING, OutcomeState.SOLID)
-"""Of a transaction beside which there may be no other."""
+"""The states in which a transaction blocks any other under its key."""
 
 
 @dataclass(frozen=True, slots=True)
 class TronSending:
-    """A transaction as it is kept."""
+    """A stored transaction and its state."""
 
     VERSION: ClassVar = 1
     raw: Annotated[bytes, Most(RAW_BYTES_MAX)]
     signatures: Annotated[tuple[Annotated[bytes, Size(65)], ...], Most(5)]
     state: OutcomeState
     block: int
-    """Where it is, once it is in one that stays; else 0."""
+    """The solid block that contains it; 0 until then."""
     energy: int
     fee: int
-    """Sun that it has cost."""
+    """The sun that it cost."""
     reason: Annotated[str, Most(REASON_MAX)]
     """Why it failed."""
     earlier: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(EARLIER_MAX)]
-    """The txids that were sent for the same before, and came to nothing."""
+    """The IDs of earlier transactions under the same key that failed or expired."""
 
     @property
     def txid(self) -> Digest:
-        """What TRON calls it."""
+        """The transaction ID."""
         return txid(self.raw)
 
     @property
     def signed(self) -> SignedTransaction:
-        """As it is sent."""
+        """The transaction as it is broadcast."""
         return SignedTransaction(self.raw, self.signatures)
 
 
 class TronPort(Protocol):
-    """What sending needs of TRON (node.tron.worker_client)."""
+    """The part of the TRON client (node.tron.worker_client) that the outbox uses."""
 
     async def send(self, signed: SignedTransaction) -> None:
-        """Broadcast; raises BroadcastRefused, Unavailable."""
+        """Broadcast a transaction. Raises BroadcastRefusedError or UnavailableError."""
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """What has become of a transaction; raises Unavailable."""
+        """Return a transaction's outcome. Raises UnavailableError."""
 
 
 class AlreadySentError(LucidError):
-    """Something was sent for the same already, and has happened or still can."""
+    """Another transaction under the same key has taken effect, or still can."""
 
 
 class TronOutbox:
-    """All transactions that this node has sent, or is about to."""
+    """All transactions that this node has sent or is about to send."""
 
     def __init__(self, store: Store, tron: TronPort, log: EventLog, look_s: float = LOOK_S) -> None:
         self._store, self._tron, self._log, self._look_s = store, tron, log, look_s
         self._rows: dict[Key, TronSending] = {}
         self._changed = trio.Event()
         self._due = deque[Key]()
-        """Those that are still to be looked at in this round."""
+        """The keys that are still to be polled in this round."""
         self._sent = set[Digest]()
-        """In this life."""
+        """The transactions broadcast since this process started."""
         self.refusals: dict[Key, str] = {}
-        """Why TRON does not take what waits, as it said last."""
+        """TRON's latest reason for rejecting each pending transaction."""
 
     async def load(self) -> None:
-        """Take up what earlier lives have written down; before all else."""
+        """Load the stored transactions. Call this first."""
         async for key, row in self._store.scan(TRON):
             self._rows[key] = unpack(TronSending, row)
 
     def status(self, key: Key) -> TronSending | None:
-        """How far it is; None where nothing was sent for that."""
+        """Return the transaction under a key, or None."""
         return self._rows.get(key)
 
     def beginning(self, prefix: Key) -> dict[Key, TronSending]:
-        """What was sent under keys that begin so."""
+        """Return the transactions whose keys start with a prefix."""
         return {key: row for key, row in self._rows.items() if key[: len(prefix)] == prefix}
 
     async def put(self, wanted: Mapping[Key, SignedTransaction]) -> None:
-        """Have transactions sent, all or none: when this returns they are on the disk. The same ones again are taken once.
+        """Store transactions for sending, atomically and durably. Storing the same transaction again has no effect.
 
-        Raises StillCounts where another one was sent for the same and may still count, Malformed for what nobody has signed.
+        Raises AlreadySentError if a different one under the same key can still take effect, and MalformedError for one
+        without a valid signature.
         """
         rows, ops = dict[Key, TronSending](), list[Put]()
         for key, signed in wanted.items():
             read(signed.raw)
             if not signed.signatures:
-                raise MalformedError("a transaction without a signature")
+                raise MalformedError("the transaction has no signature")
             for signature in signed.signatures:
                 signer_of(signed.raw, signature)
             before = self._rows.get(key)
@@ -125,7 +128,7 @@ class TronOutbox:
                 continue
             if before is not None and before.state in OPEN:
                 raise AlreadySentError(
-                    f"transaction {before.txid.hex()} was sent for the same, and is {before.state.name}"
+                    f"transaction {before.txid.hex()} was already sent for the same purpose, and is {before.state.name}"
                 )
             earlier = () if before is None else (before.txid, *before.earlier)[:EARLIER_MAX]
             row = TronSending(signed.raw, signed.signatures, OutcomeState.WAITING, 0, 0, 0, "", earlier)
@@ -134,7 +137,8 @@ class TronOutbox:
         if ops:
             await self._store.commit(ops)
             self._rows |= rows
-            self._due.extendleft(reversed(rows))  # who stops all payouts does not wait behind them
+            # new ones first, so that an emergency pause does not queue behind payments
+            self._due.extendleft(reversed(rows))
             self._change()
 
     def _change(self) -> None:
@@ -142,13 +146,13 @@ class TronOutbox:
         changed.set()
 
     async def over(self, keys: Sequence[Key]) -> list[TronSending]:
-        """What has become of some that were put, once none of them waits."""
+        """Wait until none of the given transactions is pending, and return them."""
         while any(self._rows[key].state is OutcomeState.WAITING for key in keys):
             await self.moved()
         return [self._rows[key] for key in keys]
 
     async def settled(self, key: Key) -> TronSending:
-        """What has become of one that was put, once it is over; raises BroadcastRefused as soon as TRON does not take it."""
+        """Wait for one transaction's outcome. Raises BroadcastRefusedError as soon as TRON rejects it."""
         while (row := self._rows[key]).state is OutcomeState.WAITING:
             if (why := self.refusals.get(key)) is not None:
                 raise BroadcastRefusedError(why)
@@ -156,11 +160,11 @@ class TronOutbox:
         return row
 
     async def moved(self) -> None:
-        """Wait until something is put, refused or over."""
+        """Wait until a transaction is added, rejected or finished."""
         await self._changed.wait()
 
     async def run(self) -> None:
-        """Keep at it until cancelled."""
+        """Poll and resend pending transactions until cancelled."""
         while True:
             changed = self._changed
             if not await self.settle():
@@ -170,7 +174,7 @@ class TronOutbox:
                 await changed.wait()
 
     async def settle(self) -> int:
-        """Look what has become of each that waits, and send again what is nowhere; how many still wait."""
+        """Poll each pending transaction and resend those that TRON does not have; return how many are still pending."""
         waiting = [key for key, row in self._rows.items() if row.state is OutcomeState.WAITING]
         self._due = deque(dict.fromkeys([*self._due, *waiting]))
 
@@ -186,7 +190,7 @@ class TronOutbox:
     async def _look(self, key: Key) -> None:
         row = self._rows[key]
         try:
-            is_new = row.txid not in self._sent  # then nobody is asked before it is on its way
+            is_new = row.txid not in self._sent  # broadcast a new one without querying first
             found = NOWHERE if is_new else await self._tron.outcome(row.txid, read(row.raw).expires_ms)
             self._sent.add(row.txid)
             if found.state is OutcomeState.WAITING:

@@ -1,6 +1,6 @@
-"""Several nodes of TRON as one that is believed: what two of them say, run by different people, is compared.
+"""Queries several independently operated TRON nodes, and trusts a result only if two agree.
 
-One that answers is enough only where one alone is configured; who signs is told so.
+A single response is enough only if a single node is configured; signers are warned of that.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,30 +15,30 @@ from node.tron.responses import BlockAt, Outcome, OutcomeState, Prices, TronAcco
 from node.tron.transactions import SignedTransaction
 
 if TYPE_CHECKING:
-    from node.tron.client import TronNode  # brings httpx, which the daemon has no use for
+    from node.tron.client import TronNode  # imports httpx, which the daemon does not need
 
 COMPARED: Final = 2
 TRIES: Final = 4
-"""How often two nodes may differ in what moves: one has heard of a block that the other has not."""
+"""The attempts for values that change, where one node may have seen a block before the other."""
 AGAIN_S: Final = 1.0
 SPREAD_S: Final = 5.0
-"""How long the other nodes may still take a transaction, after the first one."""
+"""How long the other nodes get to accept a transaction after the first one has."""
 SHOWN_MAX: Final = 120
 Found = TypeVar("Found")
 
 
 class BroadcastRefusedError(LucidError):
-    """No node takes a transaction; the message says why."""
+    """Every node rejected a transaction; the message gives the reasons."""
 
 
 class TronNodes:
-    """Questions to all nodes that are configured, answered by the first two."""
+    """Sends each query to all configured nodes and compares the first two responses."""
 
     def __init__(self, nodes: "Sequence[TronNode]") -> None:
         self._nodes = nodes
 
     async def _asked(self, ask: "Callable[[TronNode], Awaitable[Found]]") -> "list[tuple[TronNode, Found]]":
-        """The first answers, as many as are compared; raises Unavailable with what the others said."""
+        """Return the first responses, as many as are compared. Raises UnavailableError with the other nodes' errors."""
         found: list[tuple[TronNode, Found]] = []
         failed: list[str] = []
         wanted = min(COMPARED, len(self._nodes))
@@ -65,7 +65,9 @@ class TronNodes:
         compared: Callable[[Found], Any] = lambda found: found,
         tries: int = TRIES,
     ) -> Found:
-        """What two nodes say alike; raises Unavailable, which names both where they differ."""
+        """Return the result on which two nodes agree. Raises UnavailableError, naming both, if they keep
+        disagreeing.
+        """
         while True:
             (first, one), *others = await self._asked(ask)
             differing = [(node, other) for node, other in others if compared(other) != compared(one)]
@@ -75,13 +77,14 @@ class TronNodes:
             if not tries:
                 second, other = differing[0]
                 raise UnavailableError(
-                    f"two TRON nodes contradict one another about {what}: {first.name} says {_shown(compared(one))}, and "
-                    f"{second.name} {_shown(compared(other))}. Nothing is signed on that: name another node in tron.nodes"
+                    f"two TRON nodes disagree about {what}: {first.name} reports {_shown(compared(one))}, but "
+                    f"{second.name} reports {_shown(compared(other))}. Nothing is signed until they agree: "
+                    "choose another node in tron.nodes"
                 )
             await trio.sleep(AGAIN_S)
 
     async def head(self) -> BlockAt:
-        """The newest block that stays, by both."""
+        """Return the newest block that both nodes consider solid."""
         solid = [found for _, found in await self._asked(lambda node: node.solid())]
         if len(solid) == 1:
             return solid[0]
@@ -89,15 +92,15 @@ class TronNodes:
         return await self.block(number)
 
     async def block(self, number: int) -> BlockAt:
-        """A block by its number."""
+        """Return the block with a number."""
         return await self._agreed(f"block {number}", lambda node: node.block(number), tries=1)
 
     async def genesis(self) -> Digest:
-        """The id of the first block, which names the network."""
+        """Return the ID of the first block, which identifies the TRON network."""
         return (await self.block(0)).ref.id
 
     async def account(self, address: Address) -> TronAccount:
-        """What an account has; what its resources have left moves by the second, and is one node's."""
+        """Return an account's state. Remaining resources change every second, so they come from one node only."""
         return await self._agreed(
             "an account",
             lambda node: node.account(address),
@@ -105,17 +108,17 @@ class TronNodes:
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
-        """What would come of a call."""
+        """Simulate a call."""
         return await self._agreed("a contract", lambda node: node.view(contract, data, caller, value))
 
     async def prices(self) -> Prices:
-        """What TRON takes."""
+        """Return TRON's current prices."""
         return await self._agreed("prices", lambda node: node.prices())
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since: Millis, until: Millis
     ) -> list[TronLog]:
-        """A contract's events from one time up to another, all of them, and solid."""
+        """Return all of a contract's solid events between two times."""
 
         async def ask(node: "TronNode") -> list[TronLog]:
             solid = await node.solid()
@@ -125,7 +128,7 @@ class TronNodes:
         return await self._agreed("events", ask, tries=1)
 
     async def send(self, signed: SignedTransaction) -> None:
-        """Hand a transaction to all; raises BroadcastRefused, Unavailable where none took it."""
+        """Broadcast to all nodes. Raises BroadcastRefusedError or UnavailableError if none accepts the transaction."""
         refused: list[str] = []
         failed: list[str] = []
         taken = 0
@@ -152,7 +155,7 @@ class TronNodes:
             raise UnavailableError("; ".join(failed))
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """What has become of a transaction: waiting, unless both have seen its end."""
+        """Return a transaction's outcome, which is WAITING until both nodes report a final one."""
         found = [one for _, one in await self._asked(lambda node: node.outcome(name, expires_ms))]
         if any(one.state is OutcomeState.WAITING for one in found):
             return Outcome(OutcomeState.WAITING)

@@ -1,6 +1,7 @@
-"""What TRON says of accounts, contracts and transactions, read out of the JSON of its nodes.
+"""Parses the JSON responses of TRON nodes: accounts, contract calls and transactions.
 
-Whoever runs such a node is not trusted: what has another form than it should have raises Odd, and what is zero may be missing.
+The nodes are untrusted, so anything of an unexpected shape raises BadTronResponseError. A value of zero may be omitted.
+
 Source: tronprotocol/documentation, "HTTP API"; java-tron's `Util.printTransactionInfo`.
 """
 
@@ -15,62 +16,62 @@ from node.tron.transactions import BlockRef, Staked, TronPermission
 
 _MOST: Final = 1 << 63
 _ERROR: Final = bytes.fromhex("08c379a0")
-"""Before the words of a contract that refuses a call by `revert("words")`."""
+"""The selector that precedes the message of `revert("message")`."""
 
 
 class BadTronResponseError(LucidError):
-    """What a node said has another form than TRON's answers have."""
+    """A node's response does not have the expected shape."""
 
 
 class BlockAt(NamedTuple):
-    """A block, and when it was made."""
+    """A block and its timestamp."""
 
     ref: BlockRef
     time: Millis
 
 
 class TronAccount(NamedTuple):
-    """What an account has, and who may act for it."""
+    """An account's balance, resources and permissions."""
 
     exists: bool
-    """An account comes to life when it first gets TRX."""
+    """An account is activated when it first receives TRX."""
     sun: int
     energy: int
-    """What is left of it now, of what was staked or lent."""
+    """The remaining energy from stakes and loans."""
     bandwidth: int
-    """Likewise, in bytes."""
+    """The remaining bandwidth from stakes and loans, in bytes."""
     free_bandwidth: int
-    """What is left of the bytes that each account has a day."""
+    """The remainder of the free daily bandwidth."""
     staked: tuple[int, int]
-    """Sun for bandwidth and for energy (`Staked`)."""
+    """The sun staked for bandwidth and for energy, indexed by `Staked`."""
     lent: tuple[int, int]
-    """Of one's own stakes, what others use."""
+    """The part of the stakes that is lent to other accounts."""
     unfreezing: tuple[tuple[int, int], ...]
-    """Sun, and when it can be withdrawn, Unix ms."""
+    """Pairs of an amount in sun and the Unix time in ms at which it can be withdrawn."""
     total_energy: int
-    """What all stakes for energy share a day."""
+    """The daily energy that all stakes on TRON share."""
     total_staked: int
-    """TRX that are staked for energy by everybody."""
+    """The TRX staked for energy on all of TRON."""
     owner_permission: TronPermission | None
     actives: tuple[TronPermission, ...]
 
     @property
     def energy_a_trx(self) -> float:
-        """What one TRX gives a day that is staked for energy."""
+        """The daily energy that one staked TRX yields."""
         return self.total_energy / self.total_staked if self.total_staked else 0.0
 
 
 class Viewed(NamedTuple):
-    """What would come of a call."""
+    """The result of a simulated call."""
 
     output: bytes
     energy: int
     refusal: str | None
-    """Why the contract refuses; its own reason is in the output."""
+    """Why the call reverted, or None. The contract's own error data is in `output`."""
 
 
 class TronLog(NamedTuple):
-    """An event of a contract."""
+    """An event that a contract emitted."""
 
     contract: Address
     topics: tuple[bytes, ...]
@@ -78,87 +79,87 @@ class TronLog(NamedTuple):
     txid: Digest
     block: int
     place: int
-    """Within its transaction or its block, in order."""
+    """The index within its transaction or block."""
 
 
 class Prices(NamedTuple):
-    """What TRON takes, in sun."""
+    """TRON's prices, in sun."""
 
     energy: int
-    """For one."""
+    """Per unit of energy."""
     byte: int
-    """Of bandwidth."""
+    """Per byte of bandwidth."""
     multisig: int
     """For a transaction with more than one signature."""
     memo: int
     activation: int
-    """For bringing an account to life."""
+    """For activating an account."""
     permissions: int
-    """For changing those of an account."""
+    """For changing an account's permissions."""
     unfreeze_days: int
 
 
 class OutcomeState(IntEnum):
-    """How far a transaction is."""
+    """The state of a transaction."""
 
     WAITING = 0
     SOLID = 1
-    """It has happened, for good."""
+    """It succeeded and is final."""
     FAILED = 2
-    """It is there for good, has cost its fee, and changed nothing."""
+    """It is final and cost its fee, but changed nothing."""
     EXPIRED = 3
-    """It never happened, and never can: a solid block is later than its expiry."""
+    """It was never included and never can be: a solid block is later than its expiry."""
 
 
 class Outcome(NamedTuple):
-    """What has become of a transaction."""
+    """The outcome of a transaction."""
 
     state: OutcomeState
     block: int = 0
     energy: int = 0
     fee: int = 0
-    """Sun that were burned."""
+    """The sun burned."""
     output: bytes = b""
     logs: tuple[TronLog, ...] = ()
     reason: str = ""
 
 
 def whole(said: Any) -> dict[str, Any]:
-    """An object."""
+    """Validate that a value is a JSON object."""
     if not isinstance(said, dict):
-        raise BadTronResponseError(f"{str(said)[:40]!r} is no object")
+        raise BadTronResponseError(f"{str(said)[:40]!r} is not an object")
     return said
 
 
 def number(said: Any, key: str) -> int:
-    """A number that is not below zero; one that is missing is zero."""
+    """Return a non-negative integer field; zero if it is missing."""
     found = whole(said).get(key, 0)
     if type(found) is not int or not 0 <= found < _MOST:
-        raise BadTronResponseError(f"{key} is {str(found)[:40]!r}, and should be a number")
+        raise BadTronResponseError(f"{key} is {str(found)[:40]!r}, not a number")
     return found
 
 
 def part(said: Any, key: str) -> dict[str, Any]:
-    """An object within; one that is missing is empty."""
+    """Return an object field; empty if it is missing."""
     return whole(whole(said).get(key, {}))
 
 
 def rows(said: Any, key: str) -> list[Any]:
-    """A list within; one that is missing is empty."""
+    """Return a list field; empty if it is missing."""
     found = whole(said).get(key, [])
     if not isinstance(found, list):
-        raise BadTronResponseError(f"{key} is no list")
+        raise BadTronResponseError(f"{key} is not a list")
     return found
 
 
 def octets(text: Any, size: int | None = None) -> bytes:
-    """Hex digits, with 0x before them or not."""
+    """Decode hex digits, with or without the prefix 0x."""
     try:
         found = bytes.fromhex(text.removeprefix("0x"))
     except (AttributeError, ValueError) as error:
-        raise BadTronResponseError(f"{str(text)[:40]!r} is no hex") from error
+        raise BadTronResponseError(f"{str(text)[:40]!r} is not hexadecimal") from error
     if size is not None and len(found) != size:
-        raise BadTronResponseError(f"{len(found)} bytes where {size} belong")
+        raise BadTronResponseError(f"got {len(found)} bytes instead of {size}")
     return found
 
 
@@ -167,21 +168,21 @@ def _address(text: Any) -> Address:
     if len(found) == 21 and found[:1] == PREFIX:
         return Address(found[1:])
     if len(found) != 20:
-        raise BadTronResponseError(f"{str(text)[:50]!r} is no address")
+        raise BadTronResponseError(f"{str(text)[:50]!r} is not an address")
     return Address(found)
 
 
 def block_in(said: Any) -> BlockAt:
-    """A block's name and time."""
+    """Parse a block's number, ID and timestamp."""
     head = part(part(said, "block_header"), "raw_data")
     name, at = octets(said.get("blockID"), 32), number(head, "number")
     if name[:8] != at.to_bytes(8, "big"):
-        raise BadTronResponseError("a block's id does not begin with its number")
+        raise BadTronResponseError("the block's ID does not start with its number")
     return BlockAt(BlockRef(at, Digest(name)), Millis(number(head, "timestamp")))
 
 
 def account_in(said: Any, resources: Any) -> TronAccount:
-    """An account, from what `getaccount` and `getaccountresource` say."""
+    """Parse the responses of `getaccount` and `getaccountresource`."""
     more = part(said, "account_resource")
     staked = [0, 0]
     for row in rows(said, "frozenV2"):
@@ -217,10 +218,10 @@ def _permission_in(said: Any) -> TronPermission:
 
 
 def prices_in(said: Any) -> Prices:
-    """What `getchainparameters` says of fees."""
+    """Parse the prices in the response of `getchainparameters`."""
     known = {str(whole(row).get("key")): number(row, "value") for row in rows(said, "chainParameter")}
     if not known.get("getEnergyFee") or not known.get("getTransactionFee"):
-        raise BadTronResponseError("there is no price of energy, or none of bandwidth")
+        raise BadTronResponseError("the price of energy or bandwidth is missing")
     return Prices(
         known["getEnergyFee"],
         known["getTransactionFee"],
@@ -233,20 +234,20 @@ def prices_in(said: Any) -> Prices:
 
 
 def view_in(said: Any) -> Viewed:
-    """What `triggerconstantcontract` says; energy has what a busy contract takes on top in it."""
+    """Parse the response of `triggerconstantcontract`. The energy includes the surcharge for a busy contract."""
     result = part(said, "result")
     if not result.get("result"):
-        raise BadTronResponseError(f"it does not try the call: {words(result.get('message')) or result.get('code')}")
+        raise BadTronResponseError(f"the call was not simulated: {words(result.get('message')) or result.get('code')}")
     output = b"".join(map(octets, rows(said, "constant_result")[:1]))
     message = words(result.get("message"))
-    refusal = (reason_in(output) or message or "it refuses") if message else None
+    refusal = (reason_in(output) or message or "the call reverted") if message else None
     return Viewed(output, number(said, "energy_used"), refusal)
 
 
 def outcome_in(said: Any, name: Digest) -> Outcome:
-    """What `gettransactioninfobyid` says of a transaction that is in a block."""
+    """Parse the response of `gettransactioninfobyid` for a transaction that is in a block."""
     if octets(whole(said).get("id"), 32) != name:
-        raise BadTronResponseError("it tells of another transaction than it was asked for")
+        raise BadTronResponseError("it describes a different transaction than the one requested")
     receipt, block = part(said, "receipt"), number(said, "blockNumber")
     result = str(receipt.get("result", "SUCCESS"))
     is_done = said.get("result") != "FAILED" and result in {"SUCCESS", "DEFAULT"}
@@ -263,7 +264,7 @@ def outcome_in(said: Any, name: Digest) -> Outcome:
 
 
 def logs_in(said: Any) -> list[TronLog]:
-    """What `eth_getLogs` says, in the order of the chain."""
+    """Parse the response of `eth_getLogs`, sorted in chain order."""
     found = []
     for row in map(whole, rows({"events": said}, "events")):
         at, place = (int.from_bytes(octets(_even(row.get(key)))) for key in ("blockNumber", "logIndex"))
@@ -282,7 +283,7 @@ def _topics(row: Mapping[str, Any]) -> tuple[bytes, ...]:
 
 
 def words(message: Any) -> str:
-    """What a node says to people, which it writes as hex; nothing that could steer a terminal."""
+    """Decode a node's hex-encoded message, without characters that could control a terminal."""
     try:
         text = bytes.fromhex(str(message or "")).decode(errors="replace")
     except ValueError:
@@ -291,7 +292,7 @@ def words(message: Any) -> str:
 
 
 def reason_in(output: bytes) -> str:
-    """The words with which a contract refused, if it said any."""
+    """Return a contract's revert message, or an empty string."""
     if output[:4] != _ERROR or len(output) < 68:
         return ""
     size = int.from_bytes(output[36:68])
@@ -299,7 +300,7 @@ def reason_in(output: bytes) -> str:
 
 
 def permission_from(said: Sequence[Any] | None) -> TronPermission | None:
-    """One that came from another process."""
+    """Rebuild a permission that was received from the worker process."""
     if said is None:
         return None
     name, threshold, keys, operations = said

@@ -1,7 +1,7 @@
-"""The contracts that pay USDT out on TRON: their calls, what their events and refusals say, what the compliance key signs.
+"""The router contracts that pay USDT on TRON: calls, events, errors, and the message that the compliance key signs.
 
     disburse ─────→ PayoutRouterV0 ──┐
-    disburse_kyc ─→ PayoutRouterKYC ─┴─ USDT ──→ recipient; Paid, or a refusal that changes nothing
+    disburse_kyc ─→ PayoutRouterKYC ─┴─ USDT ──→ recipient; a Paid event, or a revert that changes nothing
 
 Amounts are in millionths of a USDT. Source: contracts/tron.
 """
@@ -20,22 +20,22 @@ from consensus.ids import Address, Digest, keccak256
 from node.tron.addresses import written
 
 UNLIMITED: Final = (1 << 64) - 1
-"""A cap that caps nothing."""
+"""The value of a cap that imposes no limit."""
 
 
 class PayoutReason(IntEnum):
-    """Why something is paid, as the routers' events say it."""
+    """The reason for a payment, as recorded in the routers' events."""
 
     PAYROLL = 1
-    """The share of a month."""
+    """A share of a payout period's income."""
     CORRECTION = 2
-    """What an earlier payment lacked."""
+    """A correction of an earlier payment."""
     TRIAL = 3
-    """A router is tried."""
+    """A test of a router."""
 
 
 class Disbursement(NamedTuple):
-    """A payment of a router; no router pays an id twice."""
+    """A payment through a router. No router pays an ID twice."""
 
     id: Digest
     to: Address
@@ -44,7 +44,7 @@ class Disbursement(NamedTuple):
 
 
 class Caps(NamedTuple):
-    """The most that a router pays, for ever: at once, in a day (UTC), and to one recipient in a day."""
+    """A router's immutable limits: per payment, per day (UTC), and per recipient and day."""
 
     payment: int
     day: int
@@ -52,19 +52,21 @@ class Caps(NamedTuple):
 
 
 class Attestation(NamedTuple):
-    """The compliance key's word that it knows the recipient of one payment: by which file, and until when, in seconds."""
+    """The compliance key's statement that it has identified a payment's recipient, with a KYC hash and an expiry in
+    seconds.
+    """
 
     kyc: Digest
     expires_s: int
     signature: bytes
-    """r ‖ s ‖ v of what `attestation` gives."""
+    """r ‖ s ‖ v over the digest from `attestation`."""
 
 
 # ------------------------------------------------------------------ creation
 
 
 def router(usdt: Address, disburser: Address, pauser: Address, caps: Caps, compliance: Address | None = None) -> bytes:
-    """The code that creates a router: PayoutRouterKYC where there is a compliance key, else PayoutRouterV0."""
+    """Return a router's creation code: PayoutRouterKYC if there is a compliance key, else PayoutRouterV0."""
     types, said = ["address", "address", "address", "uint64[3]"], [usdt, disburser, pauser, caps]
     if compliance is None:
         return _creation("PayoutRouterV0") + encode(types, said)
@@ -72,7 +74,7 @@ def router(usdt: Address, disburser: Address, pauser: Address, caps: Caps, compl
 
 
 def worthless_usdt(supply: int) -> bytes:
-    """The code that creates a token without value, which behaves as USDT does; its creator has all of it."""
+    """Return the creation code of a valueless token that behaves like USDT. Its creator gets the whole supply."""
     return _creation("TestUSDT") + encode(["uint256"], [supply])
 
 
@@ -85,7 +87,7 @@ def _creation(contract: str) -> bytes:
 
 
 def call(function: str, *said: Any) -> bytes:
-    """The data of a call; a function is spelled with its types, as in transfer(address,uint256)."""
+    """Encode a call. `function` is a signature such as transfer(address,uint256)."""
     return keccak256(function.encode())[:4] + encode(_types(function), said)
 
 
@@ -94,46 +96,46 @@ def _types(spelled: str) -> list[str]:
 
 
 PAUSE: Final = call("pause()")
-"""Stops a router; its pauser's alone."""
+"""The call that pauses a router. Only its pauser may send it."""
 UNPAUSE: Final = call("unpause()")
 
 
 def disburse(payment: Disbursement) -> bytes:
-    """Has PayoutRouterV0 pay; its disburser's alone."""
+    """Encode a payment through PayoutRouterV0. Only its disburser may send it."""
     return call("disburse(bytes32,address,uint256,uint16)", *payment)
 
 
 def disburse_kyc(payment: Disbursement, word: Attestation) -> bytes:
-    """Has PayoutRouterKYC pay; its disburser's alone."""
+    """Encode a payment through PayoutRouterKYC. Only its disburser may send it."""
     r, s, v = word.signature[:32], word.signature[32:64], 27 + word.signature[64]
     function = "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)"
     return call(function, *payment, word.kyc, word.expires_s, v, r, s)
 
 
 def reclaim(amount: int) -> bytes:
-    """Takes money of a router back to its disburser, who alone can."""
+    """Encode the call that returns a router's funds to its disburser, who alone may send it."""
     return call("reclaim(uint256)", amount)
 
 
 def chain_id(genesis: Digest) -> int:
-    """What contracts see of which TRON they are on."""
+    """Return the chain ID that contracts see on the TRON network with this genesis block."""
     return int.from_bytes(genesis[-4:], "big")
 
 
 def attestation(genesis: Digest, router: Address, payment: Disbursement, kyc: Digest, expires_s: int) -> Digest:
-    """What the compliance key signs for a payment: the digest of a message, as wallets make it."""
+    """Return the digest that the compliance key signs for a payment, in the signed-message format of wallets."""
     types = ["uint256", "address", "bytes32", "address", "uint256", "bytes32", "uint64"]
     said = [chain_id(genesis), router, payment.id, payment.to, payment.amount, kyc, expires_s]
     return Digest(keccak256(b"\x19TRON Signed Message:\n32" + keccak256(encode(types, said))))
 
 
-# ------------------------------------------------------------------ answers
+# ------------------------------------------------------------------ results
 
 _PAID: Final = "Paid(bytes32,address,uint256,uint16)"
 
 
 def paid(topics: Sequence[bytes], data: bytes) -> Disbursement | None:
-    """The payment that an event of a router tells of; None for any other event."""
+    """Decode a router's Paid event; None for any other event."""
     if len(topics) != 3 or topics[0] != keccak256(_PAID.encode()):
         return None
     amount, reason = decode(["uint256", "uint16"], data)
@@ -141,14 +143,14 @@ def paid(topics: Sequence[bytes], data: bytes) -> Disbursement | None:
 
 
 def refusal(output: bytes) -> str:
-    """Why a call was refused, with the mend, from what it returned."""
+    """Convert a call's revert data to a message with cause and fix."""
     if not output:
         return _SILENT
     found = _refusals().get(output[:4])
     try:
-        return "the contract refuses this call" if found is None else found[1](*decode(found[0], output[4:]))
+        return "the contract rejects this call" if found is None else found[1](*decode(found[0], output[4:]))
     except DecodingError:
-        return "the contract refuses this call"
+        return "the contract rejects this call"
 
 
 def _usdt(amount: int) -> str:
@@ -161,8 +163,8 @@ def _who(address: str) -> str:
 
 
 _SILENT: Final = (
-    "USDT refused the transfer: the router has less than that, or USDT is paused or has frozen the router's account. "
-    "See what the router has, and send it the rest"
+    "USDT rejected the transfer: the router's balance is too low, USDT is paused, or the router's account is frozen. "
+    "Check the router's balance and send it the rest"
 )
 _REFUSALS: Final[Mapping[str, Callable[..., str]]] = {
     "BadConstruction()": lambda: (
@@ -170,26 +172,31 @@ _REFUSALS: Final[Mapping[str, Callable[..., str]]] = {
     ),
     "NotDisburser()": lambda: "only the router's disburser can do that: sign with the treasury's account",
     "NotPauser()": lambda: "only the router's pauser can do that: sign with the pauser's account",
-    "IsPaused()": lambda: "the router is paused: its pauser lets it go on",
-    "PaidAlready(bytes32)": lambda name: f"payment {name.hex()[:12]} was made before, and is not made twice",
-    "NothingToPay()": lambda: "a payment of nothing is none",
+    "IsPaused()": lambda: "the router is paused: its pauser can resume it",
+    "PaidAlready(bytes32)": lambda name: f"payment {name.hex()[:12]} was already made and is not repeated",
+    "NothingToPay()": lambda: "the amount of a payment must not be zero",
     "AbovePaymentCap(uint256,uint256)": lambda amount, cap: (
-        f"{_usdt(amount)} are more than the router pays at once, {_usdt(cap)}: part it"
+        f"{_usdt(amount)} is more than the router's cap of {_usdt(cap)} per payment: split the payment"
     ),
     "AboveDailyCap(uint256,uint256)": lambda amount, left: (
-        f"{_usdt(amount)} are more than the router still pays today, {_usdt(left)}: go on after midnight UTC"
+        f"{_usdt(amount)} is more than the {_usdt(left)} left of the router's daily cap: continue after midnight UTC"
     ),
     "AboveRecipientCap(address,uint256,uint256)": lambda to, amount, left: (
-        f"{_usdt(amount)} are more than {_who(to)} can still get today, {_usdt(left)}: go on after midnight UTC"
+        f"{_usdt(amount)} is more than the {_usdt(left)} left of the daily cap for {_who(to)}: "
+        "continue after midnight UTC"
     ),
     "IsFrozen(address)": lambda to: (
-        f"USDT has frozen {_who(to)}, who could never use what he got there: he has to name another account"
+        f"USDT has frozen {_who(to)}, so a payment there would be unusable: "
+        "the recipient must set another payout address"
     ),
     "NotReceived(address,uint256,uint256)": lambda to, amount, received: (
-        f"{_who(to)} would get {_usdt(received)} of {_usdt(amount)}, so nothing was paid: does USDT take a fee now?"
+        f"{_who(to)} would receive only {_usdt(received)} of {_usdt(amount)}, so nothing was paid: "
+        "check whether USDT now charges a fee"
     ),
-    "AttestationExpired(uint64)": lambda _expiry: "the compliance key's attestation has expired: ask for another",
-    "NotAttested()": lambda: "the compliance key has not attested this payment, of this amount to this recipient",
+    "AttestationExpired(uint64)": lambda _expiry: (
+        "the KYC attestation has expired: ask the compliance officer for a new one"
+    ),
+    "NotAttested()": lambda: "the compliance key has not attested a payment of this amount to this recipient",
 }
 
 

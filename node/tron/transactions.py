@@ -1,9 +1,10 @@
-"""TRON's transactions: written here, byte for byte, named by their hash, and read back before anybody signs them.
+"""Encodes TRON transactions locally, and decodes them for review before they are signed.
 
-    raw = protobuf(block referred to, expiry, one operation, time, fee limit)        txid = SHA-256(raw)
+    raw = protobuf(reference block, expiry, one operation, time, fee limit)        txid = SHA-256(raw)
 
-No node is asked what to sign: one that hands out a transaction, or its name, can have money sent to itself. What is read has
-the one spelling that `draft` would give it, so that what a signer is shown is all that he signs.
+A TRON node is never asked what to sign, because a node that supplies the transaction or its ID could redirect the
+money. Decoding accepts only the canonical encoding that `draft` produces, so a signer sees everything that is signed.
+
 Source: tronprotocol/protocol, core/Tron.proto; tronprotocol/tips, TIP-16 (permissions), TIP-467 (staking).
 """
 
@@ -19,29 +20,29 @@ from node.tron.addresses import PREFIX
 from node.tron.messages import RAW, TRANSACTION, UNREADABLE, message
 
 RAW_BYTES_MAX: Final = 500_000
-"""TRON takes no longer transaction."""
+"""The largest transaction that TRON accepts."""
 EXPIRES_MS_MAX: Final = 24 * 3_600_000
-"""Of a transaction, after the newest block; TRON takes no later expiry."""
+"""The latest expiry that TRON accepts, counted from its newest block."""
 _URL: Final = b"type.googleapis.com/protocol."
 _MOST: Final = (1 << 63) - 1
 
 
 class Staked(IntEnum):
-    """What frozen TRX give."""
+    """The resource that staked TRX provides."""
 
     BANDWIDTH = 0
     ENERGY = 1
 
 
 class BlockRef(NamedTuple):
-    """The block that a transaction refers to: on a branch without it the transaction does not count."""
+    """The block that a transaction refers to. The transaction is invalid on a branch without that block."""
 
     number: int
     id: Digest
 
 
 class TrxTransfer(NamedTuple):
-    """TRX to an account, which it brings to life."""
+    """Transfers TRX to an account, which activates it."""
 
     owner: Address
     to: Address
@@ -49,30 +50,30 @@ class TrxTransfer(NamedTuple):
 
 
 class ContractCall(NamedTuple):
-    """A contract's function."""
+    """Calls a contract's function."""
 
     owner: Address
     contract: Address
     data: bytes
     value: int = 0
-    """Sun that go with it."""
+    """The sun sent with the call."""
 
 
 class Deploy(NamedTuple):
-    """A contract of one's own. Its address follows from the transaction: `deployed_at`."""
+    """Deploys a contract. `deployed_at` derives its address from the transaction."""
 
     owner: Address
     code: bytes
     name: str = ""
     value: int = 0
     caller_percent: int = 100
-    """What callers pay of its energy."""
+    """The callers' share of the energy cost."""
     owner_energy: int = 10_000_000
-    """The most that its owner pays of one call."""
+    """The most energy that the contract's owner pays for one call."""
 
 
 class FreezeTrx(NamedTuple):
-    """Stake TRX for a resource."""
+    """Stakes TRX for a resource."""
 
     owner: Address
     sun: int
@@ -80,7 +81,7 @@ class FreezeTrx(NamedTuple):
 
 
 class UnfreezeTrx(NamedTuple):
-    """End a stake. Its TRX can be withdrawn after 14 days."""
+    """Ends a stake. Its TRX can be withdrawn after 14 days."""
 
     owner: Address
     sun: int
@@ -88,19 +89,19 @@ class UnfreezeTrx(NamedTuple):
 
 
 class WithdrawUnfrozen(NamedTuple):
-    """Take back what has been unfrozen for long enough."""
+    """Withdraws unstaked TRX whose waiting period has ended."""
 
     owner: Address
 
 
 class CancelUnfreezes(NamedTuple):
-    """Stake again what is being unfrozen."""
+    """Cancels all pending unstaking."""
 
     owner: Address
 
 
 class Delegate(NamedTuple):
-    """Lend an account the resource of some staked TRX."""
+    """Lends the resource of some staked TRX to an account."""
 
     owner: Address
     resource: Staked
@@ -109,7 +110,7 @@ class Delegate(NamedTuple):
 
 
 class Undelegate(NamedTuple):
-    """Take a resource back."""
+    """Ends the loan of a resource."""
 
     owner: Address
     resource: Staked
@@ -118,17 +119,17 @@ class Undelegate(NamedTuple):
 
 
 class TronPermission(NamedTuple):
-    """Who may act for an account: keys whose weights come to the threshold together."""
+    """A set of weighted keys that may act for an account once their weights reach the threshold."""
 
     name: str
     threshold: int
     keys: tuple[tuple[Address, int], ...]
     operations: bytes = b""
-    """Of an active one: a bit for each kind of operation (`operations_of`)."""
+    """For an active permission, one bit for each allowed kind of operation (`operations_of`)."""
 
 
 class UpdatePermissions(NamedTuple):
-    """Who may change an account (permission 0), and who may use it (2, 3, …)."""
+    """Sets who may change an account (permission 0) and who may use it (2, 3, …)."""
 
     owner: Address
     owner_permission: TronPermission
@@ -150,21 +151,21 @@ Operation = (
 
 
 class Draft(NamedTuple):
-    """All that a transaction says."""
+    """The complete content of a transaction."""
 
     operation: Operation
     ref: bytes
-    """Of the block referred to: the last two bytes of its number, and eight of its id (`ref_of`)."""
+    """The last two bytes of the reference block's number and eight bytes of its ID (`ref_of`)."""
     now_ms: int
     expires_ms: int
     fee_limit: int = 0
-    """Sun that energy may cost at the most, staked energy counted like burned."""
+    """The maximum energy cost in sun. Staked energy counts as if it were bought."""
     permission: int = 0
     memo: bytes = b""
 
 
 class SignedTransaction(NamedTuple):
-    """What is broadcast."""
+    """A transaction and its signatures."""
 
     raw: bytes
     signatures: tuple[bytes, ...]
@@ -172,12 +173,12 @@ class SignedTransaction(NamedTuple):
 
     @property
     def wire(self) -> bytes:
-        """As nodes take it, and as it counts for bandwidth."""
+        """The encoding that is broadcast, and that counts for bandwidth."""
         return bytes(TRANSACTION(raw=self.raw, signatures=self.signatures).SerializeToString())
 
 
 def ref_of(block: BlockRef) -> bytes:
-    """What a transaction says of the block that it refers to."""
+    """Return the bytes by which a transaction refers to a block."""
     return block.number.to_bytes(8, "big")[6:] + block.id[8:16]
 
 
@@ -190,35 +191,35 @@ def draft(
     permission: int = 0,
     memo: bytes = b"",
 ) -> bytes:
-    """The bytes whose hash is signed."""
+    """Encode a transaction. The hash of the result is what gets signed."""
     return _bytes_of(Draft(operation, ref_of(ref), now_ms, expires_ms, fee_limit, permission, memo))
 
 
 def txid(raw: bytes) -> Digest:
-    """A transaction's name, and what is signed of it."""
+    """Return a transaction's ID, which is also the digest that is signed."""
     return Digest(sha256(raw).digest())
 
 
 def signer_of(raw: bytes, signature: bytes) -> Address:
-    """Who signed; raises Malformed for a signature that is not in its one form."""
+    """Recover the signer. Raises MalformedError for a non-canonical signature."""
     return signer_of_digest(txid(raw), signature)
 
 
 def deployed_at(raw: bytes, owner: Address) -> Address:
-    """Where the contract of a `Deploy` will be."""
+    """Return the address of the contract that a `Deploy` will create."""
     return Address(keccak256(txid(raw) + PREFIX + owner)[12:])
 
 
 def operations_of(*kinds: type[Operation]) -> bytes:
-    """The operations that a permission is for."""
+    """Return a permission's bit mask for the given kinds of operation."""
     bits = sum(1 << _FORMS[kind].number for kind in kinds)
     return bits.to_bytes(32, "little")
 
 
 def read(raw: bytes) -> Draft:
-    """What a transaction says; raises Malformed for every spelling that `draft` would not make."""
+    """Decode a transaction. Raises MalformedError for any encoding that `draft` would not produce."""
     if len(raw) > RAW_BYTES_MAX:
-        raise MalformedError(f"a transaction of {len(raw)} bytes: TRON takes {RAW_BYTES_MAX} at most")
+        raise MalformedError(f"the transaction has {len(raw)} bytes, but TRON accepts at most {RAW_BYTES_MAX}")
     try:
         said = RAW.FromString(raw)
         (contract,) = said.contracts
@@ -235,14 +236,16 @@ def read(raw: bytes) -> Draft:
         )
         is_ours = isinstance(operation, kind) and len(found.ref) == 10 and _bytes_of(found) == raw
     except (UNREADABLE, ValueError, StopIteration) as error:
-        raise MalformedError("these bytes are no transaction of a kind that is known here") from error
+        raise MalformedError("these bytes are not a supported kind of transaction") from error
     if not is_ours:
-        raise MalformedError("this transaction says something that would not be shown: it is not in its one spelling")
+        raise MalformedError(
+            "this transaction is not canonically encoded, so it may contain something that would not be shown"
+        )
     return found
 
 
 class _Form(NamedTuple):
-    """How an operation is written."""
+    """The wire format of one kind of operation."""
 
     number: int
     name: str
@@ -254,7 +257,7 @@ def _bytes_of(said: Draft) -> bytes:
     form = _FORMS[type(said.operation)]
     numbers = [number for number in _numbers(said) if not 0 <= number <= _MOST]
     if numbers:
-        raise ValueError(f"{numbers[0]} is no number that a transaction can hold")
+        raise ValueError(f"{numbers[0]} is out of range for a transaction")
     inner = message(form.name)(owner=PREFIX + said.operation.owner, **form.write(said.operation))
     parameter = {"type": _URL + form.name.encode(), "value": inner.SerializeToString()}
     written = RAW(
@@ -270,7 +273,7 @@ def _bytes_of(said: Draft) -> bytes:
 
 
 def _numbers(said: Sequence[Any]) -> list[int]:
-    """All numbers of a record, and of those within."""
+    """Return all integers in a record, recursively."""
     return [
         number
         for part in said
@@ -280,7 +283,7 @@ def _numbers(said: Sequence[Any]) -> list[int]:
 
 def _address(data: bytes) -> Address:
     if len(data) != 21 or data[:1] != PREFIX:
-        raise ValueError("an address has 21 bytes, and begins with 41")
+        raise ValueError("an address must have 21 bytes and start with 41")
     return Address(data[1:])
 
 
@@ -368,4 +371,4 @@ _FORMS: Final[dict[type[Operation], _Form]] = {
         59, "CancelAllUnfreezeV2Contract", lambda _: {}, lambda said: CancelUnfreezes(_address(said.owner))
     ),
 }
-"""Each operation's number and message."""
+"""The wire format of each operation."""

@@ -1,7 +1,9 @@
-"""The process that talks to TRON: python -P -m node.tron.worker FD SOCKS URL …
+"""The process that connects to TRON nodes: python -P -m node.tron.worker FD SOCKS URL …
 
-It alone opens sockets to its nodes, and through tor's SOCKS port alone; `-` for none is for a sandbox on loopback. It ends with
-its parent, keeps nothing, and knows no key. Source: docs/architecture.md, "A node's processes".
+No other process connects to them, and it does so only through tor's SOCKS port; `-` instead means a sandbox on
+loopback. It exits with its parent, stores nothing and has no keys.
+
+Source: docs/architecture.md, "Processes".
 """
 
 import signal
@@ -27,7 +29,7 @@ Verb = Callable[..., Awaitable[Any]]
 
 
 def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
-    """What can be asked, by its name; arguments are plain values."""
+    """Return the request handlers by name. Their arguments are plain values."""
     return {
         "head": nodes.head,
         "genesis": nodes.genesis,
@@ -46,7 +48,7 @@ def verbs(nodes: TronNodes) -> Mapping[str, Verb]:
 
 
 async def answer(known: Mapping[str, Verb], question: list[Any]) -> list[Any]:
-    """The answer to a question of ours."""
+    """Handle one request from the parent and return the response."""
     number, verb, *arguments = question
     try:
         return [number, VerbFault.NONE, await known[verb](*arguments)]
@@ -57,7 +59,7 @@ async def answer(known: Mapping[str, Verb], question: list[Any]) -> list[Any]:
 
 
 async def serve(stream: trio.SocketStream, socks: str, urls: list[str]) -> None:
-    """Answer until the other end is closed; questions do not wait for one another."""
+    """Handle requests concurrently until the parent closes the stream."""
     through = None if socks == DIRECTLY else parse_endpoint(socks)
     async with AsyncExitStack() as stack, stream:
         known = verbs(TronNodes([await stack.enter_async_context(open_node(url, through)) for url in urls]))
@@ -76,8 +78,8 @@ async def serve(stream: trio.SocketStream, socks: str, urls: list[str]) -> None:
 
 
 def main(fd: str, socks: str, *urls: str) -> None:
-    """Serve on an open socket."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal's ctrl-C is the parent's to translate
+    """Serve on an inherited socket."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent process handles Ctrl-C
     forbid_leaks()
     with socket.socket(fileno=int(fd)) as connection:
         connection.setblocking(False)

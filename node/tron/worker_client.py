@@ -1,9 +1,9 @@
-"""TRON as the daemon and commands see it: questions to a process of its own, which alone talks to TRON's nodes.
+"""The TRON client of the daemon and the commands. It forwards requests to the worker process (worker.py).
 
     async with tron(endpoints, socks, may_be_plain) as t:
         await t.view(contract, data, caller)
 
-What two nodes say is compared there. Whoever signs says so himself where there is one node alone (`alone`).
+The worker compares the responses of two nodes. If only one is configured (`alone`), code that signs must warn the user.
 """
 
 import re
@@ -24,30 +24,30 @@ from node.tron.transactions import BlockRef, SignedTransaction
 from node.worker_rpc import Questions, VerbFault
 
 DIRECTLY: Final = "-"
-"""In the place of tor's SOCKS port, for the process that asks: a sandbox is on loopback."""
+"""Passed to the worker instead of a SOCKS port, to reach a sandbox on loopback."""
 _ONION: Final = re.compile(r"https?://(?:[\w-]+\.)*[a-z2-7]{56}\.onion(?::\d{1,5})?(?:/[\w./~-]*)?")
 _OUTSIDE: Final = re.compile(r"https://[\w-]+(?:\.[\w-]+)+(?::\d{1,5})?(?:/[\w./~-]*)?")
 _PLAIN: Final = re.compile(r"http://127\.0\.0\.1:\d{1,5}(?:/[\w./~-]*)?")
 
 
 class Tron(Questions):
-    """What TRON says; each question raises Unavailable with a sentence. The process begins with the first one."""
+    """Queries TRON; every method can raise UnavailableError. The worker starts with the first request."""
 
     def __init__(self, endpoints: Sequence[str], socks: Endpoint | None, genesis: Digest | None = None) -> None:
         words = [DIRECTLY if socks is None else spelled(socks), *endpoints]
         super().__init__("node.tron.worker", words, "talks to TRON", "see the log")
         self.endpoints = tuple(endpoints)
         self._genesis = genesis
-        """That of the TRON which is meant, until the nodes have told theirs."""
+        """The expected genesis block ID, until the nodes have confirmed it."""
         self._wanted = trio.Event()
 
     @property
     def alone(self) -> bool:
-        """Whether nobody contradicts the one node that is asked."""
+        """Whether only one node is configured, so that its responses cannot be cross-checked."""
         return len(self.endpoints) == 1
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """As `Questions.run`, from the first question on; whoever waits when no process comes up is told why."""
+        """Run the worker from the first request on. If it cannot start, pending requests fail with the reason."""
         task_status.started()
         await self._wanted.wait()
         try:
@@ -61,7 +61,10 @@ class Tron(Questions):
         self._wanted.set()
         if self._genesis is not None:
             if (found := await self._told("genesis")) != self._genesis:
-                raise UsageError(f"the nodes in tron.nodes are of another TRON: it begins with {found.hex()[:24]}…")
+                raise UsageError(
+                    "the nodes in tron.nodes belong to another TRON network, "
+                    f"whose genesis block is {found.hex()[:24]}…"
+                )
             self._genesis = None
         return await self._told(verb, *arguments)
 
@@ -76,28 +79,28 @@ class Tron(Questions):
                 raise UnavailableError(result)
 
     async def newest(self) -> BlockAt:
-        """The newest block that stays, with TRON's time: expiries are counted from it."""
+        """Return the newest solid block and its time, from which expiries are counted."""
         return _block(await self._ask("head"))
 
     async def block(self, number: int) -> BlockAt:
-        """A block by its number, with TRON's time."""
+        """Return the block with a number, and its time."""
         return _block(await self._ask("block", number))
 
     async def standing(self, address: Address) -> tuple[TronAccount, Prices, BlockAt]:
-        """What a transaction of an account is made by: what it has, what TRON takes, the block to refer to. Asked at once."""
+        """Fetch the inputs for building a transaction concurrently: the account, the prices and the reference block."""
         account, prices, newest = await together(partial(self.account, address), self.prices, self.newest)
         return account, prices, newest
 
     async def head(self) -> BlockRef:
-        """The newest block that stays."""
+        """Return the newest solid block."""
         return (await self.newest()).ref
 
     async def genesis(self) -> Digest:
-        """The first block's id, which tells TRON's networks apart."""
+        """Return the ID of the first block, which identifies the TRON network."""
         return Digest(await self._ask("genesis"))
 
     async def account(self, address: Address) -> TronAccount:
-        """What an account has."""
+        """Return an account's state."""
         *plain, unfreezing, total, staked, owner, actives = await self._ask("account", address)
         exists, sun, energy, bandwidth, free, own, lent = plain
         return TronAccount(
@@ -116,25 +119,27 @@ class Tron(Questions):
         )
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
-        """What would come of a call, without making it; without a contract, of deploying code."""
+        """Simulate a call, or a deployment if there is no contract."""
         return Viewed(*await self._ask("view", contract, data, caller, value))
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since_ms: int, until_ms: int
     ) -> list[TronLog]:
-        """A contract's events from one time up to another: solid ones, and all of them."""
+        """Return all of a contract's solid events between two times."""
         return list(map(_log, await self._ask("logs", contract, list(topics), since_ms, until_ms)))
 
     async def prices(self) -> Prices:
-        """What TRON takes."""
+        """Return TRON's current prices."""
         return Prices(*await self._ask("prices"))
 
     async def send(self, signed: SignedTransaction) -> None:
-        """Broadcast a transaction that its sender has written down; again is harmless. Raises BroadcastRefused, too."""
+        """Broadcast a transaction that the caller has stored; repeating this is harmless. Raises
+        BroadcastRefusedError.
+        """
         await self._ask("send", *signed)
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
-        """What has become of a transaction with that expiry."""
+        """Return the outcome of a transaction with the given expiry."""
         state, block, energy, fee, output, logs, reason = await self._ask("outcome", name, expires_ms)
         return Outcome(OutcomeState(state), block, energy, fee, output, tuple(map(_log, logs)), reason)
 
@@ -150,32 +155,34 @@ def _log(said: Sequence[Any]) -> TronLog:
 
 
 def checked_nodes(endpoints: Sequence[str], may_be_plain: bool) -> None:
-    """Raises Usage for a place that would be asked past tor, and for none."""
+    """Raise UsageError if there is no URL, or one that is invalid, duplicate or would bypass Tor."""
     if not endpoints:
-        raise UsageError("no node of TRON is known: name two of different operators in tron.nodes of config.toml")
+        raise UsageError(
+            "no TRON node is configured: add two, run by different operators, to tron.nodes in config.toml"
+        )
     for url in endpoints:
         if _PLAIN.fullmatch(url) and not may_be_plain:
-            raise UsageError(f"{url} is not reached through tor: networks with value ask https://… or http://….onion")
+            raise UsageError(f"{url} would bypass Tor: a network with real money needs https://… or http://….onion")
         if not any(form.fullmatch(url) for form in (_ONION, _OUTSIDE, _PLAIN)):
-            raise UsageError(f"{url!r} is no place of a TRON node: write https://HOST or http://ADDRESS.onion")
+            raise UsageError(f"{url!r} is not a valid URL for a TRON node: use https://HOST or http://ADDRESS.onion")
     if len(set(endpoints)) < len(endpoints):
-        raise UsageError("a node of TRON is named twice, and would be compared with itself: name another one")
+        raise UsageError("a TRON node is listed twice, so it would be compared with itself: list a different one")
 
 
 def asked_at(
     endpoints: Sequence[str], socks: Endpoint | None, may_be_plain: bool = False, genesis: Digest | None = None
 ) -> Tron:
-    """What asks these nodes once it runs, and only those of a TRON with that genesis; raises Usage for endpoints past tor."""
+    """Create a client, not yet running, that accepts only nodes with the given genesis. Raises UsageError."""
     checked_nodes(endpoints, may_be_plain)
     is_plain = all(_PLAIN.fullmatch(url) for url in endpoints)
     if not is_plain and socks is None:
-        raise UsageError("TRON's nodes are asked through tor, and this node has none: see tor.mode in config.toml")
+        raise UsageError("TRON nodes are reached through Tor, but this node has no tor: check tor.mode in config.toml")
     return Tron(endpoints, None if is_plain else socks, genesis)
 
 
 @asynccontextmanager
 async def tron(endpoints: Sequence[str], socks: Endpoint | None, may_be_plain: bool = False) -> AsyncIterator[Tron]:
-    """The process that talks to TRON, for as long as the block runs; raises Usage for endpoints past tor."""
+    """Run the TRON client for the duration of the block. Raises UsageError for invalid URLs."""
     made = asked_at(endpoints, socks, may_be_plain)
     async with trio.open_nursery() as nursery:
         await nursery.start(made.run)
