@@ -33,7 +33,7 @@ _REFUSED: Final = 853
 """The port of DNS over TLS and QUIC."""
 _RULES: Final = """\
 #!{nft} -f
-# Generated and overwritten by `lucid-node service install`. The table is created first, so that deleting it succeeds.
+# Generated and overwritten by `lucid-node service install`. The table is created first so that it can be deleted.
 table inet {table}
 delete table inet {table}
 table inet {table} {{

@@ -1,9 +1,10 @@
-"""The blocks of a sandbox: made every few milliseconds or on demand, solid some blocks later, and kept in one file.
+"""The sandbox's chain: blocks are mined on a timer or on demand, become solid some blocks later, and are logged to a
+file.
 
-    broadcast ──→ pool ──→ `mine`: each transaction executed, in this block ──→ head ── `lag` blocks later ──→ solid
+    broadcast ──→ pool ──→ `mine` executes each transaction ──→ head ── `lag` blocks later ──→ solid
 
-The file has a line for whatever happened, written before anybody is told of it. To start anew is to do all of it again, which
-comes to the same blocks. A process that is killed loses its pool, as any TRON node does.
+Every event is appended to the file before any client sees it. A restart replays the file, which yields the same blocks.
+A killed process loses its pool, as any TRON node does.
 """
 
 import errno
@@ -22,18 +23,18 @@ from node.sandbox.wire import HEADER, TRANSACTION, long, sha256
 from node.secp256k1 import address_of
 
 FAUCET: Final = sha256(b"the faucet of a TRON sandbox")
-"""Everybody knows this key: it has all TRX of the genesis, and none of them is worth anything."""
+"""The publicly known key of the account that holds all TRX at genesis."""
 FAUCET_ADDRESS: Final = address_of(FAUCET)
 SOLID_AFTER: Final = 19
-"""Blocks, as on TRON's mainnet."""
+"""The number of blocks until a block is solid, as on the TRON mainnet."""
 TRANSACTION_BYTES_MAX: Final = 500 << 10
 REFERRED_MAX: Final = 1 << 16
-"""How far back the block may be that a transaction refers to."""
+"""The maximum age of a transaction's reference block, in blocks."""
 VERSION: Final = 32
 
 
 class SandboxBlock(NamedTuple):
-    """A block with its transactions and what came of them."""
+    """A block with its transactions and their receipts."""
 
     number: int
     id: bytes
@@ -45,30 +46,32 @@ class SandboxBlock(NamedTuple):
 
 
 def txid(transaction: Any) -> bytes:
-    """A transaction's id."""
+    """Return a transaction's ID."""
     return sha256(transaction.raw_data.SerializeToString())
 
 
 class Sandbox:
-    """The chain of one sandbox, in a file; `now` is the time in milliseconds. Raises Unavailable where another one writes to it."""
+    """One sandbox's chain, stored in a file. `now` returns the time in ms. Raises UnavailableError if the file is
+    locked.
+    """
 
     def __init__(self, path: Path, now: Callable[[], int], lag: int = SOLID_AFTER) -> None:
         self._now, self._ahead_ms = now, 0
         self.blocks: list[SandboxBlock] = []
         self.places: dict[bytes, tuple[int, int]] = {}
-        """Of each transaction: its block, and its place there."""
+        """The block number and index of each transaction."""
         self._worlds = deque[SandboxWorld](maxlen=lag + 1)
-        """After each block that is not solid, and after the last that is."""
+        """The state after the newest solid block and after each later block."""
         self._pool: dict[bytes, Any] = {}
         self._pending: SandboxWorld | None = None
-        """The head's world after the pool; None where it is the same."""
+        """The head state with the pool applied; None if the pool is empty."""
         self.is_held = False
-        """Whether blocks leave the pool alone."""
+        """Whether new blocks ignore the pool."""
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            raise UnavailableError(f"another sandbox writes to {path}: end it, or name another folder") from error
+            raise UnavailableError(f"another sandbox is using {path}: stop it, or choose another directory") from error
         for line in (kept := _lines(self._file)):
             what, *arguments = json.loads(line)
             getattr(self, f"_{what}")(*arguments)
@@ -76,7 +79,7 @@ class Sandbox:
             self._do("begin", now())
 
     def _do(self, what: str, *arguments: Any) -> None:
-        """Write down what happens, and have it happen: the methods whose names stand in the file."""
+        """Log an event and apply it. The file names the method that applies it."""
         size, line = os.fstat(self._file).st_size, json.dumps([what, *arguments]).encode() + b"\n"
         if os.write(self._file, line) < len(line):
             os.truncate(self._file, size)
@@ -84,45 +87,45 @@ class Sandbox:
         getattr(self, f"_{what}")(*arguments)
 
     def close(self) -> None:
-        """Let another one have the file."""
+        """Close and unlock the file."""
         os.close(self._file)
 
-    # ------------------------------------------------------------------ what is there
+    # ------------------------------------------------------------------ state
 
     @property
     def head(self) -> SandboxBlock:
-        """The youngest block."""
+        """The newest block."""
         return self.blocks[-1]
 
     @property
     def solid(self) -> SandboxBlock:
-        """The youngest block that no fork takes back."""
+        """The newest block that a fork cannot revert."""
         return self.blocks[len(self.blocks) - len(self._worlds)]
 
     @property
     def world(self) -> SandboxWorld:
-        """What the accounts have at the head."""
+        """The state at the head."""
         return self._worlds[-1]
 
     @property
     def solid_world(self) -> SandboxWorld:
-        """What they had at the solid block."""
+        """The state at the solid block."""
         return self._worlds[0]
 
     @property
     def ms(self) -> int:
-        """The sandbox's time."""
+        """The sandbox's time in ms."""
         return self._now() + self._ahead_ms
 
     def moment(self, ms: int | None = None) -> BlockMoment:
-        """The next block, if it were made now."""
+        """Return the context of the next block, if it were mined now."""
         chain = int.from_bytes(self.blocks[0].id[-4:], "big")
         return BlockMoment(self.head.number + 1, max(self.head.ms + 1, ms or self.ms), chain, FAUCET_ADDRESS)
 
-    # ------------------------------------------------------------------ what happens
+    # ------------------------------------------------------------------ events
 
     def broadcast(self, transaction: Any) -> None:
-        """Take a transaction into the pool; raises TransactionRefused."""
+        """Add a transaction to the pool. Raises TransactionRefusedError."""
         name = txid(transaction)
         if name in self.places or name in self._pool:
             raise TransactionRefusedError("DUP_TRANSACTION_ERROR", "Dup transaction.")
@@ -132,20 +135,20 @@ class Sandbox:
     def _execute(self, world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[SandboxWorld, dict[str, Any]]:
         raw = transaction.raw_data
         if len(raw.contract) != 1:
-            raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "a transaction has exactly one contract")
+            raise TransactionRefusedError("CONTRACT_VALIDATE_ERROR", "a transaction must have exactly one contract")
         if transaction.ByteSize() > TRANSACTION_BYTES_MAX:
-            raise TransactionRefusedError("TOO_BIG_TRANSACTION_ERROR", "a transaction has 500 KiB at most")
+            raise TransactionRefusedError("TOO_BIG_TRANSACTION_ERROR", "a transaction may have at most 500 KiB")
         number = self.head.number - (self.head.number - int.from_bytes(raw.ref_block_bytes, "big")) % REFERRED_MAX
         if number < 0 or self.blocks[number].id[8:16] != raw.ref_block_hash:
-            raise TransactionRefusedError("TAPOS_ERROR", "the block that it refers to is not on this chain")
-        if not self.head.ms < raw.expiration <= at.ms + DAY_MS:  # without a clock's blocks the head may be old
+            raise TransactionRefusedError("TAPOS_ERROR", "the reference block is not on this chain")
+        if not self.head.ms < raw.expiration <= at.ms + DAY_MS:  # without timed mining the head may be old
             raise TransactionRefusedError(
-                "TRANSACTION_EXPIRATION_ERROR", "it has expired, or lives for more than a day"
+                "TRANSACTION_EXPIRATION_ERROR", "the transaction has expired, or expires in more than a day"
             )
         return execute(world, at, transaction)
 
     def mine(self) -> SandboxBlock:
-        """Make the next block, with all of the pool that can be in it."""
+        """Mine the next block, with every valid transaction of the pool."""
         pool = [] if self.is_held else [one.SerializeToString().hex() for one in self._pool.values()]
         self._do("block", self.moment().ms, pool)
         if not self.is_held:
@@ -162,7 +165,7 @@ class Sandbox:
             try:
                 world, receipt = self._execute(world, at, one)
             except TransactionRefusedError:
-                continue  # time, or those before it, have made it impossible
+                continue  # it has expired, or an earlier transaction invalidated it
             taken.append(one)
             receipts.append(receipt | {"blockNumber": at.number, "blockTimeStamp": ms})
         self._worlds.append(world)
@@ -181,9 +184,9 @@ class Sandbox:
         self.blocks.append(SandboxBlock(number, name, ms, parent, root, tuple(transactions), tuple(receipts)))
 
     def fork(self, blocks: int) -> None:
-        """Take the last blocks back, with their transactions; raises ValueError where one of them is solid."""
+        """Revert the last blocks and their transactions. Raises ValueError if one of them is solid."""
         if not 0 < blocks <= (most := self.head.number - self.solid.number):
-            raise ValueError(f"{blocks} blocks cannot be taken back: {most} are not solid yet")
+            raise ValueError(f"cannot revert {blocks} blocks: only {most} are not solid yet")
         self._do("undo", blocks)
 
     def _undo(self, blocks: int) -> None:
@@ -194,7 +197,7 @@ class Sandbox:
         self._pool, self._pending = {}, None
 
     def warp(self, ms: int) -> None:
-        """Have the sandbox's clock go ahead by so much more, and make a block then."""
+        """Advance the sandbox's clock and mine a block."""
         self._do("ahead", ms)
         self.mine()
 
@@ -202,7 +205,7 @@ class Sandbox:
         self._ahead_ms += ms
 
     def set_factor(self, contract: Address, factor: int) -> None:
-        """What a busy contract's energy is multiplied by: 34,000 is as much as USDT has."""
+        """Set a contract's dynamic energy factor. USDT's is at most 34,000."""
         self._do("factor", contract.hex(), factor)
 
     def _factor(self, contract: str, factor: int) -> None:
@@ -212,7 +215,7 @@ class Sandbox:
 
 
 def _lines(file: int) -> list[bytes]:
-    """The whole lines of a file; one that its writer did not finish is cut off."""
+    """Return a file's complete lines, and truncate an unfinished last line."""
     held = os.pread(file, os.fstat(file).st_size, 0)
     whole = held[: held.rfind(b"\n") + 1]
     os.truncate(file, len(whole))

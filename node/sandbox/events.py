@@ -1,4 +1,4 @@
-"""Events of a sandbox's contracts: by java-tron's /jsonrpc, as Ethereum's clients ask for them, and by TronGrid's /v1, decoded.
+"""Serves contract events: in Ethereum's format at java-tron's /jsonrpc, and decoded at TronGrid's /v1.
 
 Source: java-tron, TronJsonRpcImpl and LogFilterWrapper; TronGrid's "Get events by transaction ID".
 """
@@ -15,11 +15,11 @@ from node.tron.addresses import parse, written
 BLOCKS_MAX, LOGS_MAX = 5_000, 10_000
 INVALID_PARAMS, NO_METHOD = -32602, -32601
 _EVENT: Final = 3
-"""An ABI entry's type."""
+"""The type of an ABI entry that describes an event."""
 
 
 class EventApi:
-    """What happened in contracts."""
+    """The endpoints for contract events."""
 
     def __init__(self, sandbox: Sandbox) -> None:
         self._sandbox = sandbox
@@ -27,7 +27,7 @@ class EventApi:
     # ------------------------------------------------------------------ /jsonrpc
 
     def answer(self, asked: Any) -> dict[str, Any]:
-        """The answer to one call of JSON-RPC."""
+        """Handle one JSON-RPC request."""
         told = {"jsonrpc": "2.0", "id": asked.get("id") if isinstance(asked, dict) else None}
         try:
             return told | {"result": self._result(asked["method"], asked.get("params") or [])}
@@ -48,7 +48,7 @@ class EventApi:
             case "eth_getLogs":
                 return self._logs(params[0])
             case _:
-                raise NotImplementedError(f"this sandbox has no {method}")
+                raise NotImplementedError(f"this sandbox does not support {method}")
 
     def _number(self, which: str) -> int:
         named = {"earliest": 0, "latest": self._sandbox.head.number, "finalized": self._sandbox.solid.number}
@@ -76,13 +76,13 @@ class EventApi:
     # ------------------------------------------------------------------ /v1
 
     def of_transaction(self, name: str) -> dict[str, Any]:
-        """The events of one transaction, by its id."""
+        """Return the events of the transaction with an ID."""
         number, _ = self._sandbox.places.get(bytes.fromhex(name), (0, 0))
         found = [one for one in self._decoded(self._sandbox.blocks[number]) if one["transaction_id"] == name]
         return {"data": found, "success": True, "meta": {"at": self._sandbox.ms, "page_size": len(found)}}
 
     def _decoded(self, block: SandboxBlock) -> Iterator[dict[str, Any]]:
-        """Those whose contract was sent with its ABI."""
+        """Yield the decoded events of contracts that were deployed with their ABI."""
         for log in _logs_of(block):
             place = parse(log["address"])
             for entry in self._sandbox.world.contracts[place].abi.entrys:
@@ -102,7 +102,7 @@ class EventApi:
 
 
 def _options(asked: Any) -> set[str]:
-    """One value, or any of several; none where everything fits."""
+    """Normalise a filter of one or several values to a set; an empty set matches everything."""
     found = [asked] if isinstance(asked, str) else asked or []
     return {f"0x{one.lower().removeprefix('0x')}" for one in found}
 
@@ -130,7 +130,7 @@ def _logs_of(block: SandboxBlock) -> Iterator[dict[str, Any]]:
 
 
 def _block(block: SandboxBlock) -> dict[str, Any]:
-    """Without what java-tron only fills with zeros."""
+    """Format a block, without the fields that java-tron fills with zeros."""
     return {
         "number": hex(block.number),
         "hash": f"0x{block.id.hex()}",
@@ -142,7 +142,7 @@ def _block(block: SandboxBlock) -> dict[str, Any]:
 
 
 def _values(entry: Any, log: Mapping[str, Any]) -> dict[str, str]:
-    """An event's values, by name, as text."""
+    """Decode an event's arguments to strings, by name."""
     plain = [one for one in entry.inputs if not one.indexed]
     found = dict(
         zip([one.name for one in plain], decode([one.type for one in plain], _bytes(log["data"])), strict=True)

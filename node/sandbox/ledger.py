@@ -1,10 +1,12 @@
-"""What the accounts of a sandbox have, and what one transaction does to it: TRX, stakes, bandwidth, energy, permissions, contracts.
+"""The sandbox's account state and transaction execution: TRX, stakes, bandwidth, energy, permissions and contracts.
 
-    world, block, transaction ── `execute` ──→ world, receipt        or TransactionRefused, and nothing has changed
+`execute` returns a new state and a receipt, or raises TransactionRefusedError and changes nothing. A block's state is
+never modified, so old states can serve solid queries and forks.
 
-A world is never changed once a block is made of it, so old ones are kept as they are: for what is solid, and for forks.
-Bandwidth is taken whole from one source, staked before free before burnt TRX; energy from the stake as far as that goes.
-What was used comes back evenly within a day of the last use. Source: java-tron's processors and actuators; developers.tron.network.
+Bandwidth is paid entirely from one source: staked, else free, else burned TRX. Energy is paid from the stake as far as
+that goes. Used resources recover linearly within a day of the last use.
+
+Source: java-tron's processors and actuators; developers.tron.network.
 """
 
 from collections.abc import Callable, Mapping
@@ -26,7 +28,7 @@ TRX: Final = 1_000_000
 DAY_MS: Final = 86_400_000
 BANDWIDTH, ENERGY, FREE = 0, 1, 2
 RECEIPT_BYTES: Final = 64
-"""What a transaction's result counts for in its bandwidth."""
+"""The bandwidth charged for a transaction's result."""
 PARAMETERS: Final = {
     "getCreateAccountFee": 100_000,
     "getTransactionFee": 1_000,
@@ -41,15 +43,15 @@ PARAMETERS: Final = {
     "getTotalEnergyCurrentLimit": 180_000_000_000,
     "getUnfreezeDelayDays": 14,
 }
-"""As on TRON's mainnet in November 2026, which `getchainparameters` tells."""
+"""The values that `getchainparameters` returned on the TRON mainnet in November 2026."""
 _ACTIVE_OPERATIONS: Final = bytes.fromhex("7fff1fc0033ec30f") + bytes(24)
 _OTHERS_STAKED: Final = (25_000_000_000 * TRX, 19_000_000_000 * TRX)
-"""Sun that others have staked for bandwidth and for energy: what a stake is worth depends on it."""
+"""The sun that other accounts have staked for bandwidth and for energy, which determines the yield of a stake."""
 _PERMISSION_KEYS_MAX, _ACTIVES_MAX, _UNFREEZING_MAX = 5, 8, 32
 
 
 class TransactionRefusedError(LucidError):
-    """A transaction that cannot be in a block, with java-tron's code for it."""
+    """A transaction that cannot be included in a block, with java-tron's error code."""
 
     def __init__(self, code: str, sentence: str) -> None:
         super().__init__(sentence)
@@ -57,22 +59,22 @@ class TransactionRefusedError(LucidError):
 
 
 class SandboxAccount(NamedTuple):
-    """An account without its TRX, which the virtual machine keeps. Pairs are of bandwidth and energy, in sun."""
+    """An account, except for its TRX, which the virtual machine stores. Pairs are (bandwidth, energy), in sun."""
 
     created_ms: int
     is_contract: bool = False
     staked: tuple[int, ...] = (0, 0)
     unfreezing: tuple[tuple[int, int, int], ...] = ()
-    """Of which resource, sun, and when they are free."""
+    """The resource, the amount in sun, and the release time of each pending unstaking."""
     used: tuple[tuple[int, int], ...] = ((0, 0),) * 3
-    """Of bandwidth, energy and free bandwidth: how much, and when last."""
+    """The amount used and the time of last use, for bandwidth, energy and free bandwidth."""
     owner: Any = None
-    """Its permissions, where they were ever changed."""
+    """The owner permission, if it was ever changed."""
     actives: tuple[Any, ...] = ()
 
 
 class BlockMoment(NamedTuple):
-    """The block that a transaction is in."""
+    """The context of the block that contains a transaction."""
 
     number: int
     ms: int
@@ -81,7 +83,7 @@ class BlockMoment(NamedTuple):
 
 
 class SandboxWorld:
-    """Everything that the sandbox knows of accounts at a block."""
+    """The state of all accounts at a block."""
 
     def __init__(self, faucet: Address, ms: int) -> None:
         self.db, self.root = AtomicDB(), BLANK_ROOT_HASH
@@ -95,24 +97,26 @@ class SandboxWorld:
         self.keep(evm)
 
     def evm(self, at: BlockMoment) -> Any:
-        """Balances, code and storage, to be read or changed."""
+        """Return the EVM state (balances, code and storage), for reading or modifying."""
         return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, PARAMETERS["getEnergyFee"])
 
     def keep(self, evm: Any) -> None:
-        """Have what was changed there."""
+        """Commit the changes made to an EVM state."""
         evm.lock_changes()
         evm.persist()
         self.root = evm.state_root
 
     def copied(self) -> "SandboxWorld":
-        """Another one that can be changed."""
+        """Return a copy that can be modified."""
         other = copy(self)
         for name in ("accounts", "contracts", "factors", "loans"):
             setattr(other, name, dict(getattr(self, name)))
         return other
 
     def permission(self, address: bytes, number: int) -> Any:
-        """An account's permission by its number, None where it has none; one that does not exist yet has the usual two."""
+        """Return an account's permission by ID, or None. An account that does not exist yet has the two default
+        ones.
+        """
         holding = self.accounts.get(address) or SandboxAccount(0)
         own = [{"address": long(address), "weight": 1}]
         if number == 0:
@@ -123,11 +127,11 @@ class SandboxWorld:
         return next((one for one in holding.actives if one.id == number), None)
 
     def lent(self, address: bytes, kind: int, side: int = 0) -> int:
-        """What an account has lent of its stakes; at side 1, what others have lent it."""
+        """Return the stake that an account has lent to others, or with `side` 1 the stake lent to it."""
         return sum(sun for loan, sun in self.loans.items() if (loan[side], loan[2]) == (address, kind))
 
     def limit(self, address: bytes, kind: int) -> int:
-        """What an account can use of a resource in a day."""
+        """Return an account's daily limit for a resource."""
         if kind == FREE:
             return PARAMETERS["getFreeNetLimit"]
         total = PARAMETERS[("getTotalNetLimit", "getTotalEnergyCurrentLimit")[kind]]
@@ -135,12 +139,12 @@ class SandboxWorld:
         return stake // TRX * total // (self.staked[kind] // TRX)
 
     def left(self, address: bytes, kind: int, ms: int) -> int:
-        """What of that it can still use."""
+        """Return how much of a resource an account can still use."""
         return max(0, self.limit(address, kind) - used(self.accounts[address], kind, ms))
 
 
 def used(holding: SandboxAccount, kind: int, ms: int) -> int:
-    """What was used of a resource and has not come back yet."""
+    """Return the used amount of a resource that has not recovered yet."""
     amount, last = holding.used[kind]
     return amount * max(0, DAY_MS - (ms - last)) // DAY_MS
 
@@ -150,15 +154,18 @@ def _with(pair: tuple[Any, ...], at: int, value: Any) -> tuple[Any, ...]:
 
 
 def signer(name: Digest, signature: bytes) -> Address:
-    """Whose signature of a transaction it is; raises TransactionRefused for what is none."""
+    """Recover a transaction's signer. Raises TransactionRefusedError for an invalid signature."""
     try:
         return signer_of_digest(name, signature[:64] + bytes([signature[64] % 27]))  # some clients add 27
     except (MalformedError, IndexError) as error:
-        raise TransactionRefusedError("SIGERROR", f"{signature.hex()} is no signature: {error}") from error
+        raise TransactionRefusedError("SIGERROR", f"{signature.hex()} is not a valid signature: {error}") from error
 
 
 def signed_by(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Address]]:
-    """The permission that a transaction names, the weight of its signatures, and whose they are; raises TransactionRefused."""
+    """Return a transaction's permission, the total weight of its signatures, and the signers.
+
+    Raises TransactionRefusedError.
+    """
     contract, txid = transaction.raw_data.contract[0], sha256(transaction.raw_data.SerializeToString())
     permission = world.permission(operation(contract).owner_address[1:], contract.Permission_id)
     if permission is None:
@@ -176,10 +183,12 @@ def signed_by(world: SandboxWorld, transaction: Any) -> tuple[Any, int, list[Add
 
 
 def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[SandboxWorld, dict[str, Any]]:
-    """The world after a transaction, and its receipt as java-tron writes it; raises TransactionRefused."""
+    """Return the state after a transaction, and its receipt in java-tron's format. Raises TransactionRefusedError."""
     permission, weight, signers = signed_by(world, transaction)
     if weight < permission.threshold:
-        few = f"the signatures weigh {weight}, and permission {permission.id} asks for {permission.threshold}"
+        few = (
+            f"the signatures have a weight of {weight}, but permission {permission.id} requires {permission.threshold}"
+        )
         raise TransactionRefusedError("SIGERROR", few)
     one = _Execution(world.copied(), at, transaction)
     one.run(len(signers))
@@ -187,7 +196,7 @@ def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[San
 
 
 class _Execution:
-    """One transaction at work."""
+    """The execution of one transaction."""
 
     def __init__(self, world: SandboxWorld, at: BlockMoment, transaction: Any) -> None:
         self.world, self._at, self._raw = world, at, transaction.raw_data
@@ -201,7 +210,7 @@ class _Execution:
         self.told: dict[str, Any] = {"id": self._id.hex(), "contractResult": [""], "receipt": self._receipt}
 
     def run(self, signatures: int) -> None:
-        """Pay for it, then do it."""
+        """Charge the fees, then apply the operation."""
         self._check(self._owner in self.world.accounts, f"account {written(self._owner)} does not exist")
         if signatures > 1:
             self._pay(PARAMETERS["getMultiSignFee"])
@@ -213,7 +222,7 @@ class _Execution:
         if self._fee:
             self.told["fee"] = self._fee
 
-    # ------------------------------------------------------------------ what it costs
+    # ------------------------------------------------------------------ fees
 
     @property
     def _holding(self) -> SandboxAccount:
@@ -253,8 +262,8 @@ class _Execution:
     def _transfer(self) -> None:
         to, sun = self._does.to_address[1:], self._does.amount
         self._check(sun > 0, "the amount has to be more than 0")
-        self._check(len(to) == 20 and to != self._owner, "nobody can send TRX to himself, or to nobody")
-        self._check(to not in self.world.contracts, "a contract takes no plain transfers of TRX")
+        self._check(len(to) == 20 and to != self._owner, "cannot transfer TRX to the sender or to an invalid address")
+        self._check(to not in self.world.contracts, "cannot transfer TRX directly to a contract")
         if to not in self.world.accounts:
             self._pay(PARAMETERS["getCreateNewAccountFeeInSystemContract"])
             self.world.accounts[to] = SandboxAccount(self._at.ms)
@@ -267,7 +276,7 @@ class _Execution:
         self._check(asked.HasField("owner") and 1 <= len(asked.actives) <= _ACTIVES_MAX, "an owner and 1 to 8 actives")
         for one in (asked.owner, *asked.actives):
             self._check(1 <= len(one.keys) <= _PERMISSION_KEYS_MAX, "a permission has 1 to 5 keys")
-            self._check(len({key.address for key in one.keys}) == len(one.keys), "a key stands twice in a permission")
+            self._check(len({key.address for key in one.keys}) == len(one.keys), "a key appears twice in a permission")
             self._check(0 < one.threshold <= sum(key.weight for key in one.keys), "the keys do not reach the threshold")
         self._check(all(len(one.operations) == 32 for one in asked.actives), "operations are 32 bytes")
         self._pay(PARAMETERS["getUpdateAccountPermissionFee"])
@@ -278,7 +287,7 @@ class _Execution:
     # ------------------------------------------------------------------ stakes
 
     def _stake(self, kind: int, sun: int) -> None:
-        """More of it, or less."""
+        """Add to a stake; `sun` may be negative."""
         self._change(staked=_with(self._holding.staked, kind, self._holding.staked[kind] + sun))
         self.world.staked = _with(self.world.staked, kind, self.world.staked[kind] + sun)
 
@@ -300,7 +309,7 @@ class _Execution:
         self.told["unfreeze_amount"] = sun
 
     def _collect(self) -> int:
-        """Give back the stakes that have waited long enough."""
+        """Return unstaked TRX whose waiting period has ended to the balance."""
         waiting = self._holding.unfreezing
         sun = sum(one[1] for one in waiting if one[2] <= self._at.ms)
         if sun:
@@ -337,7 +346,7 @@ class _Execution:
     # ------------------------------------------------------------------ contracts
 
     def _run(self, to: bytes, data: bytes, value: int, code: bytes | None = None) -> bool:
-        """Run code within what the sender can and will pay; whether it came to its end."""
+        """Run code within the sender's funds and fee limit; return whether it succeeded."""
         price, fee_limit = PARAMETERS["getEnergyFee"], self._raw.fee_limit
         self._check(0 <= fee_limit <= PARAMETERS["getMaxFeeLimit"], "fee_limit is beyond 15,000 TRX")
         self._check(0 <= value <= self._evm.get_balance(self._owner), "balance is not sufficient")
@@ -370,7 +379,7 @@ class _Execution:
 
     def _deploy(self) -> None:
         made = self._does.new_contract
-        self._check(made.origin_address == self._does.owner_address, "the contract is made by somebody else")
+        self._check(made.origin_address == self._does.owner_address, "the contract's origin is not the sender")
         address = keccak256(self._id + self._does.owner_address)[12:]
         if self._run(address, b"", made.call_value, made.bytecode):
             made.contract_address, made.trx_hash, made.version = long(address), self._id, 1
@@ -383,7 +392,7 @@ def _failure(ran: tvm.CodeRun) -> str:
 
 
 def log_json(ran: tvm.CodeRun) -> list[dict[str, Any]]:
-    """Events as java-tron writes them; addresses have 20 bytes here."""
+    """Format events as java-tron does. Addresses have 20 bytes here."""
     return [
         {"address": place.hex(), "topics": [topic.to_bytes(32, "big").hex() for topic in topics], "data": data.hex()}
         for place, topics, data in ran.logs

@@ -1,4 +1,4 @@
-"""A sandbox for tests and demonstrations: a process of its own that ends with us, and can be ended and started anew on its folder."""
+"""Runs a sandbox as a child process for tests and demonstrations. It can be restarted on the same directory."""
 
 import json
 import os
@@ -22,20 +22,20 @@ ANSWER_S: Final = 60.0
 
 
 class RunningSandbox(NamedTuple):
-    """Where a sandbox is met, and what it does on request."""
+    """A running sandbox's address and controls."""
 
     url: str
-    """http://127.0.0.1:PORT, for any client of TRON."""
+    """http://127.0.0.1:PORT, for any TRON client."""
     faucet: bytes
-    """The private key of the account that has all TRX."""
+    """The private key of the account that holds all TRX."""
     genesis: Digest
     process: Child
 
     async def ask(self, path: str, /, **fields: Any) -> Any:
-        """What it answers to a request; raises Unavailable where it says that it makes no sense."""
+        """Send a request and return the response. Raises UnavailableError if the sandbox reports an error."""
         found = await trio.to_thread.run_sync(self._asked, path, fields)
         if isinstance(found, dict) and "Error" in found:
-            raise UnavailableError(f"the sandbox refuses {path}: {found['Error']}")
+            raise UnavailableError(f"the sandbox rejected {path}: {found['Error']}")
         return found
 
     def _asked(self, path: str, fields: dict[str, Any]) -> Any:
@@ -45,34 +45,34 @@ class RunningSandbox(NamedTuple):
                 return json.loads(answer.read())
         except urllib.error.HTTPError as error:
             error.close()
-            raise UnavailableError(f"the sandbox answers {path} with {error.code}") from error
+            raise UnavailableError(f"the sandbox responded to {path} with HTTP {error.code}") from error
 
     async def mine(self, blocks: int = 1) -> None:
-        """Make so many blocks now."""
+        """Mine blocks now."""
         await self.ask("sandbox/mine", blocks=blocks)
 
     async def warp(self, ms: int) -> None:
-        """Have its clock go ahead."""
+        """Advance the sandbox's clock."""
         await self.ask("sandbox/warp", ms=ms)
 
     async def fork(self, blocks: int) -> None:
-        """Take its last blocks back, with their transactions."""
+        """Revert the last blocks and their transactions."""
         await self.ask("sandbox/fork", blocks=blocks)
 
     async def hold(self, *, on: bool) -> None:
-        """Take transactions, and put none into a block."""
+        """While on, accept transactions but include none in a block."""
         await self.ask("sandbox/hold", on=on)
 
     async def fault(self, path: str = "", **fault: Any) -> None:
-        """Spoil the next answers under a path: the fields of `faults.AnswerFault`."""
+        """Inject a fault into the next responses under a path. The keywords are the fields of `faults.AnswerFault`."""
         await self.ask("sandbox/fault", path=path, **fault)
 
 
 @asynccontextmanager
 async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0) -> AsyncIterator[RunningSandbox]:
-    """A sandbox on the blocks of a folder. Without `block_ms` it makes a block for each transaction, and when it is told to.
+    """Run a sandbox on a directory. Raises UnavailableError if it does not start.
 
-    Raises Unavailable where it does not begin.
+    Without `block_ms` it mines a block for each transaction, and on request.
     """
     command = [sys.executable, "-P", "-m", "node.sandbox", str(folder), str(port), str(block_ms), str(lag)]
     async with child(command, stdout=subprocess.PIPE, stderr=2) as process:
@@ -85,7 +85,7 @@ async def sandbox(folder: Path, block_ms: int = 0, lag: int = 19, port: int = 0)
                 while not line.endswith(b"\n") and (part := await stream.receive_some()):
                     line += part
             if not line.endswith(b"\n"):
-                raise UnavailableError("the TRON sandbox has not begun: its own words stand above")
+                raise UnavailableError("the TRON sandbox did not start: see its output above")
             told = json.loads(line)
             yield RunningSandbox(
                 told["url"], bytes.fromhex(told["faucet"]), Digest(bytes.fromhex(told["genesis"])), process

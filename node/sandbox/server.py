@@ -1,7 +1,7 @@
-"""The server of a sandbox, on a port of this machine.
+"""The sandbox's HTTP server, on a loopback port.
 
-/wallet/NAME, /walletsolidity/NAME, /jsonrpc, /v1/…      as java-tron and TronGrid have them
-/sandbox/NAME                                            blocks, time and faults: `_control`
+/wallet/NAME, /walletsolidity/NAME, /jsonrpc, /v1/…      as in java-tron and TronGrid
+/sandbox/NAME                                            controls for blocks, time and faults
 """
 
 import json
@@ -28,14 +28,14 @@ from node.tron.messages import UNREADABLE
 
 BODY_BYTES_MAX: Final = 2 << 20
 BRACKETS_MAX: Final = 20_000
-"""Of a request. The EVM raises Python's limit of nested calls so far that 100,000 of them, each in the last, end the process."""
+"""Limits a request's nesting. The EVM raises Python's recursion limit so far that 100,000 levels crash the process."""
 CONNECTIONS_MAX: Final = 64
 _WRONG: Final = (ValueError, TypeError, KeyError, IndexError, AttributeError, RecursionError, UNREADABLE, CommandError)
-"""What a request raises that makes no sense."""
+"""The exceptions that an invalid request can raise."""
 
 
 class SandboxServer:
-    """Answers for one sandbox; without `block_ms` a block is made as soon as a transaction comes."""
+    """Serves one sandbox. Without `block_ms`, a block is mined as soon as a transaction arrives."""
 
     def __init__(self, sandbox: Sandbox, block_ms: int) -> None:
         self._sandbox, self._block_ms = sandbox, block_ms
@@ -43,13 +43,13 @@ class SandboxServer:
         self._events, self._faults = EventApi(sandbox), FaultList()
 
     async def make_blocks(self) -> None:
-        """One every `block_ms`."""
+        """Mine a block every `block_ms`."""
         while self._block_ms:
             await trio.sleep(self._block_ms / 1000)
             self._sandbox.mine()
 
     async def serve(self, stream: trio.SocketStream) -> None:
-        """Answer one connection."""
+        """Serve one connection."""
         connection = HttpConnection(stream, BODY_BYTES_MAX)
         with suppress(NoHttp, trio.BrokenResourceError):
             while (asked := await connection.request()) is not None:
@@ -59,9 +59,9 @@ class SandboxServer:
                 await trio.sleep(fault.late_ms / 1000)
                 self._wallet.is_deaf = fault.lost
                 if fault.status != 200:
-                    status, told = fault.status, {"Error": "a fault that was asked for"}
+                    status, told = fault.status, {"Error": "injected fault"}
                 elif body is None:
-                    status, told = 413, {"Error": f"a request has {BODY_BYTES_MAX} bytes at most"}
+                    status, told = 413, {"Error": f"a request may have at most {BODY_BYTES_MAX} bytes"}
                 else:
                     status, told = self._answer(path, dict(parse_qsl(target.query)), body)
                     told = laid_over(told, fault.change) if fault.change else told
@@ -69,10 +69,10 @@ class SandboxServer:
                     return
 
     def _answer(self, path: str, query: Mapping[str, Any], body: bytes) -> tuple[int, Any]:
-        """The status and the answer, which java-tron gives with 200 to nonsense, too."""
+        """Return a request's status and response. Like java-tron, it reports an invalid request with status 200."""
         try:
             if body.count(b"[") + body.count(b"{") > BRACKETS_MAX:
-                raise ValueError(f"a request has {BRACKETS_MAX} lists and objects at most")
+                raise ValueError(f"a request may have at most {BRACKETS_MAX} lists and objects")
             asked = json.loads(body) if body.strip() else {}
             match path.split("/"):
                 case ["jsonrpc"]:
@@ -99,7 +99,7 @@ class SandboxServer:
         return 404, {"Error": f"this sandbox has no /{path}"}
 
     def _control(self, name: str, asked: Mapping[str, Any]) -> dict[str, Any]:
-        """Blocks, time and faults; raises ValueError for what makes no sense."""
+        """Handle a control request. Raises ValueError if it is invalid."""
         match name:
             case "mine":
                 for _ in range(int(asked.get("blocks", 1))):
@@ -119,7 +119,7 @@ class SandboxServer:
             case "head":
                 pass
             case _:
-                raise ValueError(f"there is no {name}: mine, fork, warp, hold, factor, fault, calm, head")
+                raise ValueError(f"unknown control {name}: use mine, fork, warp, hold, factor, fault, calm or head")
         head, solid = self._sandbox.head, self._sandbox.solid
         return {"head": head.number, "id": head.id.hex(), "solid": solid.number, "ms": self._sandbox.ms}
 
@@ -128,9 +128,9 @@ class SandboxServer:
 async def served(
     folder: Path, port: int = 0, block_ms: int = 3_000, lag: int = SOLID_AFTER
 ) -> AsyncIterator[Mapping[str, str]]:
-    """A sandbox whose blocks are kept in a folder, served until the context is left; what a client has to know of it.
+    """Serve a sandbox stored in a directory for the duration of the block; yield its URL, faucet key and genesis.
 
-    Raises Unavailable where the port is taken, or another sandbox has the folder.
+    Raises UnavailableError if the port or the directory is in use.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with closing(Sandbox(folder / "blocks", lambda: time.time_ns() // 1_000_000, lag)) as sandbox:
@@ -139,7 +139,7 @@ async def served(
             (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
         except OSError as error:
             raise UnavailableError(
-                f"port {port} is taken ({os.strerror(error.errno or 0)}): name another one"
+                f"cannot listen on port {port} ({os.strerror(error.errno or 0)}): choose another port"
             ) from error
         async with trio.open_nursery() as nursery, listener:
             await nursery.start(Serving(EventLog(), CONNECTIONS_MAX).run, listener, server.serve)

@@ -1,10 +1,13 @@
-"""TRON's virtual machine: py-evm's, with TRON's energy.
+"""The TRON virtual machine: py-evm with TRON's energy costs.
 
-Left out, since payouts need none of it: contracts that create contracts or have over 24 KB, CALLCODE, ISCONTRACT, TRC-10 tokens,
-staking from a contract, the limit of 80 ms a transaction, and the precompiles but ecrecover, SHA-256 and identity.
+Omitted, because payouts do not need them: contracts that create contracts or exceed 24 KB, CALLCODE, ISCONTRACT, TRC-10
+tokens, staking from a contract, the limit of 80 ms per transaction, and all precompiles except ecrecover, SHA-256 and
+identity.
 
-Energy is near Ethereum's first gas table: no cost of a transaction itself, no cold accesses, no refunds. A contract that is called
-much has a factor, which multiplies whatever runs in its frames. Source: java-tron, EnergyCost and VM.
+Energy is close to Ethereum's first gas table, with no base cost per transaction, no cold accesses and no refunds. A
+heavily used contract has a factor that multiplies the cost of everything in its call frames.
+
+Source: java-tron, EnergyCost and VM.
 """
 
 from collections.abc import Mapping
@@ -30,27 +33,29 @@ from eth.vm.opcode import as_opcode
 CALL, CALL_WITH_VALUE, CALL_NEW_ACCOUNT, STIPEND = 40, 9_000, 25_000, 2_300
 STORE_NEW, STORE = 20_000, 5_000
 FACTOR_UNIT: Final = 10_000
-"""A contract's factor: so much is twice the energy."""
+"""The factor that doubles a contract's energy cost."""
 MEMORY_BYTES_MAX: Final = 3 << 20
 
 
 class CodeRun(NamedTuple):
-    """What came of running code."""
+    """The result of running code."""
 
     result: str
-    """SUCCESS, or why it failed, in TRON's words."""
+    """SUCCESS, or TRON's name for the failure."""
     energy: int
     penalty: int
-    """Of that, what the factors made."""
+    """The part of `energy` that the factors added."""
     output: bytes
     logs: tuple[tuple[bytes, tuple[int, ...], bytes], ...]
 
 
 class _Priced:
-    """A call's energy: value costs, and a new account if it gets some; all but a 64th of what is left can be handed on."""
+    """Prices a call: sending value costs extra, more so to a new account. All but 1/64 of the remaining energy can be
+    forwarded.
+    """
 
     has_value = False
-    """Whether a call of this kind brings any."""
+    """Whether this kind of call can send value."""
     mnemonic: str
 
     def compute_msg_gas(self, computation: Any, gas: int, to: Any, value: int) -> tuple[int, int]:
@@ -100,7 +105,7 @@ def _opcodes() -> dict[int, Any]:
         named.SSTORE: ("SSTORE", ensure_no_static(_store), 0),
         named.DIFFICULTY: ("DIFFICULTY", _zero, 2),
         named.GASLIMIT: ("GASLIMIT", _zero, 2),
-        0xD2: ("CALLTOKENVALUE", _zero, 2),  # what TRON's compiler has each function ask
+        0xD2: ("CALLTOKENVALUE", _zero, 2),  # TRON's compiler adds this check to every function
         0xD3: ("CALLTOKENID", _zero, 2),
     }
     for code, (name, does, energy) in own.items():
@@ -122,19 +127,19 @@ class _Computation(CancunComputation):
         return int(penalty)
 
     def lend(self, amount: int) -> None:
-        """Energy for a call, which its own frame multiplies."""
+        """Forward energy to a call without a penalty; the callee's frame applies its own factor."""
         super().consume_gas(amount, "a call")
 
     def extend_memory(self, start_position: int, size: int) -> None:
         if size and start_position + size > MEMORY_BYTES_MAX:
-            raise OutOfGas("more memory than TRON gives")
+            raise OutOfGas("TRON's memory limit is exceeded")
         before = self.get_gas_remaining()
         super().extend_memory(start_position, size)
         super().consume_gas(self._penalty(before - self.get_gas_remaining()), "memory")
 
     @classmethod
     def consume_initcode_gas_cost(cls, computation: Any) -> None:
-        """TRON takes none."""
+        """Charge nothing, as on TRON."""
 
 
 class _State(CancunState):
@@ -144,7 +149,7 @@ class _State(CancunState):
 
 
 def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, chain: int, price: int) -> Any:
-    """Balances, code and storage after a root, as a block of that number and time sees them."""
+    """Return the EVM state at a root, in the context of a block with the given number and time."""
     context = ExecutionContext(
         coinbase=witness,  # type: ignore[arg-type]
         timestamp=ms // 1000,
@@ -163,7 +168,7 @@ def state_at(db: AtomicDB, root: bytes, number: int, ms: int, witness: bytes, ch
 def run(
     state: Any, sender: bytes, to: bytes, data: bytes, value: int, energy: int, code: bytes | None = None
 ) -> CodeRun:
-    """Call a contract, or make one of `code` at that address."""
+    """Call a contract, or deploy `code` at that address."""
     context = CancunTransactionContext(gas_price=0, origin=sender)  # type: ignore[arg-type]
     state.penalty = 0
     try:

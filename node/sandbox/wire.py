@@ -1,7 +1,8 @@
-"""TRON's transactions as a TRON node sees them: protobuf from any client, and the JSON that java-tron makes of it.
+"""TRON transactions as a TRON node sees them: protobuf from any client, and java-tron's JSON form of it.
 
-It is written apart from `node/tron`, whose bytes it judges, and knows fields that Lucid never sends. With `visible` addresses are
-in base58, otherwise in hex.
+This is written independently of `node/tron`, whose output it checks, and supports fields that Lucid never sends. With
+`visible`, addresses are in base58, otherwise in hex.
+
 Source: tronprotocol/protocol, core/Tron.proto and core/contract/*.proto.
 """
 
@@ -25,7 +26,7 @@ TYPES: Final = {
     58: "UnDelegateResourceContract",
     59: "CancelAllUnfreezeV2Contract",
 }
-"""What a transaction can do here. TRON knows more."""
+"""The transaction types that the sandbox supports. TRON has more."""
 _NUMBERS: Final = {name: number for number, name in TYPES.items()}
 
 _class: Final = message_classes(
@@ -79,22 +80,22 @@ _ENUMS: Final = {
 
 
 def long(address: bytes) -> bytes:
-    """An address as TRON's records have it: 21 bytes."""
+    """Return an address in TRON's 21-byte form."""
     return b"\x41" + address
 
 
 def sha256(data: bytes) -> Digest:
-    """TRON's hash of transactions and blocks."""
+    """Return the hash that TRON uses for transactions and blocks."""
     return Digest(hashlib.sha256(data).digest())
 
 
 def operation(contract: Any) -> Any:
-    """What a transaction's contract does, as its message; raises KeyError for what does not exist here."""
+    """Decode a transaction's operation. Raises KeyError for an unsupported type."""
     return _class(TYPES[contract.type]).FromString(contract.parameter.value)
 
 
 def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
-    """A message as java-tron writes it: without what is zero or empty."""
+    """Format a message as java-tron does, omitting zero and empty fields."""
     kind, told = message.DESCRIPTOR.name, dict[str, Any]()
     for field, value in message.ListFields():
 
@@ -116,7 +117,7 @@ def to_json(message: Any, *, visible: bool = False) -> dict[str, Any]:
 
 
 def from_json(message: Any, told: Mapping[str, Any]) -> Any:
-    """Fill a message from JSON; raises ValueError and TypeError for what is none of its own."""
+    """Fill a message from JSON. Raises ValueError or TypeError for invalid values."""
     kind = message.DESCRIPTOR.name
     for field in message.DESCRIPTOR.fields:
         name, value = field.name, told.get(field.name)
@@ -138,7 +139,7 @@ def from_json(message: Any, told: Mapping[str, Any]) -> Any:
 
 
 def _names(kind: str, field: str) -> tuple[str, ...]:
-    """Of an enum's values; none of what is a number."""
+    """Return the names of an enum field's values; empty for a plain number."""
     return _ENUMS.get(field) or _ENUMS.get(f"{kind}.{field}", ())
 
 
@@ -147,7 +148,7 @@ def _is_list(value: Any) -> bool:
 
 
 def _value(held: Any, kind: str, name: str, value: Any) -> Any:
-    """A field's value; `held` is what it has without one."""
+    """Convert a field's JSON value. `held` is the field's default, which gives its type."""
     match held:
         case bytes() if name.endswith("address"):
             return long(parse(value)) if value else b""
@@ -164,7 +165,7 @@ def _value(held: Any, kind: str, name: str, value: Any) -> Any:
 
 
 def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
-    """A transaction's raw_data with what its contract does."""
+    """Format a transaction's raw_data, with its operation decoded."""
     told = to_json(raw)
     told["contract"] = [
         {
@@ -178,7 +179,7 @@ def raw_to_json(raw: Any, *, visible: bool = False) -> dict[str, Any]:
 
 
 def raw_from_json(told: Mapping[str, Any]) -> Any:
-    """The raw_data that JSON describes, packed anew as java-tron does it; raises ValueError, TypeError, KeyError."""
+    """Re-encode raw_data from JSON, as java-tron does. Raises ValueError, TypeError or KeyError."""
     raw = from_json(RAW(), {name: value for name, value in told.items() if name != "contract"})
     for one in told["contract"]:
         kind = one["type"]

@@ -1,1 +1,1 @@
-"""Networks and tries on one machine: the demonstration, devnets, and drills."""
+"""Demonstrations on one machine: the first run, devnets, and failure drills."""

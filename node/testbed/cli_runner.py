@@ -1,4 +1,4 @@
-"""Commands typed as a user would, in a process of their own, and what they answer: for what shows the program at work."""
+"""Runs `lucid-node` commands in a subprocess, as a user would, for the demonstrations."""
 
 import json
 import subprocess
@@ -11,16 +11,16 @@ from node.exits import DONE, UnavailableError
 
 
 def command(home: Path, words: Sequence[str], options: Sequence[str] = ()) -> list[str]:
-    """The command line that does this in a home, with its answer as JSON."""
+    """Return the command line that runs a command on a data directory, with JSON output."""
     return [sys.executable, "-P", "-m", "node", *words, "--home", str(home), *options, "--json"]
 
 
 def typed(home: Path, words: Sequence[str], options: Sequence[str] = (), expected: int = DONE) -> dict[str, Any]:
-    """The answer of a command that is waited for; raises Unavailable when it ends otherwise than expected."""
+    """Run a command and return its JSON result. Raises UnavailableError for an unexpected exit code."""
     done = subprocess.run(command(home, words, options), capture_output=True, text=True, check=False)
     if done.returncode != expected:
         raise UnavailableError(
-            f"`lucid-node {' '.join(words)}` ended with {done.returncode}: {done.stderr.strip()[-500:]}"
+            f"`lucid-node {' '.join(words)}` exited with code {done.returncode}: {done.stderr.strip()[-500:]}"
         )
     answer: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
     return answer

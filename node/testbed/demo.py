@@ -1,9 +1,9 @@
-"""`./lucid run`: the main job on real input, on a network of its own under .run/, shown with every step that a user would take.
+"""`./lucid run`: records, anchors and verifies a session on a temporary network under .run/.
 
-Five nodes meet over a private Tor network and run their chain. On one of them a desktop (a virtual one with a moving
-picture, or with LUCID_RECORD=screen the real one) is recorded until three chunks are sealed. Once its anchors are final, a
-bundle is exported and verified offline, with nothing but the network's file; a copy is tampered with, and caught; the
-recording is played. Everything runs through the same command line that users type.
+Five nodes connect over a private Tor network and run their chain. One of them records a desktop until three chunks are
+sealed: a virtual one with a test card, or the real one with LUCID_RECORD=screen. Once the anchors are final, a proof
+bundle is exported and verified offline with only the network file. A tampered copy is rejected, and the video is
+extracted. Every step uses the same commands as a user.
 """
 
 import argparse
@@ -42,49 +42,49 @@ from pipeline.sources.desktop import NoDisplayError, virtual_display
 from pipeline.stream import Stream
 
 RUN: Final = Path(__file__).parents[2] / ".run"
-"""Where the demonstration leaves its network, in the checkout that it is run from."""
+"""The directory in the checkout where the demonstration leaves its files."""
 CHUNKS: Final = 3
 NODES: Final = 5
 SCREEN: Final = (1280, 720)
 CHUNK_BYTES: Final = "5000000:8000000"
-"""Smaller than usual, so that a first look takes two minutes."""
+"""Smaller than the default, so that the demonstration takes two minutes."""
 PATIENCE_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Demonstration:
-    """The place of the demonstration, the home that records, and how it types commands."""
+    """The demonstration's directory, the recording node, and the console."""
 
     root: Path
     home: Home
     console: Console
 
     async def ask(self, *words: str, expected: int = DONE, home: Path | None = None) -> dict[str, Any]:
-        """What a command answers; raises Unavailable when it ends otherwise than expected."""
+        """Run a command and return its result. Raises UnavailableError for an unexpected exit code."""
         return await trio.to_thread.run_sync(typed, home or self.home.path, words, (), expected)
 
 
 @asynccontextmanager
 async def _desktop() -> AsyncIterator[tuple[str, str]]:
-    """The display to record and what it is."""
+    """Yield the display to record, and a description of it."""
     source = demo_source()
     if source == "screen":
         name = display()
         if name is None:
             raise UsageError(
-                "LUCID_RECORD=screen needs a display: set DISPLAY, or leave LUCID_RECORD out for a virtual one"
+                "LUCID_RECORD=screen needs a display: set DISPLAY, or unset LUCID_RECORD to use a virtual one"
             )
         yield name, f"the screen {name}"
         return
     if source is not None:
-        raise UsageError(f"LUCID_RECORD={source} is unknown: say screen, or leave it out for a virtual desktop")
+        raise UsageError(f"LUCID_RECORD={source} is invalid: set it to screen, or unset it to use a virtual desktop")
     card = [sys.executable, "-m", "pipeline.sources.testcard", "--display"]
     async with virtual_display(*SCREEN) as name, child([*card, name]):
-        yield name, f"a virtual desktop {name} with a moving picture"
+        yield name, f"a virtual desktop {name} with a moving test card"
 
 
 def _progress(stage: Demonstration) -> list[Chunk]:
-    """The chunks so far of the session that is being recorded."""
+    """Return the chunks sealed so far in the session that is being recorded."""
     if not has_store(stage.home.store):
         return []
     with read_only(stage.home.store) as reader:
@@ -97,7 +97,7 @@ def _progress(stage: Demonstration) -> list[Chunk]:
 async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], float]:
     began = time.monotonic()
     async with _desktop() as (name, what):
-        stage.console.say(f"Recording {what} until {chunks} chunks are sealed; less than a minute …")
+        stage.console.say(f"Recording {what} until {chunks} chunks are sealed (less than a minute) …")
         progress = stage.console.progress("recorded")
         words = ("record", "--display", name, "--chunk-bytes", CHUNK_BYTES)
         with open(stage.root / "record.log", "wb") as log:
@@ -117,12 +117,12 @@ async def _record(stage: Demonstration, chunks: int) -> tuple[dict[str, Any], fl
         progress.end()
     if recorder.returncode:
         said = (stage.root / "record.log").read_text(errors="replace").strip()
-        raise UnavailableError(f"recording ended with {recorder.returncode}: {said[-500:] or 'it says nothing'}")
+        raise UnavailableError(f"the recorder exited with code {recorder.returncode}: {said[-500:] or 'no output'}")
     return json.loads(answer.splitlines()[-1]), time.monotonic() - began
 
 
 def _tamper(stage: Demonstration, bundle: Path, session: SessionId) -> tuple[Path, str]:
-    """A copy of the bundle with one bit flipped inside the second chunk; returns it and the chunk's name."""
+    """Copy the bundle with one bit flipped in the second chunk; return the copy and the chunk's name."""
     with read_only(stage.home.store) as reader:
         kept = load(reader, session)
     assert kept is not None
@@ -145,7 +145,7 @@ async def _connected(net: Devnet, console: Console) -> None:
 
 
 async def _coins(stage: Demonstration) -> None:
-    """Wait until the chain has granted the node that records the coins that its anchors cost."""
+    """Wait until the chain has granted the recording node the coins that its anchors cost."""
     with trio.move_on_after(PATIENCE_S):
         while True:
             with suppress(NoDaemonError, CommandError):
@@ -153,12 +153,12 @@ async def _coins(stage: Demonstration) -> None:
                 if int(told["wei"] or 0):
                     return
             await trio.sleep(LOOK_S)
-    raise UnavailableError(f"after {PATIENCE_S:.0f} s the node in {stage.home.path} is not registered: see its log")
+    raise UnavailableError(f"the node in {stage.home.path} was not registered within {PATIENCE_S:.0f} s: see its log")
 
 
 async def _bundled(stage: Demonstration, session: str, bundle: Path) -> None:
     """Export the session once its anchors are final."""
-    stage.console.say("Waiting for its anchors to become final …")
+    stage.console.say("Waiting for the session's anchors to become final …")
     with trio.move_on_after(PATIENCE_S):
         while True:
             told = (await trio.to_thread.run_sync(ask, stage.home.path, "anchors"))["sessions"].get(session)
@@ -167,7 +167,9 @@ async def _bundled(stage: Demonstration, session: str, bundle: Path) -> None:
                 await stage.ask("export", session, "--with-chunks", "--anchored", "--out", str(bundle))
                 return
             await trio.sleep(LOOK_S)
-    raise UnavailableError(f"after {PATIENCE_S:.0f} s the session's anchors are not final: see {stage.home.log}")
+    raise UnavailableError(
+        f"the session's anchors did not become final within {PATIENCE_S:.0f} s: see {stage.home.log}"
+    )
 
 
 async def _show(root: Path, console: Console, options: argparse.Namespace) -> int:
@@ -182,7 +184,7 @@ async def _show(root: Path, console: Console, options: argparse.Namespace) -> in
         await _coins(stage)
         code = await _told(stage, options.chunks)
         if options.keep and code == DONE:
-            console.say("The network goes on; Ctrl-C stops it.")
+            console.say("The network keeps running. Press Ctrl-C to stop it.")
             await trio.sleep_forever()
     return code
 
@@ -202,7 +204,7 @@ async def _told(stage: Demonstration, chunks: int) -> int:
     await stage.ask("play", recorded["session"], "--out", str(video))
     caught = [fault for fault in refused["faults"] if fault["chunk"] == victim]
     if not verdict["valid"] or verdict["anchored"] != "final" or not caught:
-        console.warn("the verifier did not do what it promises: keep .run/ and report this")
+        console.warn("the verifier gave a wrong result: keep .run/ and report this")
         return NO
     opened, closed = verdict["opened"], verdict["closed"]
     rows = (
@@ -212,9 +214,12 @@ async def _told(stage: Demonstration, chunks: int) -> int:
         ("Merkle root", recorded["root"]),
         ("time", clock(seconds)),
         ("opened", f"slot {opened['slot']}, block {opened['block'][:12]}"),
-        ("heads anchored", f"{len(verdict['heads_anchored'])}; longest stretch {verdict['longest_stretch_s']} s"),
+        (
+            "heads anchored",
+            f"{len(verdict['heads_anchored'])}; longest gap between anchors {verdict['longest_stretch_s']} s",
+        ),
         ("closed", f"slot {closed['slot']}, block {closed['block'][:12]}"),
-        ("verified offline", f"{size(verdict['bytes'])} checked, final; trust in the {verdict['trust']}"),
+        ("verified offline", f"{size(verdict['bytes'])} checked, final; trusting the {verdict['trust']}"),
         ("one bit flipped", f"refused: {caught[0]['chunk']}: {caught[0]['reason']}"),
         ("playable video", str(video)),
     )
@@ -222,7 +227,7 @@ async def _told(stage: Demonstration, chunks: int) -> int:
         console.say(f"  {name:<16} {value}")
     program = str(Path(sys.executable).with_name("lucid-node"))
     where = ["--home", str(stage.home.path)]
-    console.say("Go on with:")
+    console.say("Try these next:")
     for words in (
         ["verify", str(bundle), *offline[:2]],
         ["verify", str(copy), *offline[:2]],
@@ -236,7 +241,7 @@ async def _told(stage: Demonstration, chunks: int) -> int:
 
 
 async def _interruptible(root: Path, console: Console, options: argparse.Namespace) -> int:
-    """SIGTERM ends it as Ctrl-C does, and with it the network."""
+    """Run the demonstration. SIGTERM stops it and its network, like Ctrl-C."""
     code = UnavailableError.code
     async with trio.open_nursery() as nursery:
 
@@ -254,15 +259,17 @@ async def _interruptible(root: Path, console: Console, options: argparse.Namespa
 def main() -> int:
     """Run the demonstration."""
     parser = argparse.ArgumentParser(
-        prog="./lucid run", description="Five nodes, a recording, its anchors, offline verification, in .run/."
+        prog="./lucid run", description="Start five nodes in .run/, record a session, anchor it and verify it offline."
     )
-    parser.add_argument("--json", action="store_true", help="one JSON object on the last line")
-    parser.add_argument("--chunks", type=int, default=CHUNKS, metavar="N", help=f"chunks to seal ({CHUNKS})")
+    parser.add_argument("--json", action="store_true", help="print the result as one JSON object on the last line")
+    parser.add_argument(
+        "--chunks", type=int, default=CHUNKS, metavar="N", help=f"the number of chunks to seal (default: {CHUNKS})"
+    )
     parser.add_argument("--keep", action="store_true", help="leave the network running until Ctrl-C")
     parser.add_argument(
-        "--transport", choices=("tor", "loopback"), default="tor", help="what carries the nodes' bytes (tor)"
+        "--transport", choices=("tor", "loopback"), default="tor", help="how the nodes connect (default: tor)"
     )
-    parser.add_argument("--root", type=Path, default=RUN, help="where (.run)")
+    parser.add_argument("--root", type=Path, default=RUN, help="the working directory (default: .run)")
     program.open_streams()
     options = parser.parse_args()
     console = Console(as_json=options.json)

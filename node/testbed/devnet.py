@@ -1,10 +1,11 @@
-"""A network on one machine: N real daemons in homes of their own, over loopback or a private Tor network.
+"""A development network on one machine: N real daemons, connected over loopback or a private Tor network.
 
-    DIR/0 … DIR/N−1   homes, keys in the clear        DIR/devnet.network   the file they joined, by node 0, the Server
-    DIR/tor           the private Tor network, with --transport tor
+    DIR/0 … DIR/N−1      data directories, with unencrypted keys
+    DIR/devnet.network   the network file; node 0 is the founder and fallback proposer
+    DIR/tor              the private Tor network, with --transport tor
 
-For developers and for trying out. Every process dies with this one, however it ends. It builds what users build, and
-starts what users start: nothing here knows how a daemon works inside. Source: docs/commands.md.
+Every process dies with this one, however it ends. The devnet creates and starts nodes as users do, and knows nothing of
+the daemon's internals.
 """
 
 import signal
@@ -45,13 +46,13 @@ from pipeline.child import Child, child
 
 NODES_MAX: Final = 50
 ENOUGH: Final = 3
-"""Connections by which a node counts as connected, or all others in a smaller network."""
+"""The number of peers at which a node counts as connected; in a smaller network, all other nodes."""
 LOOK_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class DevNode:
-    """One node of a devnet: its home, and its process while it runs."""
+    """One node of a devnet: its data directory and its process."""
 
     number: int
     home: Home
@@ -60,20 +61,20 @@ class DevNode:
 
 
 class Devnet:
-    """A devnet that runs; `said` is what its nodes answered last."""
+    """A running devnet. `said` holds each node's latest status."""
 
     def __init__(self, folder: Path, nodes: list[DevNode]) -> None:
         self.folder, self.nodes = folder, nodes
         self.began = time.monotonic()
         self.said: dict[int, dict[str, Any]] = {}
         self.connected_s: float | None = None
-        """How long it took until everybody was connected and knew everybody."""
+        """The time until every node was connected and knew every other."""
 
     async def look(self) -> None:
-        """Ask every node how it is; raises Unavailable when one has ended."""
+        """Query every node's status. Raises UnavailableError if one has exited."""
         for one in self.nodes:
             if one.running.process.poll() is not None:
-                raise UnavailableError(f"node {one.number} has ended: see {one.home.log}")
+                raise UnavailableError(f"node {one.number} has exited: see {one.home.log}")
             try:
                 self.said[one.number] = await trio.to_thread.run_sync(ask, one.home.path, "status")
             except (NoDaemonError, CommandError):
@@ -89,7 +90,7 @@ class Devnet:
         )
 
     def facts(self) -> dict[str, Any]:
-        """What scripts want to know."""
+        """Return the devnet's state, for JSON output."""
         nodes = [
             {
                 "number": one.number,
@@ -111,7 +112,7 @@ class Devnet:
         )
 
     def screen(self) -> list[str]:
-        """The live view, a line each."""
+        """Return the lines of the live status table."""
         lines = [
             f"{'node':<12}{'peers':>6}{'known':>7}{'held':>6}{'sessions':>10}{'head':>7}{'final':>7}{'tor':>14}  home"
         ]
@@ -128,7 +129,7 @@ class Devnet:
 
 
 def _slots(facts: Mapping[str, Any]) -> str:
-    """The slot of a node's head, and its last final HOUR."""
+    """Format a node's head slot and last final epoch."""
     chain = facts["chain"]
     return f"{'–':>7}{'–':>7}" if chain is None else f"{chain['head_slot']:>7}{chain['final_hour']:>7}"
 
@@ -137,9 +138,9 @@ def _slots(facts: Mapping[str, Any]) -> str:
 async def devnet(
     folder: Path, nodes: int, carrier: Carrier, timing: Timing = TIMINGS[Mode.DEVNET]
 ) -> AsyncIterator[Devnet]:
-    """A devnet in a folder, made if need be, taken up if it is there; raises Usage, Unavailable."""
+    """Run the devnet in a directory, creating it if necessary. Raises UsageError or UnavailableError."""
     if not 2 <= nodes <= NODES_MAX:
-        raise UsageError(f"a devnet has 2 to {NODES_MAX} nodes, and {nodes} were asked for")
+        raise UsageError(f"a devnet needs 2 to {NODES_MAX} nodes, not {nodes}")
     folder.mkdir(parents=True, exist_ok=True)
     async with AsyncExitStack() as until:
         torrc = ""
@@ -154,14 +155,17 @@ async def devnet(
         try:
             yield Devnet(folder, running)
         finally:
-            for one in running:  # all at once, before each is waited for
+            for one in running:  # signal all of them before waiting for any
                 one.running.signal(signal.SIGTERM)
 
 
 def laid_out(
     folder: Path, nodes: int, carrier: Carrier, timing: Timing, torrc: str = "", founders: int = 1, lead_s: int = 0
 ) -> list[tuple[Home, KeyPair]]:
-    """The homes of a devnet, in its network, and their identities; what is there already stays as it is. Slot 0 begins after `lead_s`."""
+    """Create any missing data directories of a devnet, and return each with its identity.
+
+    In a new network, slot 0 starts after `lead_s`.
+    """
     keys = [_make_home(Home(folder / str(number)), torrc) for number in range(nodes)]
     text = _network(folder, keys[:founders], carrier, timing, lead_s)
     homes = [Home(folder / str(number)) for number in range(nodes)]
@@ -172,7 +176,7 @@ def laid_out(
 
 
 def _make_home(home: Home, torrc: str) -> KeyPair:
-    """A home with keys in the clear and room for others' replicas; one that is there stays as it is."""
+    """Create a data directory with unencrypted keys and space for replicas, unless it exists."""
     if not home.vault.exists():
         home.create({"replicas_gb": 1})
         durable.create(home.vault, close(Secrets.generate(), None))
@@ -182,11 +186,11 @@ def _make_home(home: Home, torrc: str) -> KeyPair:
 
 
 def _network(folder: Path, founders: Sequence[KeyPair], carrier: Carrier, timing: Timing, lead_s: int) -> str:
-    """The text of the network's file, made with the first start."""
+    """Return the text of the network file, which is created on the first start."""
     file = folder / "devnet.network"
     if file.exists():
         if (made := load(file)[1].genesis.carrier) is not carrier:
-            raise UsageError(f"{folder} holds a devnet over {made.name.lower()}: name another folder with --dir")
+            raise UsageError(f"{folder} holds a devnet over {made.name.lower()}: choose another directory with --dir")
         return file.read_text()
     voters = tuple(NodeId(one.public) for one in founders)
     me, server, now = voters[0], Home(folder / "0"), Millis(time.time_ns() // 1_000_000)
@@ -211,7 +215,7 @@ def _free_port() -> int:
 
 @asynccontextmanager
 async def started(home: Home, *options: str) -> AsyncIterator[Child]:
-    """The daemon of a home while the block runs, its log in the home."""
+    """Run a node's daemon for the duration of the block, logging to its data directory."""
     with home.log.open("ab") as log:
         command = [sys.executable, "-P", "-m", "node", "run", "--home", str(home.path), *options]
         async with child(command, stdout=log.fileno(), stderr=log.fileno(), ending=signal.SIGTERM) as running:

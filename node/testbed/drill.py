@@ -1,10 +1,10 @@
-"""`./lucid drill`: what happens to a node in a cupboard within ten years, in some minutes on this machine.
+"""`./lucid drill`: plays through the failures of an unattended node's life in a few minutes.
 
-    package ─→ installed ─→ a release over Tor ─→ a bad one, and back ─→ the home's disk lost ─→ its backup ─→ the same node
-                                      └────── each told to the owner's receiver, over Tor ──────┘
+The node is installed from a Debian package, updated over Tor, rolled back from a bad release, loses its disk, and is
+restored from its backup. Its owner gets an alert over Tor for each event.
 
-The node lives on a machine of its own with systemd (node/testbed/booted), in a network that has nothing but a private Tor network.
-Everything that is typed there is what a user types.
+The node runs in a container with systemd (systemd_container.py), whose network has only a private Tor network. Every
+step uses the same commands as a user.
 """
 
 import argparse
@@ -45,11 +45,11 @@ PLACE: Final = ROOT / ".run" / "drill"
 HOME: Final = f"/home/{USER}/.lucid"
 DISK: Final = "/run/disk"
 BACKUP: Final = f"{DISK}/backup"
-"""Another disk of that machine: what is on it is not lost."""
+"""A second disk of the container, which survives the disk failure."""
 PHRASE, SAMPLE, PLAYED, FILE = (f"{DISK}/{name}" for name in ("phrase", "recorded", "played", "drill.network"))
 SAMPLE_BYTES: Final = 3_000_000
 WELL_S: Final = 5
-"""So long a release has to do well here, where a real node takes a minute."""
+"""The health check period of an update. A real node uses a minute."""
 MINOR: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 WITHIN: Final = "--within"
 _UPDATER: Final = f"{systemd_units.NAME}.service"
@@ -69,7 +69,7 @@ done
 
 
 class UpkeepDrill:
-    """The node, its machine, and those who look after both."""
+    """The steps of the drill, on one node in its container."""
 
     def __init__(
         self, machine: Booted, torrc: str, receiver: str, alerts: list[dict[str, Any]], console: Console, began: float
@@ -80,19 +80,19 @@ class UpkeepDrill:
         self.took = dict[str, float]()
 
     def typed(self, *words: str, root: bool = False, code: int = DONE) -> dict[str, Any]:
-        """What lucid-node answers to its owner, or to root, on the machine."""
+        """Run lucid-node in the container, as the owner or as root, and return its result."""
         self._console.say(f"             {'#' if root else '$'} lucid-node {shlex.join(words)}")
         command = [*(() if root else _OWNER), "/usr/bin/lucid-node", *words, "--home", HOME, "--json"]
         answer: dict[str, Any] = json.loads(self._machine.run(*command, code=code).splitlines()[-1])
         return answer
 
     def done(self, step: str, sentence: str) -> None:
-        """Say what has come about, and when."""
+        """Print a completed step with its time."""
         self.took[step] = round(time.monotonic() - self._began, 1)
         self._console.say(f"{self.took[step]:>7.1f} s  {sentence}")
 
     def reached(self) -> dict[str, Any]:
-        """Wait until the node is in the Tor network; what it says then."""
+        """Wait until the node is connected to Tor, and return its status."""
         home, facts = Path(f"/proc/{self._machine.pid}/root{HOME}"), dict[str, Any]()
 
         def is_up() -> bool:
@@ -104,11 +104,11 @@ class UpkeepDrill:
         return facts
 
     def install(self, package: Path) -> dict[str, Any]:
-        """The package by dpkg, a home in a network of its own, and the service; the recording that is made."""
+        """Install the package, create a node with its own network, start the service, and return a new recording."""
         self._machine.run("sh", "-euc", _OVER_USR)
         self._machine.run("sh", "-euc", 'dpkg -i "$1" >/run/dpkg 2>&1 || { cat /run/dpkg; exit 1; }', "sh", package)
         self._machine.run("sh", "-euc", _OF_THE_OWNER, "sh", secrets.token_hex(16), str(SAMPLE_BYTES))
-        self.done("installed_s", f"{package.name} is installed on a machine with systemd, by dpkg.")
+        self.done("installed_s", f"{package.name} is installed with dpkg in a container with systemd.")
         self.typed("init", "--passphrase-file", PHRASE)
         self._write("torrc", self._torrc)
         self._write("config.toml", f'[alerts]\nwebhook = "{self._receiver}"\n')
@@ -116,24 +116,27 @@ class UpkeepDrill:
         self.typed("network", "join", FILE)
         self.typed("service", "install", "--passphrase-file", PHRASE, root=True)
         self.reached()
-        self.done("running_s", "Its service runs, and the node is in the Tor network.")
+        self.done("running_s", "The service is running, and the node is connected to Tor.")
         made = self.typed("record", "--input", SAMPLE, "--passphrase-file", PHRASE)
         self.typed("backup", "--to", BACKUP, "--chunks", "--chain", "--passphrase-file", PHRASE)
-        self.done("backed_up_s", f"A recording of {size(SAMPLE_BYTES)} is sealed, and backed up on another disk.")
+        self.done("backed_up_s", f"A recording of {size(SAMPLE_BYTES)} is sealed and backed up to another disk.")
         return made
 
     def follow(self, source: str, root: Path) -> None:
-        """Follow the releases of a source, with the newest one installed."""
-        self.typed("update", "follow", source, "--root", str(root), "--well", f"{WELL_S}s", root=True)
+        """Turn on updates from a source, which installs its newest release."""
+        self.typed("update", "follow", source, "--root", str(root), "--health-period", f"{WELL_S}s", root=True)
         self.reached()
 
     def look(self) -> dict[str, Any]:
-        """The hourly look for releases, now; what has come of it."""
-        self._machine.run("systemctl", "start", _UPDATER)  # which ends with the service: a failure is told by what runs
+        """Run the hourly update check now, and return the update status."""
+        # blocks until the service ends; the running version shows any failure
+        self._machine.run("systemctl", "start", _UPDATER)
         return self.typed("update", "status")
 
     def look_and_be_killed(self) -> tuple[dict[str, Any], bool]:
-        """The same, where the updater is killed in the middle of the switch, and whether that came in time."""
+        """Run the update check and kill the updater during the switch; return the status and whether the kill was in
+        time.
+        """
         known = self._state().history
         self._machine.run("systemctl", "--no-block", "start", _UPDATER)
         self._machine.until(lambda: self._state().trial or self._state().history != known)
@@ -144,15 +147,15 @@ class UpkeepDrill:
         return self.typed("update", "status"), killed
 
     def lose(self) -> None:
-        """Have the node's disk fail: its process is killed, and nothing of its home is there any more."""
+        """Simulate a disk failure: kill the node and delete its data directory."""
         self._machine.run("systemctl", "kill", "--signal=KILL", NAME)
         self._machine.run("systemctl", "stop", NAME)
         self._machine.run("rm", "-rf", HOME)
 
     def come_back(self, session: str) -> dict[str, Any]:
-        """A home from the backup, and the service with it; what the node says of itself."""
+        """Restore the data directory from the backup, start the service, check the recording, and return the status."""
         opened = ("--passphrase-file", PHRASE)
-        self.typed("backup", "restore", HOME, "--to", BACKUP, *opened)
+        self.typed("backup", "restore", HOME, "--from", BACKUP, *opened)
         self._machine.run("systemctl", "start", NAME)
         facts = self.reached()
         self.typed("verify", session)
@@ -161,32 +164,32 @@ class UpkeepDrill:
         return facts
 
     def expect(self, facts: Mapping[str, Any], version: str) -> None:
-        """Raises Refuted where another version runs than should."""
+        """Raise CheckFailedError unless the expected version is running."""
         main = self._machine.show(NAME)["MainPID"]
         if facts["running"] != version or f"/versions/{version}/" not in self._machine.run(
             "cat", f"/proc/{main}/cmdline"
         ):
             raise CheckFailedError(
-                f"{facts['running']} runs, and should be {version}: {facts['history'] or facts['trouble']}"
+                f"{facts['running']} is running instead of {version}: {facts['history'] or facts['trouble']}"
             )
 
     def told(self, *names: str) -> None:
-        """Wait until the owner's receiver has these alerts."""
+        """Wait until the owner's webhook receiver has these alerts."""
         self._machine.until(lambda: set(names) <= {one["labels"]["alertname"] for one in self._alerts})
 
     def remove(self) -> None:
-        """Have dpkg take the package away again; raises Refuted where it leaves anything."""
+        """Remove the package with dpkg. Raises CheckFailedError if any files remain."""
         self._machine.run("sh", "-euc", "dpkg -r lucid-node >/run/dpkg 2>&1 || { cat /run/dpkg; exit 1; }")
         if left := self._machine.run("sh", "-c", "ls -d /usr/lib/lucid-node /usr/bin/lucid-* 2>/dev/null || true"):
-            raise CheckFailedError(f"the package left {left}")
+            raise CheckFailedError(f"removing the package left {left}")
 
     def end(self, versions: Mapping[str, str]) -> int:
-        """Show what the owner was told, and that it came through; the exit code."""
-        self._console.say("The owner's receiver was told, over Tor:")
+        """Print the alerts that the owner received and the result; return the exit code."""
+        self._console.say("The owner received these alerts over Tor:")
         for one in self._alerts:
             self._console.say(f"           {one['labels']['alertname']}: {one['annotations']['summary']}")
         took = time.monotonic() - self._began
-        self._console.say(f"The node came through all of it, in {clock(took)}.")
+        self._console.say(f"The node survived every failure, in {clock(took)}.")
         self._console.result({**versions, **self.took, "alerts": self._alerts})
         return DONE
 
@@ -194,38 +197,38 @@ class UpkeepDrill:
         return Versions(Path(f"/proc/{self._machine.pid}/root{USUAL}")).state()
 
     def _write(self, name: str, text: str) -> None:
-        """A file of the home's, as its owner edits it."""
+        """Write a file in the data directory, as its owner."""
         self._machine.run(*_OWNER, "sh", "-euc", 'printf %s "$1" >"$2"', "sh", text, f"{HOME}/{name}")
 
 
 class _Alerts(BaseHTTPRequestHandler):
-    """The owner's receiver, written for Alertmanager."""
+    """The owner's webhook receiver, for Alertmanager's format."""
 
     def __init__(self, taken: list[dict[str, Any]], *rest: Any) -> None:
         self._taken = taken
         super().__init__(*rest)
 
     def do_POST(self) -> None:
-        """Take alerts."""
+        """Accept alerts."""
         said = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self._taken += said["alerts"]
         self.send_response(HTTPStatus.OK)
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Say nothing."""
+        """Suppress the request log."""
 
 
 class _Releases(SimpleHTTPRequestHandler):
-    """The folder of the releases, for whoever asks."""
+    """Serves the release repository."""
 
     def log_message(self, *_: object) -> None:
-        """Say nothing."""
+        """Suppress the request log."""
 
 
 @asynccontextmanager
 async def _onions(control: TorControl, *handlers: Callable[..., BaseHTTPRequestHandler]) -> AsyncIterator[list[str]]:
-    """The addresses of onions behind which these answer."""
+    """Serve each handler as an onion service, and yield their URLs."""
     with ExitStack() as until:
         found = []
         for handler in handlers:
@@ -239,7 +242,7 @@ async def _onions(control: TorControl, *handlers: Callable[..., BaseHTTPRequestH
 
 
 def _releases(checkout: Path, place: Path) -> tuple[DrillPublisher, list[Path], Path]:
-    """The publishers, the wheels of this checkout, and its Debian package."""
+    """Return the publisher, this checkout's wheels, and its Debian package."""
     wheels = place / "wheels"
     wheels.mkdir()
     publisher, made = DrillPublisher(place / "releases"), packed(checkout, wheels)
@@ -252,7 +255,7 @@ async def _drill(place: Path, console: Console) -> int:
     major, minor = version.split(".")[:2]
     good, bad = (f"{major}.{int(minor) + more}" for more in (1, 2))
     console.say(
-        f"A Debian package of {version} is built, and a private Tor network begins. Nothing leaves this machine."
+        f"Building a Debian package of {version} and starting a private Tor network. Nothing leaves this machine."
     )
     async with tor_network(place / "tor") as net:
         made = await trio.to_thread.run_sync(_releases, ROOT, place)
@@ -267,7 +270,7 @@ async def _drill(place: Path, console: Console) -> int:
                         drill = UpkeepDrill(machine, net.torrc, receiver, alerts, console, began)
                         return _play(drill, *made, releases, good, bad)
 
-                return await trio.to_thread.run_sync(run, abandon_on_cancel=True)  # Ctrl-C ends the machine with us
+                return await trio.to_thread.run_sync(run, abandon_on_cancel=True)  # Ctrl-C also ends the container
 
 
 def _play(
@@ -279,13 +282,15 @@ def _play(
     good: str,
     bad: str,
 ) -> int:
-    """All of it, in its order; the exit code."""
+    """Run all steps in order and return the exit code."""
     own, *packages = wheels
     made = drill.install(package)
     publisher.publish(build.version_of(ROOT), own, packages)
     drill.follow(str(publisher.folder.path), publisher.root)
     drill.follow(releases, publisher.root)
-    drill.done("follows_s", "The node follows releases: its packages came from a folder, what is newer comes over Tor.")
+    drill.done(
+        "follows_s", "Automatic updates are on: the first release came from a directory, and later ones come over Tor."
+    )
 
     began = time.monotonic()
     publisher.publish(good, renamed(own, good), packages)
@@ -294,21 +299,22 @@ def _play(
     drill.took["release_to_running_s"] = round(time.monotonic() - began, 1)
     drill.done(
         "updated_s",
-        f"{good} was published, and runs {drill.took['release_to_running_s']:.0f} s later."
-        + " The updater was killed in the middle of it." * killed,
+        f"{good} was published and was running {drill.took['release_to_running_s']:.0f} s later."
+        + " The updater was killed during the update." * killed,
     )
     publisher.publish(bad, renamed(own, bad, crashes=True), packages)
     drill.expect(drill.look(), good)
-    drill.done("rolled_back_s", f"{bad} crashes as soon as it starts: {good} runs again by itself.")
+    drill.done("rolled_back_s", f"{bad} crashed on start, and the node rolled back to {good} automatically.")
 
     node = drill.reached()["node"]
     drill.told("ReleaseRuns", "ReleaseFailed")
     drill.lose()
-    drill.done("lost_s", "The disk with the node's home is gone.")
+    drill.done("lost_s", "The disk with the node's data directory has failed.")
     if drill.come_back(made["session"])["node"] != node:
-        raise CheckFailedError("another node came back from the backup")
+        raise CheckFailedError("the restored node has a different ID")
     drill.done(
-        "restored_s", "The same node is back from its backup. The recording verifies, and plays to the last byte."
+        "restored_s",
+        "The same node is restored from its backup. The recording verifies and is identical to the original.",
     )
     drill.told("HomeRestored")
     drill.remove()
@@ -316,22 +322,22 @@ def _play(
 
 
 def main() -> int:
-    """`./lucid drill`."""
+    """Run `./lucid drill`."""
     options = argparse.ArgumentParser(prog="./lucid drill", description=__doc__)
-    options.add_argument("--json", action="store_true", help="one JSON object on the last line")
+    options.add_argument("--json", action="store_true", help="print the result as one JSON object on the last line")
     options.add_argument(WITHIN, action="store_true", help=argparse.SUPPRESS)
     args = options.parse_args()
     console = Console(as_json=args.json)
 
     def run() -> int:
         if os.geteuid() != 0:
-            raise ContainerUnavailableError("only root can start one; type the same with sudo")
+            raise ContainerUnavailableError("only root can start one; repeat the command with sudo")
         if not Path(f"/usr/bin/python{MINOR}").exists():
             raise UnavailableError(f"a Debian package needs Debian's own Python: apt-get install python{MINOR}")
         if not getattr(args, WITHIN.strip("-")):
             if subprocess.run(["unshare", "--net", "true"], capture_output=True, check=False).returncode:
-                raise ContainerUnavailableError("namespaces are refused here, as they are to most containers")
-            # A network with nothing in it but a loopback: what goes wrong here, goes wrong here alone.
+                raise ContainerUnavailableError("namespaces are not permitted here, as in most containers")
+            # Use a network namespace with only loopback, so that no fault can reach the outside.
             inside = 'ip link set lo up; exec "$@"'
             again = [sys.executable, "-P", "-m", "node.testbed.drill", WITHIN, *sys.argv[1:]]
             os.execvp("unshare", ["unshare", "--net", "--", "sh", "-euc", inside, "sh", *again])  # noqa: S606

@@ -1,6 +1,6 @@
-"""Releases for a drill: this program under other versions, signed as its publishers would, with the packages that are installed here.
+"""Releases for the drill: this checkout under other version numbers, signed like real releases.
 
-Nothing is fetched: each package is packed into a wheel again from its files (PEP 427, PEP 376).
+Nothing is downloaded: each installed dependency is repacked into a wheel from its files (PEP 427, PEP 376).
 """
 
 import os
@@ -21,7 +21,7 @@ _CRASHES: Final = b'raise RuntimeError("this release is bad, for the drill")\n'
 
 
 def packed(checkout: Path, into: Path) -> list[Path]:
-    """The program's own wheel first, built, then one of each pin; raises Unavailable, Usage."""
+    """Build Lucid's wheel, followed by a wheel of each pin. Raises UnavailableError or UsageError."""
     made = [build.own_wheel(checkout, into)]
     for pin in build.pins(checkout / "requirements.lock"):
         name, _, version = pin.partition("==")
@@ -34,7 +34,7 @@ def packed(checkout: Path, into: Path) -> list[Path]:
 
 
 def renamed(wheel: Path, version: str, *, crashes: bool = False) -> Path:
-    """The program's wheel as another version of it, whose daemon may crash at once."""
+    """Copy Lucid's wheel under another version, optionally with a daemon that crashes on start."""
     made = wheel.with_name(f"lucid_node-{version}-py3-none-any.whl")
     with ZipFile(wheel) as source, ZipFile(made, "w") as archive:
         for item in source.infolist():
@@ -45,7 +45,7 @@ def renamed(wheel: Path, version: str, *, crashes: bool = False) -> Path:
 
 
 class DrillPublisher:
-    """All publishers with all their keys, and the folder of their releases."""
+    """A release repository together with all of its signing keys."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = ReleaseFolder(folder)
@@ -57,7 +57,7 @@ class DrillPublisher:
         self.root = folder / "metadata" / "1.root.json"
 
     def publish(self, version: str, own: Path, packages: Sequence[Path]) -> None:
-        """List a release that every node takes at once; its packages are given with the first one."""
+        """Publish a release that every node installs at once. The dependencies are uploaded with the first release."""
         first = [] if self.folder.releases() else packages
         now = Millis(time.time_ns() // 1_000_000)
         house = Wheelhouse(here(), tuple(file.name for file in (own, *packages)))

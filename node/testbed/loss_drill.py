@@ -1,9 +1,8 @@
-"""The drill of a devnet: a session recorded on one node, that node's disk lost, the recording played from the others.
+"""The devnet's drill: record a session on one node, destroy that node's disk, and restore the recording from the
+others.
 
-    record ─→ replicated ─→ SIGKILL, home removed ─→ keys imported, network joined ─→ daemon ─→ play --from-network ─→ the same?
-
-What is kept of the lost machine is what an owner is told to keep: the exported keys and the network's file (and of a private
-Tor network the lines of its torrc). Every step is a command that users type.
+Only what an owner is advised to keep survives: the key export and the network file, plus the torrc of a private Tor
+network. Every step uses the same commands as a user.
 """
 
 import os
@@ -22,14 +21,16 @@ from node.testbed.cli_runner import typed
 from node.testbed.devnet import LOOK_S, Devnet, started
 
 SAMPLE_BYTES: Final = 30_000_000
-"""Random bytes stand for an encoded screen: neither can be compressed."""
+"""Random bytes stand in for encoded video, since neither compresses."""
 CHUNK_BYTES: Final = "4000000:8000000"
 PATIENCE_S: Final = 600
 KEPT: Final = ("network", "config.toml", "torrc")
 
 
 async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
-    """Do all of it on a connected devnet, saying each step; the seconds of each. Raises Unavailable when a step fails."""
+    """Run the drill on a connected devnet, printing each step; return the timings. Raises UnavailableError on
+    failure.
+    """
     lost, took, began = net.nodes[1], dict[str, float](), time.monotonic()
 
     def done(step: str, sentence: str) -> None:
@@ -41,7 +42,7 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
     made = await _typed(home, "record", "--input", str(source), "--chunk-bytes", CHUNK_BYTES)
     done("recorded_s", f"Recorded {size(SAMPLE_BYTES)} on {home.name} as {made['chunks']} sealed chunks.")
     await _until(home, "sessions_replicated")
-    done("replicated_s", "Each chunk is with three other nodes.")
+    done("replicated_s", "Each chunk is replicated on three other nodes.")
 
     phrase = folder / "phrase"
     phrase.touch(0o600)
@@ -51,8 +52,8 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
     kept = {name: (home / name).read_bytes() for name in KEPT if (home / name).exists()}
     lost.running.signal(signal.SIGKILL)
     await lost.running.wait()
-    home.rename(folder / f"lost-{made['session'][:12]}")  # it may have recordings of an earlier life, which others lack
-    done("lost_s", f"Killed {home.name} and took its disk away; what is left are its exported keys.")
+    home.rename(folder / f"lost-{made['session'][:12]}")  # it may hold earlier recordings that no other node has
+    done("lost_s", f"Killed {home.name} and removed its disk; only its exported keys remain.")
 
     await _typed(home, "keys", "import", str(folder / "keys"), *keys)
     for name, data in kept.items():
@@ -64,18 +65,18 @@ async def drill(net: Devnet, folder: Path, console: Console) -> dict[str, Any]:
         verdict = await _typed(home, "verify", made["session"], "--signer", made["signer"], "--require", "signer")
     same = await trio.to_thread.run_sync(lambda: back.read_bytes() == source.read_bytes())
     if not same or verdict["root"] != made["root"]:
-        raise UnavailableError("what was played is not what was recorded: keep the folder and report this")
-    done("played_s", "Played from the others: verified, and the same to the last byte.")
+        raise UnavailableError("the restored recording differs from the original: keep the directory and report this")
+    done("played_s", "Restored from the other nodes: verified, and identical to the original.")
     return {"session": made["session"], "root": made["root"], "same": same, **took}
 
 
 async def _typed(home: Path, *words: str) -> dict[str, Any]:
-    """What a command of a home answers; raises Unavailable when it is not done."""
+    """Run a command on a data directory and return its result. Raises UnavailableError if it fails."""
     return await trio.to_thread.run_sync(typed, home, words)
 
 
 async def _until(home: Path, figure: str) -> None:
-    """Wait until a daemon's status counts one there; raises Unavailable when that takes too long."""
+    """Wait until a counter in the daemon's status is above zero. Raises UnavailableError on timeout."""
     with trio.move_on_after(PATIENCE_S):
         while True:
             try:
@@ -84,4 +85,6 @@ async def _until(home: Path, figure: str) -> None:
             except (NoDaemonError, CommandError):
                 pass
             await trio.sleep(LOOK_S)
-    raise UnavailableError(f"after {PATIENCE_S} s the status of {home.name} still has no {figure}: see {home / 'log'}")
+    raise UnavailableError(
+        f"after {PATIENCE_S} s the status of {home.name} still shows no {figure}: see {home / 'log'}"
+    )

@@ -1,7 +1,8 @@
-"""`./lucid payday`: volunteers are paid, on this machine and without any value, with every step that people would take.
+"""`./lucid payday`: pays volunteers with test money on this machine, using the same commands as users.
 
-Five nodes run a chain and earn LUCID. Beside them runs a TRON sandbox, on which somebody pays into the network's treasury. Once a MONTH
-has closed (here it takes a minute), each node works the same payroll out, two of three signers sign it, and everybody has his USDT.
+Five nodes run a chain and earn LUCID. A customer pays into the network's treasury on a TRON sandbox. When the payout
+period has closed, which takes about a minute here, each node calculates the same payroll, two of three signers sign it,
+and every volunteer receives USDT.
 """
 
 import argparse
@@ -55,11 +56,11 @@ from pipeline.session import cause
 
 NODES: Final = 5
 TIMING: Final = Timing(slot_s=3, hour_slots=3, era_hours=3, month_hours=3, rank_ms=300, vote_ms=1_900, window_days=30)
-"""A MONTH of 27 seconds, and as long an ERA: who registers in one publishes in the next."""
+"""A payout period and an era of 27 seconds each. A node that registers in one era publishes in the next."""
 LEAD_S: Final = 20
-"""From now to the first slot: the network's author makes its treasury meanwhile."""
+"""The delay before the first slot, during which the founder sets up the treasury."""
 BLOCK_MS, LAG = 500, 2
-"""Of the sandbox: TRON makes a block in three seconds, and nineteen of them make one solid."""
+"""The sandbox's block time and solidity lag. On TRON they are three seconds and 19 blocks."""
 TRX: Final = 1_000_000
 INCOME: Final = 5_000 * USDT
 PRICE: Final = "0.30"
@@ -67,7 +68,7 @@ PATIENCE_S: Final = 300.0
 
 
 class Faucet:
-    """The sandbox's account with all TRX, and the token without value that it makes."""
+    """The sandbox account that holds all TRX and issues the test token."""
 
     def __init__(self, asked: Tron, outbox: TronOutbox, secret: bytes) -> None:
         self._tron, self.outbox, self._secret = asked, outbox, secret
@@ -75,7 +76,7 @@ class Faucet:
         self._count = 0
 
     async def does(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
-        """Have something happen; its raw data."""
+        """Send an operation, wait until it is solid, and return its raw data."""
         self._count += 1
         key: Key = ("faucet", self._count)
         newest = await self._tron.newest()
@@ -83,15 +84,15 @@ class Faucet:
         await self.outbox.put({key: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
         (row,) = await self.outbox.over([key])
         if row.state is not OutcomeState.SOLID:
-            raise UnavailableError(f"the sandbox did not take {operation}: {row.reason}")
+            raise UnavailableError(f"the sandbox rejected {operation}: {row.reason}")
         return raw
 
     async def usdt(self) -> Address:
-        """A new token without value; the faucet has all of it."""
+        """Deploy a test token, whose whole supply belongs to the faucet."""
         return deployed_at(await self.does(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address)
 
     async def pays(self, usdt: Address, to: Address, amount: int) -> None:
-        """Give somebody some of it."""
+        """Transfer test tokens to an account."""
         await self.does(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
 
 
@@ -105,7 +106,7 @@ async def _faucet(box: RunningSandbox) -> AsyncIterator[Faucet]:
 
 
 class Payday:
-    """A network, its TRON, and what people type."""
+    """The steps of the demonstration, on one devnet and its TRON sandbox."""
 
     def __init__(self, root: Path, box: RunningSandbox, faucet: Faucet, console: Console) -> None:
         self._root, self._box, self._faucet, self._console = root, box, faucet, console
@@ -119,7 +120,7 @@ class Payday:
         return await trio.to_thread.run_sync(typed, self._homes[at].path, words)
 
     async def found(self) -> tuple[Address, Address]:
-        """Have the network's author make its treasury, and every node know of it; the token and the treasury."""
+        """Set up payouts as the founder and update every node's network file; return the token and the treasury."""
         usdt, file = await self._faucet.usdt(), self._root / "payouts.network"
         await self._faucet.does(TrxTransfer(self._faucet.address, self.accounts[0], 2_000 * TRX))
         for home in self._homes:
@@ -129,19 +130,19 @@ class Payday:
         signers = map(written, self.accounts[:3])
         async with started(self._homes[0]):
             await self._patiently(self._homes[0], "status", {})
-            words = ["payout", "found", "--usdt", written(usdt), "--signer", *signers]
+            words = ["payout", "setup", "--usdt", written(usdt), "--signer", *signers]
             await self._typed(0, *words, "--compliance", written(self.accounts[4]), "--out", str(file))
         for at in range(NODES):
             await self._typed(at, "network", "update", str(file))
         durable.replace(self._root / "devnet.network", file.read_bytes())
         terms = joined(self._homes[0])
         payouts = None if terms is None else payouts_of(terms)
-        assert payouts is not None, "the author's node has just named them"
+        assert payouts is not None, "the founder's node has just set up payouts"
         await self._faucet.does(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
         return usdt, payouts.treasury
 
     async def _patiently(self, home: Home, call: str, asked: dict[str, Any], progress: Progress | None = None) -> None:
-        """Ask a daemon until it has an answer."""
+        """Retry a daemon call until it succeeds."""
         until = trio.current_time() + PATIENCE_S
         while True:
             try:
@@ -156,23 +157,23 @@ class Payday:
                 return
 
     async def month(self, net: Devnet, usdt: Address, treasury: Address) -> int:
-        """Have an income come, and wait until its MONTH is closed for good; its number."""
+        """Pay income into the treasury, wait until its payout period is closed, and return the period's number."""
         while net.connected_s is None:
             await net.look()
             await trio.sleep(LOOK_S)
         await self._earned()
-        self._console.say(f"Everybody has earned LUCID. Somebody pays {INCOME // USDT:,} USDT into the treasury.")
+        self._console.say(f"Every node has earned LUCID. A customer pays {INCOME // USDT:,} USDT into the treasury.")
         await self._faucet.pays(usdt, treasury, INCOME)
         await net.look()
         month = int(net.said[0]["hour"]) // TIMING.month_hours
-        progress = self._console.progress(f"MONTH {month}")
+        progress = self._console.progress(f"payout period {month}")
         for home in self._homes:
             await self._patiently(home, "payroll", {"month": month}, progress)
         progress.end()
         return month
 
     async def _earned(self) -> None:
-        """Wait until each node has published a slot that paid."""
+        """Wait until each node has earned a reward for publishing a slot."""
         until, progress = trio.current_time() + PATIENCE_S, self._console.progress("LUCID")
         for at, home in enumerate(self._homes):
             while not (await trio.to_thread.run_sync(ask, home.path, "rewards", {"first": 0}))["rewards"]:
@@ -183,13 +184,13 @@ class Payday:
         progress.end()
 
     async def pay(self, month: int) -> list[dict[str, Any]]:
-        """Prepare, attest, sign twice and send; what became of each payment."""
+        """Prepare, attest, sign twice and send the batch; return the outcome of each payment."""
         batch, seen = self._root / f"{month}.batch", self._root / "approved.csv"
         batch.unlink(missing_ok=True)
         rows = [f"{written(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
         await self._typed(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
-        await self._typed(1, "payout", "pass", str(batch))  # from there on it goes over the nodes' own network
+        await self._typed(1, "payout", "distribute", str(batch))  # from here on the batch travels over the nodes' own network
         await self._typed(4, "payout", "attest", "--approved", str(seen))
         for signer in (1, 2):
             await self._typed(signer, "payout", "sign", "--yes")
@@ -197,38 +198,39 @@ class Payday:
         return [one for one in sent["transactions"] if one["account"] is not None]
 
     async def told(self, month: int) -> dict[str, int]:
-        """What the volunteers' own nodes say that they were paid for a MONTH, by account."""
-        # They look for payments up to the end of the MONTH that runs by their final blocks, and MONTHs are short here.
+        """Return the payments for a period that the volunteers' own nodes report, by account."""
+        # Nodes scan for payments only up to the end of the period that their final blocks are in, and periods are short
+        # here.
         paid_ms, until = time.time_ns() // 1_000_000, trio.current_time() + PATIENCE_S
         for home in self._homes:
             while (await trio.to_thread.run_sync(ask, home.path, "payouts"))["until"] < paid_ms:
                 if trio.current_time() > until:
-                    raise UnavailableError(f"a node does not look for its payments: see {home.log}")
+                    raise UnavailableError(f"a node is not scanning for its payments: see {home.log}")
                 await trio.sleep(LOOK_S)
         said = [(await self._typed(at, "earnings"))["payouts"] for at in range(NODES)]
         return {one["account"]: one["paid"] for rows in said for one in rows if one["month"] == month and one["txid"]}
 
     async def lists(self, month: int) -> set[str]:
-        """The roots of the payroll that each node works out by itself."""
+        """Return the Merkle roots of the payrolls that the nodes calculated independently."""
         return {(await self._typed(at, "payroll", "show", str(month)))["root"] for at in range(NODES)}
 
 
 async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
     began = time.monotonic()
-    console.say("A sandbox of TRON begins on this machine. Nothing on it has any value.")
+    console.say("Starting a TRON sandbox on this machine. Nothing on it has any value.")
     async with sandbox(root / "tron", BLOCK_MS, LAG) as box, _faucet(box) as faucet:
         day = Payday(root, box, faucet, console)
         usdt, treasury = await day.found()
-        console.say(f"{NODES} nodes run a chain, and take turns in publishing its slots.")
+        console.say(f"{NODES} nodes run a chain and take turns publishing blocks.")
         async with devnet(root, NODES, Carrier.LOOPBACK, TIMING) as net:
             month = await day.month(net, usdt, treasury)
             if len(roots := await day.lists(month)) != 1:
-                raise CheckFailedError(f"the nodes do not agree on MONTH {month}: {', '.join(sorted(roots))}")
-            console.say(f"All {NODES} nodes come to the same payroll.")
+                raise CheckFailedError(f"the nodes disagree about payout period {month}: {', '.join(sorted(roots))}")
+            console.say(f"All {NODES} nodes calculated the same payroll.")
             payments = await day.pay(month)
             paid = {one["account"]: one["amount"] for one in payments if one["done"]}
             if (told := await day.told(month)) != paid:
-                raise CheckFailedError(f"the volunteers' nodes show other payments than were made: {told}")
+                raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {told}")
         accounts = [written(one) for one in day.accounts]
         found = await _read(reader, box.url, written(usdt), accounts)
     for one, account in zip(day.accounts, accounts, strict=True):
@@ -239,35 +241,35 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
     console.say(f"{len(paid)} volunteers were paid in {clock(time.monotonic() - began)}.")
     if reader:
         console.say(
-            "Another program, which knows nothing of Lucid, read these balances."
+            "An independent TRON client read these balances."
             if agree
-            else "Another program reads other balances."
+            else "An independent TRON client read different balances."
         )
     console.result({"paid": paid, "month": month, "balances": found, "seconds": round(time.monotonic() - began)})
     return DONE if agree and len(paid) == NODES else NO
 
 
 async def _read(reader: Sequence[str], url: str, usdt: str, accounts: Sequence[str]) -> dict[str, int]:
-    """What a program that is not ours says of balances; nothing without one."""
+    """Read the balances with a third-party client; empty if there is none."""
     if not reader:
         return {}
     node, *program = reader
-    # A program that is linked to would look for its packages beside the file itself.
+    # Without this option, Node.js would look for packages next to the target of the symbolic link.
     command = [node, "--preserve-symlinks-main", *program, url, usdt, *accounts]
     done = await trio.run_process(command, capture_stdout=True)
     return {account: int(amount) for account, amount in json.loads(done.stdout).items()}
 
 
 def main() -> int:
-    """`./lucid payday`."""
+    """Run `./lucid payday`."""
     options = argparse.ArgumentParser(prog="./lucid payday", description=__doc__)
     options.add_argument(
         "--reader",
         nargs="+",
         default=[],
-        help="a program that is given URL, USDT and accounts, and tells balances as JSON",
+        help="a program that is given the URL, the USDT contract and accounts, and prints their balances as JSON",
     )
-    options.add_argument("--json", action="store_true", help="one JSON object on the last line")
+    options.add_argument("--json", action="store_true", help="print the result as one JSON object on the last line")
     args = options.parse_args()
     console, root = Console(as_json=args.json), RUN / "payday"
     shutil.rmtree(root, ignore_errors=True)

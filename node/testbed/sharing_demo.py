@@ -1,7 +1,7 @@
-"""`./lucid visit`: somebody else at a desktop, tried by one person, who is its owner at this terminal and the guest in a browser.
+"""`./lucid visit`: try desktop sharing alone, as the owner in this terminal and as the guest in a browser.
 
-Two nodes meet over a private Tor network. The one shares a desktop with a letter on it, the other goes there and writes; the same
-commands do it that users type. At the end the recording is handed over and verified, with what the guest signed for.
+Two nodes connect over a private Tor network. One shares a desktop with a text editor, and the other connects to it,
+with the same commands as users. At the end the recording is exported and verified, together with the guest's receipts.
 """
 
 import argparse
@@ -33,7 +33,8 @@ LETTER: Final = "letter.txt"
 
 async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, console: Console) -> int:
     console.say(
-        f"Two nodes meet over {'a private Tor network' if carrier is Carrier.TOR else 'loopback'} of this machine."
+        f"Starting two nodes that connect over {'a private Tor network' if carrier is Carrier.TOR else 'loopback'} on "
+        "this machine."
     )
     async with devnet(root, 2, carrier) as net, virtual_display(*SCREEN) as display:
         while net.connected_s is None:
@@ -41,7 +42,7 @@ async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, cons
             await trio.sleep(LOOK_S)
         owner, guest = (one.home.path for one in net.nodes)
         terminal = ["xterm", "-display", display, "-fa", "Monospace", "-fs", "12", "-geometry", "110x34+40+40"]
-        (root / LETTER).write_text("Write here, until the owner takes the keyboard away.\n\n")
+        (root / LETTER).write_text("Type here once the owner has granted you the keyboard.\n\n")
         terminal += ["-e", "nano", "--ignorercfiles", "+3", str(root / LETTER)]
         async with child(terminal), trio.open_nursery() as nursery:
             sharing = await trio.lowlevel.open_process(
@@ -59,16 +60,16 @@ async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, cons
 
 
 async def _prove(owner: Path, root: Path, console: Console) -> int:
-    """Hand the recording to somebody else, and check it as he would."""
+    """Export the recording for an auditor, and verify it as the auditor would."""
     passphrase, bundle = root / "passphrase", root / "visit.bundle"
-    passphrase.write_text("somebody else at my desktop\n")
+    passphrase.write_text("a passphrase for the demonstration\n")
     bundle.unlink(missing_ok=True)
     exported = _typed(owner, "export", "last", "--playable", "--playable-passphrase-file", str(passphrase))
     done = await trio.run_process([*exported, "--out", str(bundle)], check=False)
     if done.returncode == DONE:
         checked = _typed(owner, "verify", str(bundle), "--seen", "--passphrase-file", str(passphrase))
         done = await trio.run_process(checked, check=False)
-        console.say(f"As a video: `lucid-node play {bundle} --passphrase-file {passphrase} --out visit.mp4`")
+        console.say(f"To get the video, run `lucid-node play {bundle} --passphrase-file {passphrase} --out visit.mp4`")
     return done.returncode
 
 
@@ -77,7 +78,7 @@ def _typed(home: Path, *words: str) -> list[str]:
 
 
 async def _lines(process: trio.Process) -> AsyncIterator[str]:
-    """What a program says, line by line."""
+    """Yield a process's output line by line."""
     rest = ""
     assert process.stdout is not None
     async for part in process.stdout:
@@ -95,7 +96,7 @@ async def _be_guest(words: list[str], console: Console) -> None:
 
 
 async def _end(sharing: trio.Process, everything: trio.CancelScope) -> None:
-    """The first Ctrl-C ends the session, the second all of it."""
+    """End the session on the first Ctrl-C, and everything on the second."""
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async for _ in signals:
             if sharing.returncode is not None:
@@ -104,14 +105,17 @@ async def _end(sharing: trio.Process, everything: trio.CancelScope) -> None:
 
 
 def main() -> int:
-    """Run the visit."""
+    """Run the demonstration."""
     parser = argparse.ArgumentParser(
-        prog="./lucid visit", description="Be the owner of a desktop here, and its guest in your browser."
+        prog="./lucid visit",
+        description="Share a desktop from this terminal, and connect to it as a guest in your browser.",
     )
     parser.add_argument(
-        "--transport", choices=("tor", "loopback"), default="tor", help="what carries the nodes' bytes (tor)"
+        "--transport", choices=("tor", "loopback"), default="tor", help="how the nodes connect (default: tor)"
     )
-    parser.add_argument("--no-browser", dest="browser", action="store_false", help="only say where the page is")
+    parser.add_argument(
+        "--no-browser", dest="browser", action="store_false", help="print the viewer's URL instead of opening it"
+    )
     entrypoint.open_streams()
     options, console = parser.parse_args(), Console()
     root, carrier = RUN / f"visit-{options.transport}", Carrier[options.transport.upper()]

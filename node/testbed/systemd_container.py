@@ -1,7 +1,7 @@
-"""A machine of its own inside this one: systemd as first process of new namespaces, over copies of /etc and /home that vanish with it.
+"""A throw-away container with systemd as PID 1, in new namespaces and on overlays of /etc and /home.
 
-Nothing of the outer machine is changed: what is written goes to a tmpfs on top, its network is a loopback of its own, or that of
-whoever boots it, and its cgroup is a fresh one. journald does not run in it, so units log to files.
+The host is not modified: writes go to a tmpfs, the cgroup is new, and the network is a private loopback or the
+caller's. journald does not run in the container, so units log to files.
 """
 
 import os
@@ -49,52 +49,54 @@ exec {SYSTEMD} --system --unit=multi-user.target --show-status=no
 
 
 class ContainerUnavailableError(UnavailableError):
-    """There can be no machine within this one."""
+    """This machine cannot run the container."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"there can be no machine within this one: {why}")
+        super().__init__(f"cannot start a systemd container: {why}")
 
 
 class Booted:
-    """The machine; `pid` is its first process, seen from outside. Commands begin in the project's folder."""
+    """A running container. `pid` is its first process as the host sees it. Commands start in the checkout."""
 
     def __init__(self, pid: int, log: Path) -> None:
         self.pid, self._log = pid, log
 
     def enters(self, *command: str | Path) -> list[str]:
-        """The command that runs another one inside, from the project's folder."""
+        """Return the command line that runs a command in the container."""
         return ["nsenter", f"--target={self.pid}", "--all", f"--wdns={ROOT}", "--", *map(str, command)]
 
     def run(self, *command: str | Path, code: int = 0) -> str:
-        """What a command prints inside; raises Unavailable where it ends with another code."""
+        """Run a command in the container and return its output. Raises UnavailableError for an unexpected exit code."""
         done = subprocess.run(
             self.enters(*command), capture_output=True, text=True, check=False, timeout=5 * PATIENCE_S
         )
         if done.returncode != code:
             words = " ".join(map(str, command))
-            raise UnavailableError(f"`{words}` ended with {done.returncode}: {done.stdout}{done.stderr}{self.log()}")
+            raise UnavailableError(
+                f"`{words}` exited with code {done.returncode}: {done.stdout}{done.stderr}{self.log()}"
+            )
         return done.stdout
 
     def lucid(self, *words: str | Path, code: int = 0) -> str:
-        """The last line that lucid-node prints inside."""
+        """Run lucid-node in the container and return its last line of output."""
         said = self.run(sys.executable, "-P", "-m", "node", *words, "--json", code=code)
         return said.splitlines()[-1]
 
     def show(self, unit: str) -> dict[str, str]:
-        """The properties of a unit."""
+        """Return a unit's properties."""
         said = self.run("systemctl", "show", unit)
         return dict(line.partition("=")[::2] for line in said.splitlines())
 
     def until(self, holds: Callable[[], object]) -> None:
-        """Return when it holds; raises Unavailable after a while that is long for machines that do other things as well."""
+        """Wait for a condition. Raises UnavailableError after a timeout that is generous even on a busy machine."""
         end = monotonic() + 3 * PATIENCE_S
         while not holds():
             if monotonic() > end:
-                raise UnavailableError(f"what was waited for did not come: {self.log()}")
+                raise UnavailableError(f"timed out waiting for a condition: {self.log()}")
             sleep(0.2)
 
     def log(self) -> str:
-        """What the first process said, for a failure's report."""
+        """Return the end of systemd's console output, for error messages."""
         return self._log.read_text(errors="replace")[-4000:]
 
 
@@ -108,10 +110,12 @@ def _unified() -> Path | None:
 
 @contextmanager
 def booted(folder: Path, *, own_network: bool = True) -> Iterator[Booted]:
-    """A booted machine while the block runs, with its console in a folder; raises NoMachine where this one cannot give it."""
+    """Run a container for the duration of the block, logging its console in a directory. Raises
+    ContainerUnavailableError.
+    """
     groups = _unified()
     if os.geteuid() != 0 or groups is None or not SYSTEMD.exists() or shutil.which("nsenter") is None:
-        raise ContainerUnavailableError("it takes root, cgroup2, systemd and util-linux")
+        raise ContainerUnavailableError("it requires root, cgroup2, systemd and util-linux")
     group, log = groups / f"lucid-test-{os.getpid()}", folder / "console"
     group.mkdir()
     try:
@@ -125,7 +129,7 @@ def booted(folder: Path, *, own_network: bool = True) -> Iterator[Booted]:
         try:
             yield _reached(shell, log)
         finally:
-            shell.send_signal(signal.SIGKILL)  # and the first process with it (--kill-child), and with that all others
+            shell.send_signal(signal.SIGKILL)  # --kill-child then kills PID 1, and with it every other process
             shell.wait()
     finally:
         _forget(group)
@@ -146,7 +150,7 @@ def _reached(shell: "subprocess.Popen[bytes]", log: Path) -> Booted:
 
 
 def _forget(group: Path) -> None:
-    """Remove the cgroup as soon as its last process is gone."""
+    """Remove the cgroup as soon as its last process has exited."""
     end = monotonic() + PATIENCE_S
     while group.exists():
         for path, _, _ in os.walk(group, topdown=False):
