@@ -1,11 +1,11 @@
-"""The way into lucid-node, also as python -m node."""
+"""The entry point of `lucid-node` and `python -m node`."""
 
 import signal
 import sys
 
 
 def main() -> int:
-    """Load the command line and run it; until it is there, Ctrl-C has nothing to tidy up and ends without a word."""
+    """Import the command line and run it. During the import there is nothing to clean up, so Ctrl-C exits silently."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     from node import cli
 

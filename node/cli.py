@@ -175,7 +175,7 @@ def _is_default(home: config.Home) -> bool:
 
 
 def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
-    """Put the id of the youngest session where it is called `last`."""
+    """Replace the session name `last` with the ID of the newest session."""
     for argument in ("session", "what"):
         said = getattr(args, argument, None)
         names = said if isinstance(said, list) else [said]
@@ -187,12 +187,12 @@ def _resolve_last(args: argparse.Namespace, home: config.Home) -> None:
 
 
 def _work_as_owner(home: config.Home, console: Console) -> None:
-    """Root leaves nothing in another's home that its owner could not use."""
+    """Switch from root to the data directory's owner, so that the owner can use every file that is created."""
     from node.ownership import become
 
     if (owner := become(home.path)) is not None:
-        given = f"; {owner.given} files in it belonged to root, and are theirs again" if owner.given else ""
-        console.warn(f"working as {owner.name}, to whom {home.path} belongs{given}")
+        given = f"; changed the owner of {owner.given} files in it that belonged to root" if owner.given else ""
+        console.warn(f"running as {owner.name}, the owner of {home.path}{given}")
         if owner.folder is not None:
             config.set_user_folder(owner.folder)
 

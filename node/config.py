@@ -1,6 +1,6 @@
-"""A home directory: where everything of one node lies, its version, and its settings from one TOML file.
+"""The data directory of a node: its layout, its version and its settings file.
 
-This module alone knows what lies where in a home, and reads the environment.
+Only this module knows the paths inside a data directory, and only this module reads environment variables.
 """
 
 import os
@@ -16,14 +16,14 @@ from typing import Final
 from consensus.ids import SessionId
 from node import mounts, ownership, value_parsers
 from node.exits import UnavailableError, UsageError, reason
-from node.settings import TEMPLATE, Config, checked, written
+from node.settings import Config, checked, template, written
 from pipeline import durable
 
 HOME_VERSION: Final = 1
 
 
 class _Place:
-    """A file or a folder of a home, by its name there."""
+    """A descriptor for a path relative to the data directory."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -34,89 +34,89 @@ class _Place:
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """The directory of one node, which may not exist yet."""
+    """The data directory of one node, which may not exist yet."""
 
     path: Path
 
     vault = _Place("vault")
-    """The keys (node/wallet/vault)."""
+    """The encrypted keys (node/wallet/vault)."""
     tpm = _Place("vault.tpm")
-    """The vault's passphrase as this machine's TPM opens it, if any (node/wallet/tpm)."""
+    """The vault's passphrase, sealed by this machine's TPM, if that is enabled (node/wallet/tpm)."""
     eras = _Place("eras")
-    """A folder: what this node signs with on its network's chain."""
+    """Directory of the era keys, with which this node signs on its network's chain."""
     drill = _Place("drill")
-    """What the last restore drill found (node/sessions/drill)."""
+    """The result of the last `keys check` (node/sessions/key_restore_test)."""
     network = _Place("network")
-    """The signed file of the network that was joined, if any (node/network_spec/joined)."""
+    """The signed file of the network that was joined, if any (node/network_spec/membership)."""
     store = _Place("store")
-    """A folder: the records (LMDB)."""
+    """Directory of the record store (LMDB)."""
     moving = _Place("moving")
-    """Is there while the records are brought to MongoDB or back (node/sessions/storing)."""
+    """Exists while the records are being moved to or from MongoDB (node/sessions/store_location)."""
     redo = _Place("redo")
-    """What is lost with the records, once more: an older or lost store is brought up to date from it (node/store/redo)."""
+    """A second copy of the irreplaceable records, used to rebuild an outdated or lost store (node/store/redo)."""
     ballast = _Place("ballast")
-    """Room that is given up when the disk is full (node/store/patience)."""
+    """Reserved space that is released when the disk is full (node/store/disk_full)."""
     leaving = _Place("leaving")
-    """Is there once this node leaves its network for good (node/sessions/replicas/quota)."""
+    """Exists once this node is leaving its network permanently (node/sessions/replicas/quota)."""
     chunks = _Place("chunks")
-    """A folder: the sealed chunks of this home's sessions, named by their content."""
+    """Directory of the sealed chunks of this node's sessions, named by content hash."""
     moved = _Place("moved")
-    """A folder: what is noted of chunks that are elsewhere (node/store/tiers)."""
+    """Directory of the entries for chunks that were moved to other storage (node/store/tiers)."""
     tier_instance = _Place("moved/instance")
-    """Tells this home from a copy of it at `store.chunks_to` (node/sessions/tier_marker)."""
+    """Distinguishes this data directory from copies of it at `store.chunks_to` (node/sessions/tier_marker)."""
     tier_marker = _Place("moved/destination")
-    """The marker that this home wrote at `store.chunks_to`."""
+    """The marker that this node wrote at `store.chunks_to`."""
     tier_position = _Place("moved/position")
-    """How far the search for chunks to move has come (node/sessions/chunk_moving)."""
+    """The position of the scan for chunks to offload (node/sessions/offload)."""
     replicas = _Place("replicas")
-    """A folder: the chunks that are kept for others."""
+    """Directory of the chunks stored for other nodes."""
     agreements = _Place("agreements")
-    """A folder: who may come to a desktop of this home again, and to whose its owner may (node/sharing/agreements)."""
+    """Directory of the reconnect grants that this node has given and received (node/sharing/reconnect_grants)."""
     policies = _Place("policies")
-    """A folder: policies for shared desktops, as their owner wrote them on the node's page."""
+    """Directory of the sharing policies that the owner wrote in the web UI."""
     payrolls = _Place("payrolls")
-    """A folder: the MONTHs that this node has closed (node/payouts/closing)."""
+    """Directory of the payrolls of closed payout periods (node/payouts/month_close)."""
     inbox = _Place("payrolls/inbox")
-    """A folder: payments that wait for signatures (node/payouts/inbox)."""
+    """Directory of the payment batches that are waiting for signatures (node/payouts/inbox)."""
     chain = _Place("chain")
-    """A folder: the payloads and accounts of the network's chain."""
+    """Directory of the execution payloads and accounts of the network's chain."""
     settings = _Place("config.toml")
-    """The settings, commented; all errors in it are reported at once."""
+    """The settings file."""
     version = _Place("version")
-    """The layout of this directory; a newer one than ours is refused, never guessed at."""
+    """The layout version of this directory. A version newer than `HOME_VERSION` is refused."""
     control = _Place("control")
-    """The socket over which the daemon is asked."""
+    """The daemon's control socket."""
     onion = _Place("onion")
-    """What the address of this node's onion follows from."""
+    """The key material from which this node's onion address is derived."""
     rpc_onion = _Place("rpc.onion")
-    """The seed of the onion of the JSON-RPC."""
+    """The seed of the JSON-RPC onion service."""
     web = _Place("web")
-    """A folder: who may open the node's page (node/web/accounts)."""
+    """Directory of the web UI's accounts and API tokens (node/web/accounts)."""
     updates = _Place("updates")
-    """What the owner wants of this node's updates (node/updates/wishes)."""
+    """The owner's update preferences (node/updates/preferences)."""
     web_onion = _Place("web.onion")
-    """The seed of the onion of that page."""
+    """The seed of the web UI's onion service."""
     onion_socket = _Place("onion.socket")
-    """Where tor hands over who comes through the onion."""
+    """The socket to which tor forwards incoming onion connections."""
     tor = _Place("tor")
-    """A folder: what a tor of our own keeps."""
+    """The data directory of the managed tor process."""
     torrc = _Place("torrc")
-    """More lines for that tor, if any."""
+    """Optional extra configuration for the managed tor process."""
     backups = _Place("backups")
-    """A folder: how the last backup went (node/backup/account)."""
+    """Directory of the status of the last backup (node/backup/last_run)."""
     alerts = _Place("alerts")
-    """A folder: what its owner is told without looking (node/alerts)."""
+    """Directory of the alerts for the owner (node/alerts)."""
     restoring = _Place("restoring")
-    """Is there while a backup is being restored: what has come so far is no home."""
+    """Exists while a backup is being restored, and marks the directory as incomplete."""
     log = _Place("log")
-    """What a daemon says that `lucid-node devnet` started."""
+    """The log of a daemon that `lucid-node devnet` started."""
 
     def journals(self, session: SessionId) -> Path:
-        """The folder of one session's journals."""
+        """Return the directory of one session's journals."""
         return self.path / "journals" / session.hex()
 
     def journal_folders(self) -> list[Path]:
-        """The folders of journals that there are, by session."""
+        """Return the existing journal directories, sorted by session ID."""
         folder = self.path / "journals"
         return sorted(path for path in folder.glob("?" * 64) if path.is_dir()) if folder.exists() else []
 
@@ -124,17 +124,22 @@ class Home:
         """Return the advice for a directory that `backup restore` did not finish; None for any other."""
         if not os.path.exists(self.restoring) or os.path.exists(self.version):
             return None
-        return f"the restore of {self.path} was interrupted: run the same `lucid-node backup restore DIR` again to finish it"
+        return (
+            f"the restore of {self.path} was interrupted: run the same `lucid-node backup restore DIR` again to finish "
+            "it"
+        )
 
     def check_free(self) -> None:
-        """Refuse a place where no home can be made, before anybody is asked for anything.
+        """Check that a data directory can be created here, before the user is prompted for anything.
 
-        Raises Usage where there is a node already, Unavailable where nothing can be written.
+        Raise UsageError if there is a node already, and UnavailableError if the location is not writable.
         """
         if (advice := self.interrupted_restore()) is not None:
             raise UsageError(advice)
         if os.path.lexists(self.vault):
-            raise UsageError(f"{self.path} is a node's home already; choose another with --home, nothing was changed")
+            raise UsageError(
+                f"{self.path} is already a node's data directory: choose another with --home; nothing was changed"
+            )
         if (place := mounts.unmounted(self.path)) is not None:
             raise UnavailableError(mounts.mend(self.path, place))
         place = next(path for path in (self.path, *self.path.parents) if path.exists())
@@ -144,68 +149,69 @@ class Home:
             probe.rmdir()
         except OSError as error:
             raise UnavailableError(
-                f"{self.path} cannot be made a home ({reason(error)}); choose another with --home"
+                f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
             ) from error
 
     def check_sockets(self) -> None:
-        """Refuse a home on a disk without sockets, as exFAT and FAT are: no daemon could be asked for anything there.
+        """Raise UnavailableError if the file system does not support Unix sockets, as with exFAT and FAT.
 
-        Raises Unavailable. Recording, playing and verifying do without.
+        The daemon needs its control socket. Recording, extracting and verifying work without one.
         """
-        import socket  # most commands open none
+        import socket  # imported here because most commands open no socket
 
         place = next(path for path in (self.path, *self.path.parents) if path.exists())
         folder = os.open(place, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-        probe = f"/proc/self/fd/{folder}/.{os.urandom(8).hex()}.tmp"  # a socket's name is short, a home's may be long
+        # socket paths are limited in length, and the directory's path may be long
+        probe = f"/proc/self/fd/{folder}/.{os.urandom(8).hex()}.tmp"
         try:
             with socket.socket(socket.AF_UNIX) as sock:
                 sock.bind(probe)
         except OSError as error:
             raise UnavailableError(
-                f"{self.path} is on a disk without sockets, as exFAT and FAT have none ({error.strerror}): a node that takes "
-                "part in a network needs a home on a disk of this machine; choose one with --home"
+                f"{self.path} is on a file system without sockets, such as exFAT or FAT ({error.strerror}), "
+                "and a node needs them to join a network: choose a directory on a local disk with --home"
             ) from error
         finally:
-            with suppress(OSError):  # a disk may refuse it and keep the name
+            with suppress(OSError):  # a file system may refuse the bind and still create the file
                 os.unlink(probe)
             os.close(folder)
 
     def create(self, chosen: Mapping[str, int | str] | None = None) -> None:
-        """Make the directory with its version and commented settings, those that were chosen in force.
+        """Create the directory with its version file and a settings template in which the chosen settings are set.
 
-        Raises as `check_free` does.
+        Raise the same errors as `check_free`.
         """
         self.check_free()
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             self.version.write_text(f"{HOME_VERSION}\n")
             if not self.settings.exists():
-                self.settings.write_text(written(chosen or {}))
+                self.settings.write_text(written(chosen or {}, template()))
         except OSError as error:
             raise UnavailableError(
-                f"{self.path} cannot be made a home ({reason(error)}); choose another with --home"
+                f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
             ) from error
 
     def leaves_open(self, name: str) -> bool:
-        """Whether config.toml says nothing of a setting; raises Usage, Unavailable as `config` does."""
+        """Return whether config.toml leaves a setting unset. Raise the same errors as `config`."""
         self.config()
         file = self.settings
         table = value_parsers.settings(value_parsers.decoded(file.read_bytes())) if file.exists() else {}
         return all(name not in section for section in table.values())
 
     def choose(self, chosen: Mapping[str, int | str]) -> None:
-        """Put settings in force in config.toml; raises Unavailable."""
+        """Write settings to config.toml. Raise UnavailableError if that fails."""
         file = self.settings
         try:
-            text = value_parsers.decoded(file.read_bytes()) if file.exists() else TEMPLATE
+            text = value_parsers.decoded(file.read_bytes()) if file.exists() else template()
             durable.replace(file, written(chosen, text).encode(), 0o644)
         except OSError as error:
             raise UnavailableError(f"{file} cannot be written: {reason(error)}") from error
 
     def check(self) -> None:
-        """Refuse a home that is missing or that a newer program wrote; raises Unavailable or Usage."""
+        """Raise UnavailableError or UsageError if the directory is missing, inaccessible or from a newer version."""
         if self.path.exists() and not self.path.is_dir():
-            raise UsageError(f"{self.path} is a file, and no node's home: name a folder with --home")
+            raise UsageError(f"{self.path} is a file, not a data directory: name a directory with --home")
         if (closed := ownership.locked(self.path)) is not None:
             raise UnavailableError(ownership.mend(self.path, closed))
         try:
@@ -215,23 +221,25 @@ class Home:
                 raise UnavailableError(mounts.mend(self.path, place)) from None
             raise UnavailableError(
                 self.interrupted_restore()
-                or f"{self.path} is no node's home yet: make it one with `lucid-node init`, or after a loss with "
-                "`lucid-node keys import FILE` or `lucid-node backup restore DIR`"
+                or (
+                    f"{self.path} is not a data directory yet: create it with `lucid-node init`, "
+                    "or recover a lost one with `lucid-node keys import FILE` or `lucid-node backup restore DIR`"
+                )
             ) from None
         except OSError as error:
             raise UnavailableError(
                 f"{self.path} cannot be read ({reason(error)}): check its owner and permissions"
             ) from error
         if not text.strip().isdigit():
-            raise UsageError(f"{self.version} is damaged: it should hold the number {HOME_VERSION}")
+            raise UsageError(f"{self.version} is damaged: it should contain the number {HOME_VERSION}")
         if int(text) > HOME_VERSION:
             raise UsageError(
-                f"{self.path} was written by a newer lucid-node (layout {int(text)}, this program knows {HOME_VERSION}): "
-                "update this program; nothing was changed"
+                f"{self.path} was written by a newer lucid-node (layout {int(text)}, "
+                f"this version supports {HOME_VERSION}): update this program; nothing was changed"
             )
 
     def config(self) -> Config:
-        """The settings in config.toml; raises Usage naming every error in it at once."""
+        """Return the settings in config.toml. Raise one UsageError that lists every error in the file."""
         file = self.settings
         try:
             text = value_parsers.decoded(file.read_bytes())
@@ -241,32 +249,34 @@ class Home:
         except OSError as error:
             raise UnavailableError(f"{file} cannot be read: {reason(error)}") from error
         except (ArgumentTypeError, ValueError) as error:
-            raise UsageError(f"{file} cannot be read as settings: {error}") from error
+            raise UsageError(f"{file} is not a valid settings file: {error}") from error
 
 
 def home(option: str | None) -> Home:
-    """The home that --home names, else LUCID_HOME, else ~/.lucid; raises Usage where that says nothing."""
+    """Return the data directory from --home, else LUCID_HOME, else ~/.lucid. Raise UsageError if it cannot be
+    resolved.
+    """
     named = option or value_parsers.file_name(os.environ.get("LUCID_HOME", ""))
     try:
         return Home(Path(named or _user_folder() / ".lucid").absolute())
     except FileNotFoundError:
         raise UsageError(
-            "the folder that you are in was removed: change to another, or name the home's whole path"
+            "the current directory was removed: change to another, or give the data directory's absolute path"
         ) from None
 
 
 def _user_folder() -> Path:
-    """The user's own folder: HOME, or what the machine says; a container's user may have neither."""
+    """Return the user's home directory from HOME or the password database. A container's user may have neither."""
     found = os.environ.get("HOME")
     with suppress(KeyError):
         found = found or pwd.getpwuid(os.getuid()).pw_dir
     if not found:
-        raise UsageError("this user has no folder of its own: name the node's home with --home DIR or LUCID_HOME")
+        raise UsageError("this user has no home directory: name the data directory with --home DIR or LUCID_HOME")
     return Path(found)
 
 
 def downloads() -> Path:
-    """Where this user's programs put what they fetch: the folder that his desktop names (XDG user directories), or his own."""
+    """Return the user's download directory from the XDG user directories, or else ~/Downloads."""
     own = _user_folder()
     with suppress(OSError, ValueError):
         dirs = Path(os.environ.get("XDG_CONFIG_HOME") or own / ".config") / "user-dirs.dirs"
@@ -276,37 +286,37 @@ def downloads() -> Path:
 
 
 def set_user_folder(folder: str) -> None:
-    """Have this process, and those that it starts, look for the user's own files there."""
+    """Set HOME for this process and its children."""
     os.environ["HOME"] = folder
 
 
 def passphrase_file(option: str | None) -> str | None:
-    """The file that --passphrase-file names, else LUCID_PASSPHRASE_FILE."""
+    """Return the file from --passphrase-file, else from LUCID_PASSPHRASE_FILE."""
     return option or value_parsers.file_name(os.environ.get("LUCID_PASSPHRASE_FILE", "")) or None
 
 
 def display() -> str | None:
-    """The display of the environment, if any: X's, or else Wayland's."""
+    """Return the X display from the environment, else the Wayland display, else None."""
     return os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY") or None
 
 
 def sound_server() -> tuple[str | None, str | None]:
-    """Where the environment says that sound servers listen: PULSE_SERVER, and the folder that holds the user's sockets."""
+    """Return PULSE_SERVER and XDG_RUNTIME_DIR, which locate the sound server's socket."""
     return os.environ.get("PULSE_SERVER") or None, os.environ.get("XDG_RUNTIME_DIR") or None
 
 
 def notify_socket() -> str | None:
-    """Where systemd wants to be told that we are ready, if it does: NOTIFY_SOCKET."""
+    """Return the socket for systemd's readiness notifications (NOTIFY_SOCKET), if there is one."""
     return os.environ.get("NOTIFY_SOCKET") or None
 
 
 def watchdog_s() -> float | None:
-    """After how many seconds of silence systemd kills this process, None for never: WATCHDOG_USEC, WATCHDOG_PID."""
+    """Return systemd's watchdog timeout for this process (WATCHDOG_USEC, WATCHDOG_PID), or None if it has none."""
     microseconds = os.environ.get("WATCHDOG_USEC", "")
     ours = os.environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
     return int(microseconds) / 1e6 if ours and microseconds.isdecimal() and int(microseconds) else None
 
 
 def demo_source() -> str | None:
-    """What `./lucid run` shall record: LUCID_RECORD."""
+    """Return the source that `./lucid run` should record (LUCID_RECORD)."""
     return os.environ.get("LUCID_RECORD") or None

@@ -1,4 +1,4 @@
-"""What a command says: sentences for people on stdout, one JSON object as the last line with --json, progress on a terminal."""
+"""Command output: text on stdout, one JSON object as the last line with --json, and progress on a terminal."""
 
 import json
 import re
@@ -18,7 +18,7 @@ _SUGGESTION: Final = re.compile(r"(?:`|: +|^ +)lucid-node (?![^`]*--(?:home|help
 
 @dataclass
 class Console:
-    """The command's mouth; with `as_json` people's sentences go nowhere and only `result` speaks."""
+    """The output streams of a command. With `as_json`, text for people is suppressed and `result` prints JSON."""
 
     as_json: bool = False
     out: TextIO = field(default_factory=lambda: sys.stdout)
@@ -36,7 +36,8 @@ class Console:
             failures.append(error)
             notify()
 
-        before, self._on_failure = self._on_failure, defer
+        before = self._on_failure
+        self._on_failure = defer
         try:
             yield
         finally:
@@ -45,7 +46,7 @@ class Console:
             raise _write_failure(failures[0])
 
     def say(self, sentence: str = "") -> None:
-        """A line for people."""
+        """Print a line of text, unless JSON was requested."""
         if not self.as_json:
             self._note_suggestion(sentence)
             self._print(_shown(sentence))
@@ -54,9 +55,9 @@ class Console:
         self.has_suggested |= _SUGGESTION.search(sentence) is not None
 
     def result(self, facts: Mapping[str, object]) -> None:
-        """The facts as one JSON object on a line of its own, if that was asked for; bytes become lowercase hex."""
+        """Print the result as one line of JSON, if that was requested. Bytes are encoded as lowercase hex."""
         if self.as_json:
-            # What a terminal's encoding lacks is written as \\uXXXX, which JSON reads; Python's own way for it is none of JSON's.
+            # Use JSON's own escapes unless the stream is UTF-8: Python's backslashreplace escapes are not valid JSON.
             is_whole = (getattr(self.out, "encoding", None) or "utf-8").lower().replace("-", "") == "utf8"
             self._print(json.dumps(facts, default=_plain, ensure_ascii=not is_whole))
 
@@ -70,11 +71,11 @@ class Console:
 
     @property
     def is_live(self) -> bool:
-        """Whether people look at a terminal that can be drawn over."""
+        """Whether text output goes to a terminal, which can be redrawn."""
         return not self.as_json and self.out.isatty()
 
     def redraw(self, lines: Sequence[str], over: int) -> int:
-        """Draw these lines over so many that were drawn before; how many there are now."""
+        """Overwrite the last `over` lines with these, and return the number of lines drawn."""
         up = f"\x1b[{over}A" if over else ""
         print(up + "".join([f"\x1b[2K{line}\n" for line in lines]), end="", file=self.out, flush=True)
         return len(lines)
@@ -85,11 +86,15 @@ class Console:
         _try_write(self.err, f"{_shown(sentence)}\n")
 
     def agrees(self, question: str, undone: str, *, yes: bool) -> bool:
-        """Whether the owner says yes, on a terminal or beforehand by `--yes`; raises Usage where nobody can be asked."""
+        """Ask for confirmation on the terminal, unless `--yes` was given. Raise UsageError if prompting is
+        impossible.
+        """
         if yes:
             return True
         if self.as_json or not sys.stdin.isatty():
-            raise UsageError(f"{undone}: there is nobody to ask; `--yes` says that you are sure")
+            raise UsageError(
+                f"{undone}: cannot ask for confirmation without a terminal or with --json; confirm with `--yes`"
+            )
         self.say(f"{question} [y/N]")
         if sys.stdin.readline().strip().lower() in {"y", "yes"}:
             return True
@@ -97,21 +102,21 @@ class Console:
         return False
 
     def draw(self, picture: Callable[[int], str | None]) -> None:
-        """A picture for people at a terminal, made to fit its columns; nothing in a pipe or a file."""
+        """Print a graphic that is rendered for the terminal's width. Print nothing to a pipe or a file."""
         if not self.as_json and self.out.isatty():
             made = picture(shutil.get_terminal_size().columns)
             if made is not None:
                 self._print(made)
 
     def progress(self, what: str, unit: str = "B", total: int | None = None) -> "Progress":
-        """A progress line on stderr, if that is a terminal."""
+        """Return a progress line, which is shown only if stderr is a terminal."""
         return Progress(what, unit, total, self.err if self.err.isatty() else None)
 
 
 def _write_failure(error: OSError) -> Exception:
     if isinstance(error, BrokenPipeError):
         return error
-    return UnavailableError(f"what this command says cannot be written: {reason(error)}")
+    return UnavailableError(f"the output cannot be written: {reason(error)}")
 
 
 def _try_write(stream: TextIO, text: str) -> None:
@@ -123,19 +128,21 @@ _SHOWN: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160
 
 
 def _shown(text: str) -> str:
-    """Text that can stand in a file's name or a label, and moves no cursor: orders to the terminal are spelled out."""
+    """Escape control characters, so that a file name or a label cannot send commands to the terminal."""
     return text.translate(_SHOWN)
 
 
 def _plain(value: object) -> object:
     if isinstance(value, (bytes, memoryview)):
         return bytes(value).hex()
-    raise TypeError(f"{type(value).__name__} has no JSON form")
+    raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
 
 
 @dataclass
 class Progress:
-    """One line that is overwritten: amount, rate, and the time left where the total is known; at most 5 times a second."""
+    """A progress line with the amount, the rate and, if the total is known, the time left. It is updated at most 5
+    times a second.
+    """
 
     what: str
     unit: str
@@ -145,7 +152,7 @@ class Progress:
     shown: float = 0.0
 
     def update(self, done: int, note: str = "") -> None:
-        """Show how much is done."""
+        """Show the amount that is done."""
         now = time.monotonic()
         if self.out is None or now - self.shown < 0.2:
             return
@@ -157,13 +164,13 @@ class Progress:
         _try_write(self.out, f"\r\x1b[K{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}")
 
     def tell(self, text: str) -> None:
-        """Show a line of the caller's own words, as much of it as the terminal has room for."""
+        """Show arbitrary text instead, truncated to the terminal's width."""
         if self.out is not None:
             self.shown = time.monotonic()
             _try_write(self.out, f"\r\x1b[K{text[: shutil.get_terminal_size().columns - 1]}")
 
     def end(self) -> None:
-        """Wipe the line."""
+        """Clear the line."""
         if self.out is not None and self.shown:
             _try_write(self.out, "\r\x1b[K")
 
@@ -175,7 +182,7 @@ def shell_word(name: object) -> str:
 
 
 def size(count: float) -> str:
-    """Bytes for people: 12.3 MB."""
+    """Format a number of bytes, such as 12.3 MB."""
     for unit in ("B", "kB", "MB", "GB"):
         if count < 1000:
             return f"{count:.0f} {unit}" if unit == "B" else f"{count:.1f} {unit}"
@@ -184,14 +191,14 @@ def size(count: float) -> str:
 
 
 def clock(seconds: float) -> str:
-    """A duration for people: 1:02:03 or 0:09."""
+    """Format a duration, such as 1:02:03 or 0:09."""
     minutes, second = divmod(int(seconds), 60)
     hours, minute = divmod(minutes, 60)
     return f"{hours}:{minute:02}:{second:02}" if hours else f"{minute}:{second:02}"
 
 
 def span(ms: float) -> str:
-    """A length of time in words, as exactly as matters: 3 days, 62 hours, 40 minutes."""
+    """Format a duration in one rounded unit, such as 3 days, 62 hours or 40 minutes."""
     for unit, of in (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000)):
         if ms >= (3 if unit == "day" else 2) * of:
             return f"{round(ms / of)} {unit}s"
@@ -199,10 +206,10 @@ def span(ms: float) -> str:
 
 
 def counted(count: int, one: str, several: str = "") -> str:
-    """How many there are of something, in words: 1 session, 1,200 sessions. With `several` where that is not `one` and an s."""
+    """Format a count with its noun, such as 1 session or 1,200 sessions. `several` is an irregular plural."""
     return f"{count:,} {one if count == 1 else several or one + 's'}"
 
 
 def moment(ms: int) -> str:
-    """A point in time for people, UTC to the second."""
+    """Format a Unix time in milliseconds as UTC, to the second."""
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(ms / 1000))

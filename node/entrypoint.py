@@ -1,7 +1,7 @@
-"""How a program starts and ends whatever happens: with one sentence, and an exit code that says whose affair it is.
+"""Start-up and shutdown of a program: every failure becomes one error message and an exit code.
 
-What the world does (a full disk, a closed pipe, Ctrl-C) ends with UNAVAILABLE. What nobody foresaw is a fault of the program: it
-ends with CRASHED, which no script takes for an answer, and the details are kept in a file.
+Failures of the environment (a full disk, a closed pipe, Ctrl-C) exit with UNAVAILABLE. An unexpected exception is a
+bug: it exits with CRASHED, which a script cannot mistake for a result, and its traceback is saved to a file.
 """
 
 import errno
@@ -18,13 +18,13 @@ from typing import Final
 from node.exits import CRASHED, UNAVAILABLE, USAGE, CommandError, reason
 
 Tell = Callable[[str, int], None]
-"""Says why the program ends, and with which code."""
+"""A callback that reports an error message and the exit code."""
 STOP_GRACE_S: Final = 30.0
 """Time for cleanup after SIGTERM or SIGHUP; well below the 90 s after which systemd sends SIGKILL by default."""
 
 
 def run(work: Callable[[], int], tell: Tell, folders: Sequence[Path] = ()) -> int:
-    """The exit code of the work. `folders` are looked at when it crashed: the first that takes a file gets the details."""
+    """Run `work` and return its exit code. After a crash, the traceback goes to the first writable one of `folders`."""
     with _ending_by_signals(tell):
         try:
             code = work()
@@ -34,13 +34,15 @@ def run(work: Callable[[], int], tell: Tell, folders: Sequence[Path] = ()) -> in
         except BaseException as error:
             sentence, code = explain(error, folders)
             if sentence:
-                with suppress(OSError, CommandError):  # where nothing can be said any more the code has to do
+                with suppress(OSError, CommandError):  # if the message cannot be printed, the exit code must suffice
                     tell(sentence, code)
         return _finish_output() or code
 
 
 def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, int]:
-    """Why the program ends and with which code; nothing is said to who closed the pipe, having seen enough."""
+    """Return the message and the exit code for an exception. A closed pipe has no message: its reader has seen
+    enough.
+    """
     if isinstance(error, BaseExceptionGroup):
         error = error.subgroup(KeyboardInterrupt) or error
     while isinstance(error, BaseExceptionGroup):
@@ -55,18 +57,19 @@ def explain(error: BaseException, folders: Sequence[Path] = ()) -> tuple[str, in
         case MemoryError():
             return reason(OSError(errno.ENOMEM, "")), UNAVAILABLE
         case EOFError():
-            return "the input ended before there was an answer: type one, or give it as an option", USAGE
+            return "the input ended before an answer was given: type one, or pass it as an option", USAGE
         case PermissionError() if foreign := _foreign(error, folders):
             return foreign, UNAVAILABLE
         case OSError():
             return f"{error.filename}: {reason(error)}" if error.filename else reason(error), UNAVAILABLE
         case _:
-            kind, place = type(error).__name__, _kept(error, folders)
-            return f"a fault of this program ({kind}); its details are in {place}: please report them", CRASHED
+            kind = type(error).__name__
+            place = _kept(error, folders)
+            return f"internal error ({kind}): the details are in {place}; please report this bug", CRASHED
 
 
 def _foreign(error: OSError, folders: Sequence[Path]) -> str:
-    """How to give a home back, where another user's file in it is in the way."""
+    """Return the fix if the error was caused by another user's file in the data directory, else an empty string."""
     from node.ownership import mend
 
     for folder in folders:
@@ -78,8 +81,8 @@ def _foreign(error: OSError, folders: Sequence[Path]) -> str:
 
 
 def _kept(error: BaseException, folders: Sequence[Path]) -> str:
-    """Where the details of a crash lie: how it came about, and nothing of what the program was working on."""
-    import tempfile  # these take longer to load than most commands to run
+    """Save a crash's traceback, without any of the data being processed, and return where it is."""
+    import tempfile  # these imports take longer than most commands
     import traceback
 
     text = "".join([f"{sys.version}\n", *traceback.format_exception(error)])
@@ -100,7 +103,9 @@ def _kept(error: BaseException, folders: Sequence[Path]) -> str:
 
 @contextmanager
 def _ending_by_signals(tell: Tell) -> Iterator[None]:
-    """Handle SIGTERM and SIGHUP like Ctrl-C, so that the work can clean up; a signal that nohup ignores stays ignored."""
+    """Handle SIGTERM and SIGHUP like Ctrl-C, so that the work can clean up; a signal that nohup ignores stays
+    ignored.
+    """
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -127,7 +132,7 @@ def _ending_by_signals(tell: Tell) -> Iterator[None]:
             interrupt(signal.SIGINT, frame)  # trio installs its own handler, which accepts no other number
 
     before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # what a shell starts in the background ignores it
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell starts background jobs with SIGINT ignored
     for number in (signal.SIGTERM, signal.SIGHUP):
         if before[number] is signal.SIG_DFL:
             signal.signal(number, end)
@@ -141,7 +146,9 @@ def _ending_by_signals(tell: Tell) -> Iterator[None]:
 
 
 def open_streams() -> None:
-    """First of all: streams that were closed before the start lead nowhere; else the next file that is opened would take their place."""
+    """Attach closed standard streams to /dev/null. Call this first, or the next file opened would take their
+    descriptors.
+    """
     while (fd := os.open(os.devnull, os.O_RDWR)) < 3:
         os.set_inheritable(fd, True)
     os.close(fd)
@@ -150,11 +157,14 @@ def open_streams() -> None:
             setattr(sys, name, os.fdopen(number, "w" if number else "r", closefd=False))
     for stream in (sys.stdout, sys.stderr):
         if (change := getattr(stream, "reconfigure", None)) is not None:
-            change(errors="backslashreplace")  # a name or a sign that the terminal has no letters for
+            change(errors="backslashreplace")  # for characters that the terminal's encoding cannot represent
 
 
 def _finish_output() -> int:
-    """UNAVAILABLE where what was said did not reach anybody; Python would try again at its end, and fail in its own words."""
+    """Flush the output, and return UNAVAILABLE if that fails.
+
+    A failed stream is redirected to /dev/null; otherwise Python would retry at exit and print its own error.
+    """
     code = 0
     for stream in (sys.stdout, sys.stderr):
         try:

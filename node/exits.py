@@ -1,4 +1,4 @@
-"""How a command ends: its exit code, and the sentence that goes with it."""
+"""Exit codes, and the errors that end a command with them."""
 
 import errno
 from typing import ClassVar, Final
@@ -10,30 +10,33 @@ NO: Final = 1
 USAGE: Final = 2
 UNAVAILABLE: Final = 3
 CRASHED: Final = 4
-"""Nobody foresaw it: a fault of the program, and no answer."""
-EPILOG: Final = "Exit codes: 0 done · 1 the answer is no · 2 usage or configuration · 3 could not be done now · 4 a fault of this program."
+"""An unexpected exception: a bug, not a result."""
+EPILOG: Final = (
+    "Exit codes: 0 success, 1 check failed or request refused, 2 usage or configuration error, "
+    "3 temporarily unavailable, 4 internal error."
+)
 
 
 class CommandError(LucidError):
-    """A command cannot go on; its message is one sentence that names the cause and the mend."""
+    """An error that ends a command. Its message is one line that names the cause and the fix."""
 
     code: ClassVar[int]
 
 
 class UsageError(CommandError):
-    """What was asked for makes no sense, or the configuration is wrong: asking again changes nothing."""
+    """The request or the configuration is invalid, so a retry would fail too."""
 
     code = USAGE
 
 
 class UnavailableError(CommandError):
-    """It could not be done now: something is missing, busy or full."""
+    """The request cannot be completed now, because something is missing, busy or full."""
 
     code = UNAVAILABLE
 
 
 class CheckFailedError(CommandError):
-    """The answer is no."""
+    """A check failed or a request was refused."""
 
     code = NO
 
@@ -41,31 +44,34 @@ class CheckFailedError(CommandError):
 CODES: Final[dict[int, type[CommandError]]] = {
     kind.code: kind for kind in (CheckFailedError, UsageError, UnavailableError)
 }
-"""The way an ending that was told as a number ends here."""
+"""The error class for each exit code, used to re-raise an error that another process reported."""
 
 
 _MENDS: Final = {
-    errno.ENOSPC: "there is no room left on that disk: free some, or name another place",
-    errno.EDQUOT: "your share of that disk is used up: free some, or name another place",
-    errno.EFBIG: "that disk holds no file so large (FAT32 ends at 4 GB): name another place, or format it as exFAT",
-    errno.EROFS: "that disk can only be read: name another place",
+    errno.ENOSPC: "no space left on the disk: free some space, or choose another location",
+    errno.EDQUOT: "your disk quota is exceeded: free some space, or choose another location",
+    errno.EFBIG: (
+        "the file is too large for this file system (FAT32 allows 4 GB): choose another location, "
+        "or format the disk as exFAT"
+    ),
+    errno.EROFS: "the file system is read-only: choose another location",
     errno.EACCES: "permission denied",
-    errno.ENOENT: "there is no such file or folder",
-    errno.EISDIR: "it is a folder",
-    errno.EEXIST: "there is something of that name already",
-    errno.ENOTDIR: "what should be a folder in its name is a file",
+    errno.ENOENT: "no such file or directory",
+    errno.EISDIR: "it is a directory",
+    errno.EEXIST: "a file with that name already exists",
+    errno.ENOTDIR: "a part of the path is a file, not a directory",
     errno.EMFILE: "too many files are open: raise `ulimit -n`",
-    errno.ENOMEM: "there is not enough memory: end other programs, or raise `ulimit -v`",
-    errno.EIO: "the disk fails: look at its cable, then at `dmesg`",
+    errno.ENOMEM: "not enough memory: close other programs, or raise `ulimit -v`",
+    errno.EIO: "disk I/O error: check the disk's cable, then `dmesg`",
 }
 
 
 def reason(error: OSError) -> str:
-    """Why the system refused something, with the mend where there is one."""
+    """Describe an operating system error, with a fix if one is known."""
     return _MENDS.get(error.errno or 0, error.strerror or str(error))
 
 
-# Names of earlier releases.
+# Names from earlier releases.
 Ended = CommandError
 Usage = UsageError
 Unavailable = UnavailableError

@@ -1,4 +1,4 @@
-"""Files that people name: opened, or refused at once with a sentence; small ones, as vaults and network files, read whole."""
+"""Reading files that the user names, with clear errors. Small files such as vaults and network files are read whole."""
 
 import mmap
 import os
@@ -13,33 +13,38 @@ from node.exits import UnavailableError, UsageError, reason
 
 @contextmanager
 def opened(name: str | Path, what: str) -> Iterator[BinaryIO]:
-    """A file to read; raises Unavailable for what cannot be, for folders, and for devices, which may never end."""
+    """Open a file for reading. Raise UnavailableError if it is unreadable, a directory, or a device, which may never
+    end.
+    """
     try:
         with open(name, "rb") as file:
             if stat.S_ISCHR(os.fstat(file.fileno()).st_mode) and not file.isatty():
-                raise UnavailableError(f"{name} is a device, and no {what}")
+                raise UnavailableError(f"{name} is a device, not a valid {what}")
             yield file
     except IsADirectoryError:
-        raise UnavailableError(f"{name} is a folder, and no {what}: name the file in it") from None
+        raise UnavailableError(f"{name} is a directory, not a valid {what}: name a file in it") from None
     except OSError as error:
         raise UnavailableError(f"{name} cannot be read: {reason(error)}") from error
 
 
 def contents(name: str | Path, most: int, what: str, *, may_be_empty: bool = False) -> bytes:
-    """The bytes of a file that has so many at the most; raises Usage for a larger or empty one, Unavailable as `opened`."""
+    """Return the contents of a file of at most `most` bytes.
+
+    Raise UsageError if it is larger or empty, and UnavailableError if it cannot be read.
+    """
     with opened(name, what) as file:
         size = os.fstat(file.fileno()).st_size
-        data = b"" if size > most else file.read(most + 1)  # of a pipe the size says nothing
+        data = b"" if size > most else file.read(most + 1)  # a pipe reports no size
     if max(size, len(data)) > most:
-        raise UsageError(f"{name} is no {what}: it has over {most} bytes")
+        raise UsageError(f"{name} is not a valid {what}: it is larger than {most} bytes")
     if not data and not may_be_empty:
-        raise UsageError(f"{name} is empty, and no {what}: it was not written whole, or is another file")
+        raise UsageError(f"{name} is empty, not a valid {what}: it was not written completely, or it is the wrong file")
     return data
 
 
 @contextmanager
 def mapped(name: str | Path) -> Iterator[memoryview]:
-    """A file's bytes without reading them all into memory; raises Unavailable."""
+    """Map a file into memory. Raise UnavailableError if it cannot be read."""
     try:
         with open(name, "rb") as file:
             length = os.fstat(file.fileno()).st_size
@@ -50,7 +55,7 @@ def mapped(name: str | Path) -> Iterator[memoryview]:
     try:
         yield whole
     finally:
-        with suppress(BufferError):  # an error on its way out still holds a part of it
+        with suppress(BufferError):  # a propagating exception may still hold a slice of the view
             whole.release()
             if view is not None:
                 view.close()

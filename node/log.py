@@ -1,9 +1,9 @@
-"""What the daemon tells its operator: one line a fact, a dotted name and fields, as text or as JSON.
+"""The daemon's log: one line per event, with a dotted name and fields, as text or JSON.
 
     2026-11-25 20:08:18.123 info  peer.up peer=3dac3c75 dialled=true
 
-Levels by reader: error wakes someone, warning will need someone, info is the life of the node, debug is traffic. Ids are
-cut to eight hex digits; keys, other people's onion addresses and what is recorded never stand here.
+Levels: error needs attention now, warning will need attention, info is normal operation, debug is traffic. IDs are
+shortened to eight hex digits. Keys, other nodes' onion addresses and recorded content are never logged.
 """
 
 import json
@@ -22,26 +22,26 @@ EVERY_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class EventLog:
-    """Writes facts from a level on to a stream, by default stderr, which journald keeps."""
+    """A log that writes events at or above a level to a stream. The default is stderr, which journald collects."""
 
     level: str = "info"
     as_json: bool = False
     out: TextIO = field(default_factory=lambda: sys.stderr)
 
     def debug(self, name: str, **fields: object) -> None:
-        """Traffic."""
+        """Log a detail of network traffic."""
         self._tell("debug", name, fields)
 
     def info(self, name: str, **fields: object) -> None:
-        """The life of the node."""
+        """Log an event of normal operation."""
         self._tell("info", name, fields)
 
     def warning(self, name: str, **fields: object) -> None:
-        """What will need someone."""
+        """Log a problem that will need attention."""
         self._tell("warning", name, fields)
 
     def error(self, name: str, **fields: object) -> None:
-        """What needs someone now."""
+        """Log a problem that needs attention now."""
         self._tell("error", name, fields)
 
     def _tell(self, level: str, name: str, fields: dict[str, object]) -> None:
@@ -56,34 +56,38 @@ class EventLog:
         else:
             stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(now)) + f".{int(now * 1000) % 1000:03}"
             line = " ".join([stamp, f"{level:<7}", name, *(f"{k}={_word(_plain(v))}" for k, v in fields.items())])
-        with suppress(OSError):  # what a full disk does not take ends no node
+        with suppress(OSError):  # a full disk must not stop the node
             self.out.write(line + "\n")
             self.out.flush()
 
 
 class ListenerLog(logging.Handler):
-    """What trio says, ten times a second and with a trace, while no connection can be accepted: once a minute is enough."""
+    """A rate limiter for trio's accept errors, which trio logs ten times a second with a traceback."""
 
     def __init__(self, log: EventLog) -> None:
         super().__init__()
-        self._log, self._told = log, -EVERY_S
+        self._log = log
+        self._told = -EVERY_S
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Tell it in our own words."""
+        """Log the error as `connection.refused`, at most once a minute."""
         if time.monotonic() - self._told >= EVERY_S:
             self._told = time.monotonic()
             self._log.error(
-                "connection.refused", reason=record.getMessage(), mend="raise `ulimit -n`, or look what else is open"
+                "connection.refused",
+                reason=record.getMessage(),
+                mend="raise `ulimit -n`, or check which other files are open",
             )
 
     def heed(self) -> None:
-        """Hear it instead of the standard error stream."""
+        """Send trio's listener messages to this handler instead of stderr."""
         speaker = logging.getLogger("trio.serve_listeners")
-        speaker.handlers, speaker.propagate = [self], False
+        speaker.handlers = [self]
+        speaker.propagate = False
 
 
 def where(error: BaseException) -> str:
-    """The innermost place of the project that an exception came from, as "file:line"; of a group its first one's."""
+    """Return "file:line" of the innermost project frame of an exception, or of the first exception in a group."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]

@@ -1,7 +1,7 @@
-"""Whether the disk of a home is there: an empty mount point looks like a place for a new home, and what is written there is hidden
-by the disk when it is back.
+"""Detection of a data directory whose disk is not mounted.
 
-Which folders should be mount points is said by /etc/fstab, by systemd's own units, and by desktops' custom for what is plugged in.
+An empty mount point looks like a place for a new data directory, and anything written there is hidden when the disk
+returns. Expected mount points come from /etc/fstab, systemd mount units and the desktop convention for removable media.
 """
 
 import os
@@ -14,14 +14,14 @@ from typing import Final
 FSTAB: Final = Path("/etc/fstab")
 UNITS: Final = Path("/etc/systemd/system")
 PLUGGED: Final = (Path("/media"), Path("/run/media"))
-"""Where desktops mount sticks and disks, as /media/USER/LABEL."""
+"""The directories in which desktops mount removable media, as in /media/USER/LABEL."""
 
 _OCTAL: Final = re.compile(r"\\([0-7]{3})")
 _WHERE: Final = re.compile(r"^\s*Where\s*=\s*(/.*?)\s*$", re.MULTILINE)
 
 
 def unmounted(path: Path) -> Path | None:
-    """The mount point above a path, or at it, at which no disk is mounted; None where all are there."""
+    """Return the mount point at or above a path that has no disk mounted, or None if all are mounted."""
     path = path.resolve()
     above = [path, *path.parents]
     for place in _points():
@@ -36,8 +36,11 @@ def unmounted(path: Path) -> Path | None:
 
 
 def mend(path: Path, place: Path) -> str:
-    """What to do about it."""
-    return f"{path} lies on a disk that is not mounted at {place}: `mount {place}`, or plug it in; nothing was written there"
+    """Return the error message for a path on an unmounted disk."""
+    return (
+        f"{path} is on a disk that is not mounted at {place}: run `mount {place}`, or plug the disk in; "
+        "nothing was written there"
+    )
 
 
 def _points() -> Iterator[Path]:

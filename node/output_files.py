@@ -1,4 +1,4 @@
-"""Files that a command writes for people: whole, durable and under a name that was free, or not there at all."""
+"""Atomic, durable creation of the files that commands write. An existing file is never overwritten."""
 
 import contextlib
 import os
@@ -12,21 +12,22 @@ from pipeline import durable
 
 @contextlib.contextmanager
 def output(name: str | Path, size: int = 0, mode: int = 0o600) -> Iterator[BinaryIO]:
-    """A file that appears whole or not at all, refused before the block where it could not: give its size if that is known.
+    """Create a file that appears completely or not at all. Pass `size`, if known, to fail early when it would not fit.
 
-    Raises Usage for a name that is taken or none, Unavailable where nothing can be written.
+    Raise UsageError if the name is empty or in use, and UnavailableError if the file cannot be written.
     """
     if not str(name):
-        raise UsageError("the name of a file to write is empty: name one")
+        raise UsageError("the output file name is empty: give a name")
     if os.path.isdir(name):
-        raise UsageError(f"{name} is a folder: name a new file in it")
+        raise UsageError(f"{name} is a directory: name a new file in it")
     try:
         with durable.new(Path(name), mode, size) as out:
             yield out
     except FileExistsError:
-        raise UsageError(f"{name} exists already; nothing was changed: name another file") from None
+        raise UsageError(f"{name} already exists: choose another name; nothing was changed") from None
     except OSError as error:
         read = error.filename if error.filename2 is None else None
-        if read is not None and Path(read).parent != Path(name).parent:  # what the block could not read
+        # the error is from a file that the caller was reading
+        if read is not None and Path(read).parent != Path(name).parent:
             raise UnavailableError(f"{read} cannot be read: {reason(error)}") from error
         raise UnavailableError(f"{name} cannot be written: {reason(error)}") from error

@@ -1,7 +1,8 @@
-"""Whose a home is. Root who writes into somebody's home would lock its owner out, so there root works in the owner's name.
+"""Ownership of the data directory. Files written by root would lock the owner out, so root switches to the owner's user
+ID.
 
-What root may read and write stays open to the process: an input, a passphrase's file and an output can lie where only root gets.
-Programs that it starts are the owner's alone.
+The process keeps root's access to files, because an input, an output or a passphrase file may be accessible only to
+root. Child processes get only the owner's permissions.
 """
 
 import os
@@ -17,25 +18,25 @@ from node.exits import UnavailableError
 
 _KEEPCAPS: Final = 8
 _CAPABILITIES: Final = 0x20080522
-"""Version 3 of capset's header."""
+"""Version 3 of the capset(2) header."""
 _REACH: Final = 1 << 1 | 1 << 2
 """CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH."""
 
 
 class Owner(NamedTuple):
-    """In whose name the process works from now on."""
+    """The user that the process has switched to."""
 
     name: str
     folder: str | None
-    """Where this user's own files are, if the machine knows."""
+    """The user's home directory, if the password database has one."""
     given: int
-    """Files that belonged to root in this home, and are the owner's again."""
+    """The number of root's files in the data directory that were given back to the owner."""
 
 
 def become(home: Path) -> Owner | None:
-    """Work in the name of whom the home belongs to, or the folder in which it will lie; None for all but root in another's.
+    """Switch to the owner of the data directory, or of its nearest existing parent.
 
-    Raises Unavailable where that cannot be.
+    Return None unless the process is root and the owner is another user. Raise UnavailableError if the switch fails.
     """
     if os.geteuid() != 0:
         return None
@@ -45,7 +46,8 @@ def become(home: Path) -> Owner | None:
     given = _give(home, about.st_uid, about.st_gid) if home.exists() else 0
     import ctypes
 
-    libc, known = ctypes.CDLL(None), None
+    libc = ctypes.CDLL(None)
+    known = None
     with suppress(KeyError):
         known = pwd.getpwuid(about.st_uid)
     group = known.pw_gid if known else about.st_gid
@@ -56,14 +58,19 @@ def become(home: Path) -> Owner | None:
         os.setresuid(about.st_uid, about.st_uid, about.st_uid)
     except OSError as error:
         raise UnavailableError(f"{home} belongs to user {about.st_uid}: run this command as that user") from error
-    header, sets = (ctypes.c_uint32 * 2)(_CAPABILITIES, 0), (ctypes.c_uint32 * 6)(_REACH, _REACH, 0, 0, 0, 0)
-    libc.capset(header, sets)  # where root had less than that, as in some containers, the owner's own reach is left
+    header = (ctypes.c_uint32 * 2)(_CAPABILITIES, 0)
+    sets = (ctypes.c_uint32 * 6)(_REACH, _REACH, 0, 0, 0, 0)
+    # if root did not have these capabilities, as in some containers, only the owner's permissions remain
+    libc.capset(header, sets)
     return Owner(known.pw_name if known else f"user {about.st_uid}", known.pw_dir if known else None, given)
 
 
 @contextmanager
 def in_name_of(home: Path) -> Iterator[None]:
-    """Have root write a file in a home as its owner would, whose links lead no further than he may write himself. Raises OSError."""
+    """Give root the effective IDs of the data directory's owner for the block. Raise OSError if that fails.
+
+    A symbolic link that the owner placed then cannot redirect a write to a file that only root may change.
+    """
     about = home.stat() if os.geteuid() == 0 else None
     if about is None or about.st_uid == 0:
         yield
@@ -78,11 +85,11 @@ def in_name_of(home: Path) -> Iterator[None]:
 
 
 def _give(home: Path, user: int, group: int) -> int:
-    """Make what root left in a home its owner's; how much that was. A link from elsewhere is left alone."""
+    """Give root's files in a data directory to its owner, and return their number. Hard-linked files are skipped."""
     given = 0
     for _, folders, files, fd in os.fwalk(home):
         for name in (*folders, *files):
-            with suppress(OSError):  # gone meanwhile, or on a disk that can only be read
+            with suppress(OSError):  # deleted in the meantime, or on a read-only disk
                 about = os.stat(name, dir_fd=fd, follow_symlinks=False)
                 if about.st_uid == 0 and (stat.S_ISDIR(about.st_mode) or about.st_nlink == 1):
                     os.chown(name, user, group, dir_fd=fd, follow_symlinks=False)
@@ -91,9 +98,9 @@ def _give(home: Path, user: int, group: int) -> int:
 
 
 def locked(home: Path, *, whole: bool = False) -> Path | None:
-    """Something of a home that belongs to another user and is closed to us, as one command with sudo leaves it; None: nothing.
+    """Return an inaccessible path in the data directory that belongs to another user, or None.
 
-    Looked for two folders deep, or everywhere.
+    A command run with sudo can leave such files. The search is two levels deep, unless `whole` is set.
     """
     me = os.geteuid()
     if me == 0 or not home.exists():
@@ -107,23 +114,28 @@ def locked(home: Path, *, whole: bool = False) -> Path | None:
 
 
 def _entries(path: Path, depth: int) -> Iterator[Path]:
-    """A path, and what is below it so many folders deep; what cannot be looked into has nothing below it."""
+    """Yield a path and its descendants down to `depth` levels. Unreadable directories are treated as empty."""
     yield path
     with suppress(OSError):
         for entry in os.scandir(path) if depth else ():
-            if not entry.is_symlink():  # what it leads to is another's affair
+            if not entry.is_symlink():  # the target of a link is not part of the data directory
                 yield from _entries(Path(entry.path), depth - 1 if entry.is_dir() else 0)
 
 
 def mend(home: Path, path: Path) -> str:
-    """The sentence that gives a home back to its owner."""
-    theirs, me = path.stat().st_uid, os.geteuid()
+    """Return the error message that explains how to restore the ownership of a data directory."""
+    theirs = path.stat().st_uid
+    me = os.geteuid()
     user = f"user {theirs}"
     with suppress(KeyError):
         user = pwd.getpwuid(theirs).pw_name
     if home.stat().st_uid != me:
         return (
-            f"{home} belongs to {user}: run this as {user}, or if it is yours `sudo chown -R {me} {quote(str(home))}`"
+            f"{home} belongs to {user}: run this as {user}, or if it is yours, "
+            f"run `sudo chown -R {me} {quote(str(home))}`"
         )
     where = quote(str(home))
-    return f"{path} belongs to {user}, and the home to you: `sudo chown -R --reference={where} {where}`, then again"
+    return (
+        f"{path} belongs to {user}, but the data directory is yours: run `sudo chown -R --reference={where} {where}`, "
+        "then try again"
+    )

@@ -1,4 +1,4 @@
-"""Keys of accounts, on the curve secp256k1: the chain of this network and TRON have the same ones."""
+"""Account keys on the curve secp256k1, which both the network's chain and TRON use."""
 
 from typing import Final
 
@@ -12,7 +12,7 @@ HALF_ORDER: Final = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F4668
 
 
 def address_of(secret: bytes) -> Address:
-    """The account of a secret key."""
+    """Return the account address of a secret key."""
     return _address(PublicKey.from_secret(secret))
 
 
@@ -21,18 +21,19 @@ def _address(public: PublicKey) -> Address:
 
 
 def sign_digest(secret: bytes, digest: bytes) -> bytes:
-    """R ‖ s ‖ v, as RFC 6979 does it: the same digest has the same signature."""
+    """Return the signature r ‖ s ‖ v. It is deterministic (RFC 6979)."""
     return PrivateKey(secret).sign_recoverable(digest, hasher=None)
 
 
 def signer_of_digest(digest: bytes, signature: bytes) -> Address:
-    """Who signed a digest; raises Malformed unless the signature has its one form, with a low s and v 0 or 1."""
-    r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
+    """Recover the signer of a digest. Raise MalformedError unless the signature is canonical: low s, and v 0 or 1."""
+    r = int.from_bytes(signature[:32], "big")
+    s = int.from_bytes(signature[32:64], "big")
     if len(signature) != SIGNATURE_BYTES or signature[64] > 1 or not 0 < s <= HALF_ORDER or not r:
-        raise MalformedError("invalid transaction v, r, s values: the signature is not in its one form")
+        raise MalformedError("invalid transaction v, r, s values: the signature is not canonical")
     try:
         return _address(PublicKey.from_signature_and_message(signature, digest, hasher=None))
     except Exception as error:
-        if type(error) in (Exception, ValueError):  # coincurve raises plain ones
-            raise MalformedError("invalid sender: a transaction that nobody signed") from error
+        if type(error) in (Exception, ValueError):  # coincurve has no exception class of its own
+            raise MalformedError("invalid sender: no public key can be recovered from the signature") from error
         raise

@@ -1,178 +1,457 @@
-"""The settings of a home: which there are, each with its default and its comment, and how people's spellings of them are read."""
+"""The settings in config.toml.
+
+Each setting is declared once, as a field of `Config`. Its validation, the config.toml template and the configuration
+reference are derived from that declaration.
+"""
 
 import json
 import re
+import textwrap
 from argparse import ArgumentTypeError
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, fields
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from node import value_parsers
 from node.exits import UsageError
 
-TEMPLATE: Final = """\
-# Settings of this Lucid node. Every line is optional; what is commented out shows the default.
-
-[record]
-# fps = 15                 # frames a second of the screen, 1 to 60
-# encoder = "auto"         # "auto" takes the first of FFmpeg's H.264 encoders that really encodes here
-# audit = true             # key classes, focus, clipboard owner; never what was typed
-# titles = false           # window titles in the audit trail: they can hold what was written
-# sound = "off"            # "desktop" records what it plays, "mic" what its microphone hears
-
-[store]
-# quota_gb = 0             # most gigabytes (10^9 bytes) of sealed chunks of your own to keep; 0: whatever the disk has
-# replicas_gb = 0          # most gigabytes to keep for others; 0: none
-# retention = ""           # how long closed sessions are kept, as "90 days", "26 weeks" or "7 years"; empty: until you delete them.
-                           # Each is told a day before it goes, and one on legal hold stays
-# at = ""                  # where the records are, if not in this home: a cluster of MongoDB as `lucid-node store move` names it
-# password_file = ""       # of the user in that name: a file whose first line is the password
-# chunks_to = ""           # where the oldest recordings go when those here take too much: a folder, or a bucket of S3, as `to` under [backup]
-# chunks_keys_file = ""    # of that bucket, as `keys_file` there
-# chunks_region = ""       # of that bucket, as `region` there
-# chunks_addressing = "auto"  # of that bucket, as `addressing` there
-# chunks_here_gb = 100     # so many gigabytes of them stay here
-
-[chain]
-# keep = "auto"            # how far back this node has its network's blocks, as "90 days", "7 years" or "500000 blocks"; empty: all of
-                           # them, and all that accounts ever had; "auto": two years, and all where newcomers begin, at the nodes that the
-                           # network's file names. What they prove of your own sessions and earnings stays in any case
-
-[backup]
-# to = ""                  # where a running node copies this home to each day: a folder, as "/media/disk/lucid", or a bucket of S3, as
-                           # "http://ADDRESS.onion/BUCKET" or "https://HOST/BUCKET", which is reached through tor; empty: nowhere
-# keys_file = ""           # of a bucket: a file with its access key in the first line, and the secret one in the second
-# region = ""              # of a bucket, such as "eu-central-1"; empty: taken from the URL or from the server's response
-# addressing = "auto"      # "virtual" sends requests to BUCKET.HOST, "path" to HOST/BUCKET; "auto" uses the URL as it is written
-# chunks = false           # the recordings as well, not their records alone
-# chain = false            # the network's chain, too, for when all its other nodes might be gone
-# append_only = false      # never delete anything there: for credentials that may write but not delete
-# days = 7                 # of so many days the newest copy stays, and likewise
-# weeks = 4
-# months = 12
-
-[alerts]
-# file = ""                # where alerts are written, a line of JSON each, as "/var/log/lucid-alerts.jsonl"; empty: nowhere
-# webhook = ""             # where they are posted as Prometheus' Alertmanager does: "http://ADDRESS.onion/PATH", which is reached
-                           # through tor, or "http://127.0.0.1:PORT/PATH" of this machine; empty: nowhere
-# report = false           # a report in words on the same ways each week, as `lucid-node report` shows it
-
-[network]
-# transport = "auto"       # "auto" is what the network's file says; "tor", or "loopback" for devnets
-# listen = "127.0.0.1:0"   # loopback: where the daemon waits for other nodes of a devnet; port 0: a free one. Over tor only with
-                           # mode "external": where your onion leads; port 0: to the unix socket `onion.socket` beside this file
-# rpc = ""                 # Ethereum's JSON-RPC for programs of this machine, as "127.0.0.1:8545"; empty: none
-# rpc_reader = ""          # who else may ask it, over an onion of its own: the key that `lucid-node keys reader` printed there;
-                           # empty: nobody
-# rpc_origins = ""         # pages of a browser that may ask it, as "https://app.example chrome-extension://ID" of a wallet; empty: none
-# stripes = 3              # holders that send parts of one chunk at once when it is fetched, each on a circuit of its own; 1 to 4
-
-[web]
-# listen = ""              # this node's page for browsers, and its API for programs, as "127.0.0.1:8080" or "unix:/run/lucid/web"; empty: none
-# reader = ""              # who else may open it, over an onion of its own: the key that `lucid-node keys reader` printed there;
-                           # empty: nobody
-
-[tor]
-# mode = "managed"         # "managed": a tor of our own; "system": the machine's tor by its control port; "external": you
-                           # run the onion service yourself and the daemon touches no control port
-# control = ""             # system: the control socket or port, as /run/tor/control or 127.0.0.1:9051
-# socks = ""               # external: the SOCKS socket or port of your tor, as 127.0.0.1:9050; system: else /run/tor/socks
-# onion = ""               # external: your onion address and port, as ADDRESS.onion:4001; it has to lead to network.listen,
-                           # in the torrc: HiddenServicePort 4001 127.0.0.1:PORT, or HiddenServicePort 4001 unix:HOME/onion.socket
-# rotate_days = 0          # managed and system: days after which this node moves to a new onion, 0 to 3650; 0: never. The old one
-                           # answers for 14 more, and the next move waits for its end
-# allow_outdated = false   # true accepts a tor older than 0.4.9.11 on a public network
-# bridges = ""             # managed: where Tor is blocked, bridges as bridges.torproject.org gives them, one a line between '''
-                           # and ''': obfs4 192.0.2.7:443 FINGERPRINT cert=… iat-mode=0
-
-[tron]
-# nodes = ""               # where a network pays out: two nodes of TRON, of different operators, as "https://HOST http://ADDRESS.onion";
-                           # they are asked through tor, and believed where they say the same; empty: none
-
-[payouts]
-# partners = ""            # nodes, by their ids, with which payments are passed on for signatures, beside those whose own
-                           # accounts sign: of whoever prepares payments, or signs with a key in hardware
-
-[wallet]
-# pkcs11 = ""              # keys in a token or security module: the library that came with it, as "/usr/lib/softhsm/libsofthsm2.so"
-# pin_file = ""            # a file whose first line is the token's PIN; empty: you are asked
-# ledger = "usb"           # where a Ledger is met: "usb", or 127.0.0.1:PORT of its emulator
-"""
-
 AUTO: Final = "auto"
 PAGE: Final = {"web_listen": "127.0.0.1:8080"}
-"""What a home is made with besides, so that its owner has a page."""
+"""The settings that a new data directory starts with, so that its web UI is enabled."""
 _CHAIN_KEPT: Final = "2 years"
-"""Of a node that nobody begins at: 6 GB, by docs/operations.md."""
+"""The chain history that a node keeps by default unless it is a bootstrap node: about 6 GB."""
 _DAYS: Final = {"d": 1, "w": 7, "y": 366}
+_TEMPLATE_COLUMNS: Final = 100
+_Value = TypeVar("_Value", bool, int, str)
+
+
+@dataclass(frozen=True, slots=True)
+class TextFormat:
+    """The values that a string setting accepts. No format allows a connection off this machine except through tor."""
+
+    pattern: str
+    description: str
+
+
+@dataclass(frozen=True, slots=True)
+class SettingSpec:
+    """The declaration of one setting. Its type is that of its default."""
+
+    section: str
+    name: str
+    default: bool | int | str
+    description: str
+    accepts: range | TextFormat | None
+    parse: Callable[[str], Any]
+    separator: str | None
+    """The separator of a setting with several values, which may also be written as a TOML array."""
+
+    @property
+    def accepted(self) -> str:
+        """A description of the valid values."""
+        match self.accepts:
+            case range():
+                return f"{self.accepts[0]} to {self.accepts[-1]}"
+            case TextFormat():
+                return self.accepts.description
+            case None:
+                return "true or false" if isinstance(self.default, bool) else "any text"
+
+    def read(self, value: object) -> Any:
+        """Convert a value from the file to this setting's type. Raise ArgumentTypeError if it is invalid."""
+        kind = type(self.default)
+        if isinstance(value, list) and self.separator is not None:
+            value = self.separator.join(map(str, value))
+        if type(value) is not kind or kind is str:
+            if not isinstance(value, (str, int, float)):
+                raise ArgumentTypeError(f"must be one value of type {kind.__name__}")
+            try:
+                value = self.parse(str(value))
+            except ArgumentTypeError as error:
+                raise ArgumentTypeError(f"is invalid: {error}") from error
+        if isinstance(self.accepts, range) and value not in self.accepts:
+            raise ArgumentTypeError(f"is {value} and must be {self.accepted}")
+        if not isinstance(self.accepts, TextFormat):
+            return value
+        text = str(value)
+        for variant in (text, text.lower(), text.upper(), text.lower().replace("localhost", "127.0.0.1")):
+            if re.fullmatch(self.accepts.pattern, variant):
+                return variant
+        raise ArgumentTypeError(f"is {text!r} and must be {self.accepted}")
+
+
+_PARSERS: Final[Mapping[type, Callable[[str], Any]]] = {
+    str: value_parsers.line,
+    bool: value_parsers.flag,
+    int: partial(value_parsers.whole, low=-(10**15), high=10**15, what="a whole number"),
+}
+
+
+def _setting(
+    path: str,
+    default: _Value,
+    description: str,
+    accepts: range | TextFormat | None = None,
+    *,
+    parse: Callable[[str], Any] | None = None,
+    separator: str | None = None,
+) -> _Value:
+    """Declare a field of `Config`. `path` is its SECTION.NAME in the file."""
+    section, name = path.split(".")
+    spec = SettingSpec(section, name, default, description, accepts, parse or _PARSERS[type(default)], separator)
+    return field(default=default, metadata={"spec": spec})
+
+
+def _between(low: int, high: int) -> range:
+    return range(low, high + 1)
+
+
+def _one_of(*words: str) -> TextFormat:
+    *others, last = map(json.dumps, words)
+    return TextFormat("|".join(words), f"{', '.join(others)} or {last}")
+
+
+_PORT: Final = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
+_BRIDGE: Final = rf"(?:\w+ )?(?:\d+(?:\.\d+){{3}}|\[[0-9A-Fa-f:.]+\]):{_PORT}(?: [0-9A-Fa-f]{{40}})?(?: [\w-]+=[!-~]+)*"
+_URL: Final = r"https?://[^\s,]+"
+_ORIGIN: Final = r"[a-z][a-z-]*://[^\s/,]+"
+_LENGTH: Final = r"|[1-9]\d{0,4} ?(?:d|days?|w|weeks?|y|years?)"
+_LENGTHS: Final = 'a duration such as "90 days", "26 weeks" or "7 years"'
+_GIGABYTES: Final = _between(0, 1_000_000)
+_FILE: Final = TextFormat("|/.+", "an absolute file path, or empty")
+_DESTINATION: Final = TextFormat(rf"|/.+|{_URL}", "an absolute directory path, a bucket's URL, or empty")
+_REGION: Final = TextFormat("[A-Za-z0-9_-]{0,63}", 'a region such as "eu-central-1", or empty')
+_ADDRESSING: Final = _one_of(AUTO, "path", "virtual")
+_CLIENT_KEY: Final = TextFormat("|[A-Z2-7]{52}", "a key of 52 letters and digits, or empty")
+_TOR_ENDPOINT: Final = TextFormat(rf"|/.+|127\.0\.0\.1:{_PORT}", "an absolute socket path or 127.0.0.1:PORT")
 
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """The settings of one home."""
+    """The settings of one node."""
 
-    fps: int = 15
-    encoder: str = "auto"
-    audit: bool = True
-    titles: bool = False
-    sound: str = "off"
-    quota_gb: int = 0
-    replicas_gb: int = 0
-    retention: str = ""
-    store_at: str = ""
-    store_password_file: str = ""
-    chain_keep: str = AUTO
-    store_chunks_to: str = ""
-    store_chunks_keys_file: str = ""
-    store_chunks_here_gb: int = 100
-    backup_to: str = ""
-    backup_keys_file: str = ""
-    backup_chunks: bool = False
-    backup_chain: bool = False
-    backup_append_only: bool = False
-    backup_days: int = 7
-    backup_weeks: int = 4
-    backup_months: int = 12
-    alerts_file: str = ""
-    alerts_webhook: str = ""
-    alerts_report: bool = False
-    transport: str = AUTO
-    listen: str = "127.0.0.1:0"
-    rpc: str = ""
-    rpc_reader: str = ""
-    rpc_origins: str = ""
-    stripes: int = 3
-    web_listen: str = ""
-    web_reader: str = ""
-    tor_mode: str = "managed"
-    tor_control: str = ""
-    tor_socks: str = ""
-    tor_onion: str = ""
-    tor_rotate_days: int = 0
-    tor_allow_outdated: bool = False
-    tor_bridges: str = ""
-    tron_nodes: str = ""
-    payouts_partners: str = ""
-    wallet_pkcs11: str = ""
-    wallet_pin_file: str = ""
-    wallet_ledger: str = "usb"
-    backup_region: str = ""
-    backup_addressing: str = AUTO
-    store_chunks_region: str = ""
-    store_chunks_addressing: str = AUTO
+    fps: int = _setting(
+        "record.fps",
+        15,
+        "Frames per second of a screen recording. If this is not set, `share` uses 25.",
+        _between(1, 60),
+        parse=value_parsers.fps,
+    )
+    encoder: str = _setting(
+        "record.encoder", AUTO, 'The FFmpeg H.264 encoder. "auto" uses the first one that works on this machine.'
+    )
+    audit: bool = _setting(
+        "record.audit",
+        default=True,
+        description=(
+            "Record an audit trail of key classes, focus changes and clipboard owners. "
+            "It never contains the typed text."
+        ),
+    )
+    titles: bool = _setting(
+        "record.titles",
+        default=False,
+        description="Include window titles in the audit trail. Titles can reveal text that was typed.",
+    )
+    sound: str = _setting(
+        "record.sound",
+        "off",
+        'The sound to record: "desktop" is the audio output, and "mic" is the microphone.',
+        _one_of("off", "desktop", "mic"),
+    )
+
+    quota_gb: int = _setting(
+        "store.quota_gb",
+        0,
+        "The disk quota for your own sealed chunks, in gigabytes (10^9 bytes). 0 means no limit.",
+        _GIGABYTES,
+        parse=value_parsers.quota,
+    )
+    replicas_gb: int = _setting(
+        "store.replicas_gb",
+        0,
+        "The disk space offered for other nodes' chunks, in gigabytes. 0 offers none.",
+        _GIGABYTES,
+        parse=value_parsers.quota,
+    )
+    retention: str = _setting(
+        "store.retention",
+        "",
+        "How long closed sessions are kept. Each deletion is announced a day in advance, "
+        "and sessions on legal hold are kept. If empty, sessions are kept until you delete them.",
+        TextFormat(_LENGTH, f"{_LENGTHS}, or empty"),
+    )
+    store_at: str = _setting(
+        "store.at",
+        "",
+        "The MongoDB cluster that stores the records, as set by `lucid-node store move`. If empty, "
+        "they are stored in the data directory.",
+        TextFormat("|mongodb://[^\\s]+", "mongodb://127.0.0.1:PORT/DATABASE, or empty"),
+    )
+    store_password_file: str = _setting(
+        "store.password_file", "", "A file whose first line is the password of the user in store.at.", _FILE
+    )
+    store_chunks_to: str = _setting(
+        "store.chunks_to",
+        "",
+        "The directory or S3 bucket to which the oldest recordings are moved when the local ones exceed "
+        "store.chunks_here_gb. It is written like backup.to.",
+        _DESTINATION,
+    )
+    store_chunks_keys_file: str = _setting(
+        "store.chunks_keys_file", "", "The credentials for store.chunks_to, as in backup.keys_file.", _FILE
+    )
+    store_chunks_region: str = _setting(
+        "store.chunks_region", "", "The region of store.chunks_to, as in backup.region.", _REGION
+    )
+    store_chunks_addressing: str = _setting(
+        "store.chunks_addressing",
+        AUTO,
+        "The addressing style of store.chunks_to, as in backup.addressing.",
+        _ADDRESSING,
+    )
+    store_chunks_here_gb: int = _setting(
+        "store.chunks_here_gb",
+        100,
+        "The gigabytes of recordings that stay on the local disk when store.chunks_to is set.",
+        _GIGABYTES,
+    )
+
+    chain_keep: str = _setting(
+        "chain.keep",
+        AUTO,
+        'How much chain history this node keeps. If empty, it keeps all blocks and all past account states. "auto" '
+        "keeps two years, or everything on a bootstrap node that the network file lists. "
+        "The proofs of your own sessions and earnings are always kept.",
+        TextFormat(
+            rf"{AUTO}|{_LENGTH}|[1-9]\d{{0,8}} ?blocks?",
+            f'"auto", {_LENGTHS}, a count such as "500000 blocks", or empty',
+        ),
+    )
+
+    backup_to: str = _setting(
+        "backup.to",
+        "",
+        'The destination of the daily backups that a running node makes: a directory such as "/media/disk/lucid", or '
+        'an S3 bucket such as "http://ADDRESS.onion/BUCKET" or "https://HOST/BUCKET", which is reached through tor. '
+        "If empty, there are no automatic backups.",
+        _DESTINATION,
+    )
+    backup_keys_file: str = _setting(
+        "backup.keys_file",
+        "",
+        "A file with the bucket's access key on the first line and its secret key on the second.",
+        _FILE,
+    )
+    backup_region: str = _setting(
+        "backup.region",
+        "",
+        "The bucket's region. If empty, it is taken from the URL or from the server's response.",
+        _REGION,
+    )
+    backup_addressing: str = _setting(
+        "backup.addressing",
+        AUTO,
+        'The addressing style: "virtual" sends requests to BUCKET.HOST, "path" to HOST/BUCKET, '
+        'and "auto" uses the URL as it is written.',
+        _ADDRESSING,
+    )
+    backup_chunks: bool = _setting(
+        "backup.chunks", default=False, description="Back up the recordings, not only their records."
+    )
+    backup_chain: bool = _setting(
+        "backup.chain",
+        default=False,
+        description=(
+            "Back up the network's chain, in case all its other nodes are lost. The node then keeps the whole chain, "
+            "regardless of chain.keep."
+        ),
+    )
+    backup_append_only: bool = _setting(
+        "backup.append_only",
+        default=False,
+        description="Never delete anything at the destination, for credentials that may write but not delete.",
+    )
+    backup_days: int = _setting("backup.days", 7, "The number of daily snapshots to keep.", _between(0, 3650))
+    backup_weeks: int = _setting("backup.weeks", 4, "The number of weekly snapshots to keep.", _between(0, 520))
+    backup_months: int = _setting("backup.months", 12, "The number of monthly snapshots to keep.", _between(0, 1200))
+
+    alerts_file: str = _setting(
+        "alerts.file",
+        "",
+        'A file to which each alert is appended as one line of JSON, such as "/var/log/lucid-alerts.jsonl".',
+        _FILE,
+    )
+    alerts_webhook: str = _setting(
+        "alerts.webhook",
+        "",
+        "A URL to which alerts are posted in the format of Prometheus Alertmanager. "
+        "It must be an onion service or on this machine.",
+        TextFormat(
+            rf"|(?i:http://(?:127\.0\.0\.1|localhost|[a-z2-7]{{56}}\.onion))(?::{_PORT})?(?:/[!-~]*)?",
+            "http://ADDRESS.onion/PATH, http://127.0.0.1:PORT/PATH, or empty: "
+            "alerts leave this machine only through tor",
+        ),
+    )
+    alerts_report: bool = _setting(
+        "alerts.report",
+        default=False,
+        description="Also send the output of `lucid-node report` to the file and the webhook every week.",
+    )
+
+    transport: str = _setting(
+        "network.transport",
+        AUTO,
+        'How this node connects to others. "auto" follows the network file, and "loopback" is for devnets.',
+        _one_of(AUTO, "tor", "loopback"),
+    )
+    listen: str = _setting(
+        "network.listen",
+        "127.0.0.1:0",
+        "With the loopback transport, the address on which the daemon accepts other nodes; port 0 selects a free "
+        'port. Over Tor it is used only if tor.mode is "external", as the target of your onion service; '
+        "port 0 then selects the Unix socket `onion.socket` in the data directory.",
+        TextFormat(rf"127\.0\.0\.1:(?:0|{_PORT})", "127.0.0.1:PORT"),
+    )
+    rpc: str = _setting(
+        "network.rpc",
+        "",
+        'The local address of the Ethereum JSON-RPC server, such as "127.0.0.1:8545". If empty, it is disabled.',
+        TextFormat(rf"|127\.0\.0\.1:{_PORT}", "127.0.0.1:PORT, or empty"),
+    )
+    rpc_reader: str = _setting(
+        "network.rpc_reader",
+        "",
+        "The public key of a client that may use JSON-RPC through a separate onion service. "
+        "Generate it on the client with `lucid-node keys client-auth`. If empty, there is no remote access.",
+        _CLIENT_KEY,
+    )
+    rpc_origins: str = _setting(
+        "network.rpc_origins",
+        "",
+        'The browser origins that may use JSON-RPC, such as "https://app.example chrome-extension://ID" for a wallet. '
+        "If empty, none may.",
+        TextFormat(rf"|{_ORIGIN}(?: {_ORIGIN})*", "origins such as https://app.example, separated by spaces, or empty"),
+        separator=" ",
+    )
+    stripes: int = _setting(
+        "network.stripes",
+        3,
+        "The number of storage nodes from which parts of one chunk are fetched in parallel, each over its own circuit.",
+        _between(1, 4),
+    )
+
+    web_listen: str = _setting(
+        "web.listen",
+        "",
+        'The address of the web UI and the HTTP API, such as "127.0.0.1:8080" or "unix:/run/lucid/web". If empty, '
+        'both are disabled. `lucid-node init` sets it to "127.0.0.1:8080".',
+        TextFormat(rf"|unix:/.+|127\.0\.0\.1:{_PORT}", "127.0.0.1:PORT, unix:/PATH, or empty"),
+    )
+    web_reader: str = _setting(
+        "web.reader",
+        "",
+        "The public key of a client that may open the web UI through a separate onion service. "
+        "Generate it on the client with `lucid-node keys client-auth`. If empty, there is no remote access.",
+        _CLIENT_KEY,
+    )
+
+    tor_mode: str = _setting(
+        "tor.mode",
+        "managed",
+        'Which tor to use. "managed" starts a private tor process. "system" uses the machine\'s tor through its '
+        'control port. With "external" you run the onion service yourself, and the daemon uses no control port.',
+        _one_of("managed", "system", "external"),
+    )
+    tor_control: str = _setting(
+        "tor.control",
+        "",
+        'The control socket or port, such as "/run/tor/control" or "127.0.0.1:9051". Required in system mode.',
+        _TOR_ENDPOINT,
+    )
+    tor_socks: str = _setting(
+        "tor.socks",
+        "",
+        'The SOCKS socket or port, such as "127.0.0.1:9050". Required in external mode; '
+        "system mode defaults to /run/tor/socks.",
+        _TOR_ENDPOINT,
+    )
+    tor_onion: str = _setting(
+        "tor.onion",
+        "",
+        'Your onion address and port, such as "ADDRESS.onion:4001". Required in external mode. Your torrc must '
+        "forward it to network.listen, with `HiddenServicePort 4001 127.0.0.1:PORT` or `HiddenServicePort 4001 "
+        "unix:HOME/onion.socket`.",
+        TextFormat(rf"|[a-z2-7]{{56}}\.onion:{_PORT}", "ADDRESS.onion:PORT"),
+    )
+    tor_rotate_days: int = _setting(
+        "tor.rotate_days",
+        0,
+        "In managed and system mode, the number of days after which the node moves to a new onion address. "
+        "0 means never. The old address works for 14 more days, and the next rotation waits until then.",
+        _between(0, 3650),
+    )
+    tor_allow_outdated: bool = _setting(
+        "tor.allow_outdated", default=False, description="Accept a tor older than 0.4.9.11 on a public network."
+    )
+    tor_bridges: str = _setting(
+        "tor.bridges",
+        "",
+        "In managed mode, the bridges to use where Tor is blocked. Copy them from bridges.torproject.org, "
+        "one per line between ''' and '''. `lucid-node doctor` names any transport program that they need.",
+        TextFormat(
+            rf"|{_BRIDGE}(?:\n{_BRIDGE})*", "bridges such as `obfs4 ADDRESS:PORT FINGERPRINT cert=…`, one per line"
+        ),
+        parse=value_parsers.bridges,
+        separator="\n",
+    )
+
+    tron_nodes: str = _setting(
+        "tron.nodes",
+        "",
+        'For a network with payouts: two TRON nodes with different operators, such as "https://HOST '
+        'http://ADDRESS.onion". They are queried through tor, and a response is trusted only if they agree.',
+        TextFormat(rf"|{_URL}(?: {_URL})*", "URLs such as https://HOST, separated by spaces, or empty"),
+        separator=" ",
+    )
+
+    payouts_partners: str = _setting(
+        "payouts.partners",
+        "",
+        "Additional nodes with which payment batches are exchanged, besides those whose own accounts are signers. "
+        "List the nodes that prepare batches or sign with a hardware key.",
+        TextFormat("|[0-9a-fA-F]{64}(?: [0-9a-fA-F]{64})*", "node IDs of 64 hex digits, separated by spaces, or empty"),
+        separator=" ",
+    )
+
+    wallet_pkcs11: str = _setting(
+        "wallet.pkcs11",
+        "",
+        'The PKCS#11 library of a hardware token or security module, such as "/usr/lib/softhsm/libsofthsm2.so".',
+        _FILE,
+    )
+    wallet_pin_file: str = _setting(
+        "wallet.pin_file", "", "A file whose first line is the token's PIN. If empty, you are prompted for it.", _FILE
+    )
+    wallet_ledger: str = _setting(
+        "wallet.ledger",
+        "usb",
+        "How to reach a Ledger: over USB, or at the address of its emulator.",
+        TextFormat(rf"usb|127\.0\.0\.1:{_PORT}", '"usb" or 127.0.0.1:PORT'),
+    )
 
     @property
     def retention_s(self) -> int:
-        """How many seconds a closed session is kept at the most, 0 for all time."""
+        """The retention period of closed sessions in seconds, or 0 if they are kept indefinitely."""
         return _seconds(self.retention)
 
     def chain_blocks(self, slot_s: int, *, is_met_first: bool = False) -> int:
-        """How many blocks of its network's chain a node keeps, 0 for all; slot_s is the time for one.
+        """Return the number of blocks to keep, or 0 for all. `slot_s` is the time per block.
 
-        Whoever has the chain in his backups keeps all: a network that lost all its nodes begins anew from the first block on. So does
-        whom newcomers meet first, unless he says otherwise.
+        A node that backs up the chain keeps all of it, because a network that has lost all its nodes restarts from the
+        first block. A bootstrap node (`is_met_first`) also keeps all of it by default.
         """
         if self.backup_chain or (self.chain_keep == AUTO and is_met_first):
             return 0
@@ -185,142 +464,45 @@ def _seconds(length: str) -> int:
     return int(number or 0) * _DAYS.get(unit, 0) * 86_400
 
 
-_SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
-    # By section, the name of each setting in the file and in Config.
-    "record": {"fps": "fps", "encoder": "encoder", "audit": "audit", "titles": "titles", "sound": "sound"},
-    "store": {
-        "quota_gb": "quota_gb",
-        "replicas_gb": "replicas_gb",
-        "retention": "retention",
-        "at": "store_at",
-        "password_file": "store_password_file",
-        "chunks_to": "store_chunks_to",
-        "chunks_keys_file": "store_chunks_keys_file",
-        "chunks_region": "store_chunks_region",
-        "chunks_addressing": "store_chunks_addressing",
-        "chunks_here_gb": "store_chunks_here_gb",
-    },
-    "chain": {"keep": "chain_keep"},
-    "backup": {
-        "to": "backup_to",
-        "keys_file": "backup_keys_file",
-        "region": "backup_region",
-        "addressing": "backup_addressing",
-        "chunks": "backup_chunks",
-        "chain": "backup_chain",
-        "append_only": "backup_append_only",
-        "days": "backup_days",
-        "weeks": "backup_weeks",
-        "months": "backup_months",
-    },
-    "alerts": {"file": "alerts_file", "webhook": "alerts_webhook", "report": "alerts_report"},
-    "network": {
-        "transport": "transport",
-        "listen": "listen",
-        "rpc": "rpc",
-        "rpc_reader": "rpc_reader",
-        "rpc_origins": "rpc_origins",
-        "stripes": "stripes",
-    },
-    "web": {"listen": "web_listen", "reader": "web_reader"},
-    "tor": {
-        "mode": "tor_mode",
-        "control": "tor_control",
-        "socks": "tor_socks",
-        "onion": "tor_onion",
-        "rotate_days": "tor_rotate_days",
-        "allow_outdated": "tor_allow_outdated",
-        "bridges": "tor_bridges",
-    },
-    "tron": {"nodes": "tron_nodes"},
-    "payouts": {"partners": "payouts_partners"},
-    "wallet": {"pkcs11": "wallet_pkcs11", "pin_file": "wallet_pin_file", "ledger": "wallet_ledger"},
+SETTINGS: Final[Mapping[str, SettingSpec]] = {each.name: each.metadata["spec"] for each in fields(Config)}
+"""The declaration of each setting, by its field name in `Config`."""
+SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
+    section: {spec.name: key for key, spec in SETTINGS.items() if spec.section == section}
+    for section in dict.fromkeys(spec.section for spec in SETTINGS.values())
 }
-_RANGES: Final[Mapping[str, tuple[int, int]]] = {
-    "fps": (1, 60),
-    "quota_gb": (0, 1_000_000),
-    "replicas_gb": (0, 1_000_000),
-    "store_chunks_here_gb": (0, 1_000_000),
-    "stripes": (1, 4),
-    "backup_days": (0, 3650),
-    "backup_weeks": (0, 520),
-    "backup_months": (0, 1200),
-    "tor_rotate_days": (0, 3650),
+"""The field name of each setting, by its section and its name in the file."""
+_REQUIRED_BY_TOR_MODE: Final[Mapping[str, tuple[str, ...]]] = {
+    "system": ("tor_control",),
+    "external": ("tor_socks", "tor_onion"),
 }
-_READ: Final[Mapping[str, Callable[[str], Any]]] = {
-    "fps": value_parsers.fps,
-    "quota_gb": value_parsers.quota,
-    "replicas_gb": value_parsers.quota,
-    "tor_bridges": value_parsers.bridges,
-}
-_READ_KIND: Final[Mapping[type, Callable[[str], Any]]] = {
-    str: value_parsers.line,
-    bool: value_parsers.flag,
-    int: partial(value_parsers.whole, low=-(10**15), high=10**15, what="a whole number"),
-}
-_SEPARATORS: Final = {"tor_bridges": "\n", "rpc_origins": " ", "tron_nodes": " ", "payouts_partners": " "}
-"""What parts the values of a setting with several, which may stand in a list too."""
-_PORT: Final = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
-_BRIDGE: Final = rf"(?:\w+ )?(?:\d+(?:\.\d+){{3}}|\[[0-9A-Fa-f:.]+\]):{_PORT}(?: [0-9A-Fa-f]{{40}})?(?: [\w-]+=[!-~]+)*"
-_URL: Final = r"https?://[^\s,]+"
-_ORIGIN: Final = r"[a-z][a-z-]*://[^\s/,]+"
-_LENGTH: Final = r"|[1-9]\d{0,4} ?(?:d|days?|w|weeks?|y|years?)"
-_LENGTHS: Final = 'a length of time as "90 days", "26 weeks" or "7 years"'
-_FORMS: Final[Mapping[str, tuple[str, str]]] = {
-    # What a text has to look like, and in words; whatever leads off this machine other than by tor has no form here.
-    "store_at": ("|mongodb://[^\\s]+", "mongodb://127.0.0.1:PORT/DATABASE, or nothing"),
-    "store_chunks_to": (rf"|/.+|{_URL}", "a folder's whole path, or a bucket's URL, or nothing"),
-    "store_chunks_keys_file": ("|/.+", "a file's whole path, or nothing"),
-    "store_password_file": ("|/.+", "a file's whole path, or nothing"),
-    "retention": (_LENGTH, f"{_LENGTHS}, or nothing"),
-    "chain_keep": (rf"{AUTO}|{_LENGTH}|[1-9]\d{{0,8}} ?blocks?", f'{_LENGTHS}, or as "500000 blocks", or nothing'),
-    "sound": ("off|desktop|mic", '"off", "desktop" or "mic"'),
-    "backup_to": (rf"|/.+|{_URL}", "a folder's whole path, or a bucket's URL, or nothing"),
-    "backup_keys_file": ("|/.+", "a file's whole path, or nothing"),
-    **dict.fromkeys(
-        ("backup_region", "store_chunks_region"), ("[A-Za-z0-9_-]{0,63}", 'a region such as "eu-central-1", or nothing')
-    ),
-    **dict.fromkeys(
-        ("backup_addressing", "store_chunks_addressing"), ("auto|path|virtual", '"auto", "path" or "virtual"')
-    ),
-    "alerts_file": ("|/.+", "a file's whole path, or nothing"),
-    "alerts_webhook": (
-        rf"|(?i:http://(?:127\.0\.0\.1|localhost|[a-z2-7]{{56}}\.onion))(?::{_PORT})?(?:/[!-~]*)?",
-        "http://ADDRESS.onion/PATH or http://127.0.0.1:PORT/PATH, or nothing: alerts leave this machine through tor alone",
-    ),
-    "transport": ("auto|tor|loopback", '"auto", "tor" or "loopback"'),
-    "listen": (rf"127\.0\.0\.1:(?:0|{_PORT})", "127.0.0.1:PORT"),
-    "rpc": (rf"|127\.0\.0\.1:{_PORT}", "127.0.0.1:PORT, or nothing"),
-    "rpc_reader": ("|[A-Z2-7]{52}", "a key of 52 letters and digits, or nothing"),
-    "web_listen": (rf"|unix:/.+|127\.0\.0\.1:{_PORT}", "127.0.0.1:PORT or unix:/PATH, or nothing"),
-    "web_reader": ("|[A-Z2-7]{52}", "a key of 52 letters and digits, or nothing"),
-    "rpc_origins": (rf"|{_ORIGIN}(?: {_ORIGIN})*", "origins as https://app.example, a blank between them, or nothing"),
-    "tron_nodes": (rf"|{_URL}(?: {_URL})*", "URLs as https://HOST, a blank between them, or nothing"),
-    "payouts_partners": (
-        "|[0-9a-fA-F]{64}(?: [0-9a-fA-F]{64})*",
-        "nodes' ids of 64 hex digits, a blank between them, or nothing",
-    ),
-    "tor_mode": ("managed|system|external", '"managed", "system" or "external"'),
-    "tor_control": (rf"|/.+|127\.0\.0\.1:{_PORT}", "a socket's whole path or 127.0.0.1:PORT"),
-    "tor_socks": (rf"|/.+|127\.0\.0\.1:{_PORT}", "a socket's whole path or 127.0.0.1:PORT"),
-    "tor_bridges": (rf"|{_BRIDGE}(?:\n{_BRIDGE})*", "bridges as `obfs4 ADDRESS:PORT FINGERPRINT cert=…`, one a line"),
-    "tor_onion": (rf"|[a-z2-7]{{56}}\.onion:{_PORT}", "ADDRESS.onion:PORT"),
-    "wallet_pkcs11": ("|/.+", "a library's whole path, or nothing"),
-    "wallet_pin_file": ("|/.+", "a file's whole path, or nothing"),
-    "wallet_ledger": (rf"usb|127\.0\.0\.1:{_PORT}", '"usb", or 127.0.0.1:PORT'),
-}
-_NEEDED: Final[Mapping[str, tuple[str, ...]]] = {"system": ("tor_control",), "external": ("tor_socks", "tor_onion")}
 
 
-def written(chosen: Mapping[str, int | str], text: str = TEMPLATE) -> str:
-    """A text with some settings in force, by their names in Config: where they stand, commented or not, or else first in their section."""
+def template() -> str:
+    """Return a config.toml in which every setting is described and commented out at its default."""
+    lines = ["## Settings of this Lucid node. All are optional; the lines that start with one # show the defaults."]
+    for section, keys in SECTIONS.items():
+        lines += ["", f"[{section}]"]
+        for spec in (SETTINGS[key] for key in keys.values()):
+            text = spec.description if spec.accepts is None else f"{spec.description} Values: {spec.accepted}."
+            wrapped = textwrap.wrap(text, _TEMPLATE_COLUMNS, break_long_words=False, break_on_hyphens=False)
+            lines += ["", *(f"## {line}" for line in wrapped), f"# {spec.name} = {json.dumps(spec.default)}"]
+    return "\n".join(lines) + "\n"
+
+
+def written(chosen: Mapping[str, int | str], text: str) -> str:
+    """Return the text of a settings file with values set, given by their field names in `Config`.
+
+    A setting replaces its existing line, even a commented one; otherwise it is added at the top of its section.
+    """
     for key, value in chosen.items():
-        section, name = next((one, name) for one, names in _SECTIONS.items() for name, of in names.items() if of == key)
+        section = SETTINGS[key].section
+        name = SETTINGS[key].name
         line = f"{name} = {json.dumps(value)}"
         if (begins := re.search(rf"(?m)^\s*\[{section}\].*$", text)) is None:
             text = f"{text.rstrip()}\n\n[{section}]\n{line}\n"
             continue
-        before, rest = text[: begins.end()], text[begins.end() :]
+        before = text[: begins.end()]
+        rest = text[begins.end() :]
         ends = re.search(r"(?m)^\s*\[", rest)
         inside, after = (rest, "") if ends is None else (rest[: ends.start()], rest[ends.start() :])
         inside, count = re.subn(rf"(?m)^(?:# )?{name}\s*=\s*[^\s#]+", line.replace("\\", r"\\"), inside, count=1)
@@ -329,63 +511,41 @@ def written(chosen: Mapping[str, int | str], text: str = TEMPLATE) -> str:
 
 
 def checked(file: Path, text: str, table: Mapping[str, Any]) -> Config:
-    """The settings of a file's text; every error in it is told at once, with its line."""
-    wrong, values = [], dict[str, Any]()
-    homes = {name: section for section, names in _SECTIONS.items() for name in names}
+    """Validate a parsed settings file. Raise one UsageError that lists every error with its line number."""
+    errors = list[str]()
+    values = dict[str, Any]()
+    section_of = {spec.name: spec.section for spec in SETTINGS.values()}
     for section, settings in table.items():
-        if section in homes and not isinstance(settings, dict):
-            wrong.append(f"{_line_of(text, section)}{section} stands in no section: put it under [{homes[section]}]")
+        line = _line_of(text, section)
+        if section in section_of and not isinstance(settings, dict):
+            errors.append(f"{line}{section} is outside any section: put it under [{section_of[section]}]")
             continue
-        if section not in _SECTIONS or not isinstance(settings, dict):
-            wrong.append(f"{_line_of(text, section)}[{section}] is no section; the sections are {', '.join(_SECTIONS)}")
+        if section not in SECTIONS or not isinstance(settings, dict):
+            errors.append(f"{line}[{section}] is not a section; the sections are {', '.join(SECTIONS)}")
             continue
         for name, value in settings.items():
-            where, key = f"{_line_of(text, name)}{section}.{name}", _SECTIONS[section].get(name)
+            where = f"{_line_of(text, name)}{section}.{name}"
+            key = SECTIONS[section].get(name)
             if key is None:
-                wrong.append(f"{where} is no setting; {section} has {', '.join(_SECTIONS[section])}")
+                errors.append(f"{where} is not a setting; {section} has {', '.join(SECTIONS[section])}")
                 continue
             try:
-                values[key] = _value(key, value)
+                values[key] = SETTINGS[key].read(value)
             except ArgumentTypeError as error:
-                wrong.append(f"{where} {error}")
+                errors.append(f"{where} {error}")
     mode = values.get("tor_mode", "")
-    lacking = [key.removeprefix("tor_") for key in _NEEDED.get(mode, ()) if not values.get(key)]
-    wrong += [f'tor.mode = "{mode}" needs tor.{name}' for name in lacking]
-    if mode in _NEEDED and values.get("tor_bridges"):
-        wrong.append(
-            f'tor.bridges is for a tor of our own, and tor.mode is "{mode}": put them into the torrc of that tor'
-        )
-    if wrong:
-        raise UsageError(f"{file}: " + "; ".join(wrong))
+    missing = [SETTINGS[key].name for key in _REQUIRED_BY_TOR_MODE.get(mode, ()) if not values.get(key)]
+    errors += [f'tor.mode = "{mode}" needs tor.{name}' for name in missing]
+    if mode in _REQUIRED_BY_TOR_MODE and values.get("tor_bridges"):
+        errors.append(f'tor.bridges requires managed mode, but tor.mode is "{mode}": put them in the torrc of that tor')
+    if errors:
+        raise UsageError(f"{file}: " + "; ".join(errors))
     return Config(**values)
 
 
 def _line_of(text: str, name: str) -> str:
-    """Where a name stands in the settings, to begin a sentence with."""
+    """Return the prefix "line N: " for the first line that starts with a name, or an empty string."""
     for number, row in enumerate(text.splitlines(), 1):
         if re.match(rf"[\s\[]*{re.escape(name)}\b", row):
             return f"line {number}: "
     return ""
-
-
-def _value(key: str, value: object) -> Any:
-    """A setting's value, in its type however it was written; raises ArgumentTypeError saying what it has to be."""
-    kind = type(getattr(Config(), key))
-    if isinstance(value, list) and key in _SEPARATORS:
-        value = _SEPARATORS[key].join(map(str, value))
-    if type(value) is not kind or kind is str:
-        if not isinstance(value, (str, int, float)):
-            raise ArgumentTypeError(f"must be one value of type {kind.__name__}")
-        try:
-            value = _READ.get(key, _READ_KIND[kind])(str(value))
-        except ArgumentTypeError as error:
-            raise ArgumentTypeError(f"is wrong: {error}") from error
-    if key in _RANGES and not _RANGES[key][0] <= value <= _RANGES[key][1]:  # type: ignore[operator]
-        raise ArgumentTypeError(f"is {value} and must be {_RANGES[key][0]} to {_RANGES[key][1]}")
-    if key not in _FORMS:
-        return value
-    text = str(value)
-    for spelled in (text, text.lower(), text.upper(), text.lower().replace("localhost", "127.0.0.1")):
-        if re.fullmatch(_FORMS[key][0], spelled):
-            return spelled
-    raise ArgumentTypeError(f"is {text!r} and must be {_FORMS[key][1]}")

@@ -1,10 +1,10 @@
-"""Parts of a daemon that go on when one of them fails: what nobody foresaw is logged and counted, and its part begins anew.
+"""Supervision of the daemon's tasks: an unexpected error is logged and counted, and the task is restarted.
 
-    keep("presence", run) ── run fails ──→ part.failed in the log, details in HOME/crash.txt ── a pause ──→ run
+    task fails ──→ part.failed in the log, traceback in HOME/crash.txt ──→ delay ──→ task restarts
 
-It is for parts that can begin anew whatever state they ended in. The peer's machine, the chain and the store cannot: their error
-ends everything inside the daemon, and node/commands/run makes that anew from the disk. If they failed on a peer's frame, that
-peer is refused from then on. Recorders are processes of their own, and go on.
+This is for tasks that can restart from any state. The peer's state machine, the chain and the store cannot: an error in
+one of them stops all of the daemon's components, and `lucid-node run` rebuilds them from disk. If a peer's frame caused
+the error, that peer is refused from then on. Recorders are separate processes and keep running.
 """
 
 from collections import Counter
@@ -20,20 +20,24 @@ from pipeline.stores import NoSpaceError
 
 PAUSE_S: Final = 1.0
 PAUSE_MOST_S: Final = 60.0
-"""A part that fails again and again is begun anew once a minute; one that worked for so long begins with the shortest pause."""
+"""The longest delay before a restart. A task that ran for this long restarts with the shortest delay again."""
 
 
 class Supervision:
-    """Keeps parts going, and knows how often each has failed."""
+    """A supervisor that restarts failed tasks and counts their failures."""
 
     def __init__(self, log: EventLog, home: Path) -> None:
-        self._log, self._home = log, home
+        self._log = log
+        self._home = home
         self.failures = Counter[str]()
 
     async def keep(
         self, part: str, run: Callable[[], Awaitable[object]], is_up: Callable[[], bool] = lambda: True
     ) -> None:
-        """Run a part until it returns or is cancelled. What it raises before `is_up` is raised: it would not begin anew either."""
+        """Run a task until it returns or is cancelled, and restart it after a failure.
+
+        An error before `is_up` returns true is raised instead, because a restart would fail in the same way.
+        """
         pause = PAUSE_S
         while True:
             began = trio.current_time()
@@ -47,7 +51,7 @@ class Supervision:
                 cancelled, errors = group.split(trio.Cancelled)
                 if cancelled is None or not isinstance(errors, ExceptionGroup):
                     raise
-                self._failed(part, errors)  # while it was being ended
+                self._failed(part, errors)  # it failed while it was being cancelled
                 raise cancelled from None
             else:
                 return
@@ -63,4 +67,4 @@ class Supervision:
             first = first.exceptions[0]
         reason = str(first) if isinstance(first, NoSpaceError) else explain(error, (self._home,))[0]
         told = {"part": part, "error": repr(first), "where": where(error), "reason": reason}
-        self._log.error("part.failed", **told, next="it begins anew")
+        self._log.error("part.failed", **told, next="restarting")

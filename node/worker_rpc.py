@@ -1,9 +1,10 @@
-"""Questions to a process of its own, which is started anew when it dies. Both ends write u32 length ‖ CBOR:
+"""Remote procedure calls to a worker process that is restarted when it dies. Each message is u32 length ‖ CBOR:
 
-    [number, verb, arguments …] ──→          ←── [number, 0, result]  or  [number, fault, sentence]
+    [number, verb, arguments …] ──→          ←── [number, 0, result]  or  [number, fault, message]
 
-Every verb may be asked again: a death costs the time of what was under way. Both ends are of one release and one machine: the
-words may change with it. Source: docs/architecture.md, "A node's processes".
+Every call is safe to retry, so a crash costs only the time of the calls in progress. Both ends are from the same
+release on the same machine, so the protocol may change between releases. See the node's processes in
+docs/architecture.md.
 """
 
 import signal
@@ -22,55 +23,56 @@ from pipeline.child import Child, child
 FRAME_BYTES_MAX: Final = 64 << 20
 LENGTH_BYTES: Final = 4
 READY: Final = 0
-"""The number of what a worker says when it can answer, unasked."""
+"""The number of the unsolicited message with which a worker announces that it is ready."""
 LIVES_MAX: Final = 3
-"""Workers in a row that may die without an answer."""
+"""The number of consecutive workers that may die without sending a response."""
 STOPPED_S: Final = 10.0
-"""So long a stopped worker stands still at the most."""
+"""The longest time for which a worker stays suspended after SIGSTOP."""
 READ_BYTES: Final = 1 << 16
 
 
 class VerbFault(IntEnum):
-    """Why there is no result."""
+    """The reason why a call has no result."""
 
     NONE = 0
     INVALID = 1
-    """What was asked breaks a rule."""
+    """The request breaks a rule."""
     UNKNOWN = 2
-    """Something it names is not known."""
+    """The request refers to something unknown."""
     DISK = 3
-    """The disk does not take it."""
+    """A write to the disk failed."""
     UNAVAILABLE = 4
-    """Others that were asked for it do not answer, or contradict one another."""
+    """The servers that the worker queried do not respond, or contradict each other."""
 
 
 def frame(value: Sequence[Any]) -> bytes:
-    """A message as it is written."""
+    """Encode a message with its length prefix."""
     data = encode(list(value))
     return len(data).to_bytes(LENGTH_BYTES, "big") + data
 
 
 def length_of(head: bytes) -> int:
-    """How long the message is whose first bytes these are; raises Malformed for what no end of ours writes."""
+    """Decode a length prefix. Raise MalformedError if it exceeds the limit."""
     size = int.from_bytes(head, "big")
     if size > FRAME_BYTES_MAX:
-        raise MalformedError("a message that is too long")
+        raise MalformedError("the message is too long")
     return size
 
 
 def read(data: bytes) -> list[Any]:
-    """What a message says."""
+    """Decode the body of a message."""
     found = decode(data)
     if not isinstance(found, list) or len(found) < 2:
-        raise MalformedError("a message without a verb")
+        raise MalformedError("the message has no verb")
     return found
 
 
 class Messages:
-    """The messages of a stream, until it ends."""
+    """An asynchronous iterator over the messages of a stream."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
-        self._stream, self._data = stream, bytearray()
+        self._stream = stream
+        self._data = bytearray()
 
     def __aiter__(self) -> "Messages":
         return self
@@ -91,10 +93,13 @@ class Messages:
 
 
 class Questions:
-    """One worker at a time: `python -P -m MODULE FD WORDS …`."""
+    """A client that runs one worker at a time, as `python -P -m MODULE FD ARGUMENTS …`."""
 
     def __init__(self, module: str, words: Sequence[str], purpose: str, mend: str) -> None:
-        self._module, self._words, self._purpose, self._mend = module, words, purpose, mend
+        self._module = module
+        self._words = words
+        self._purpose = purpose
+        self._mend = mend
         self._number = 0
         self._waiting: dict[int, tuple[bytes, trio.Event]] = {}
         self._answers: dict[int, list[Any]] = {}
@@ -102,17 +107,17 @@ class Questions:
         self.worker: Child | None = None
         self.deaths = 0
         self._is_up = False
-        """Whether the worker of now, or the last one, could answer."""
+        """Whether the current or most recent worker became ready."""
 
     @property
     def answered(self) -> int:
-        """How many questions were."""
+        """The number of calls that are no longer pending."""
         return self._number - len(self._waiting)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Keep a worker until cancelled; raises Unavailable when none comes up.
+        """Keep a worker running until cancelled. Raise UnavailableError if no worker starts successfully.
 
-        A question over which it dies again and again is answered in its place: as one that breaks a rule.
+        A call that repeatedly crashes the worker fails with `VerbFault.INVALID`.
         """
         task_status.started()
         lives = 0
@@ -124,15 +129,19 @@ class Questions:
             if lives >= LIVES_MAX and self._is_up and self._waiting:
                 lives = 0
                 number = next(iter(self._waiting))
-                said = f"the process that {self._purpose} ended {LIVES_MAX} times over this question (status {status})"
+                said = (
+                    f"the process that {self._purpose} exited {LIVES_MAX} times while handling this request (status "
+                    f"{status})"
+                )
                 self._take([number, VerbFault.INVALID, said])
             if lives >= LIVES_MAX:
                 raise UnavailableError(
-                    f"the process that {self._purpose} ended {lives} times before it was up (status {status}): {self._mend}"
+                    f"the process that {self._purpose} exited {lives} times before it was ready (status {status}): "
+                    f"{self._mend}"
                 )
 
     async def _live(self) -> int:
-        """One worker's life; its exit status."""
+        """Run one worker until it exits, and return its exit status."""
         ours, theirs = socket.socketpair()
         command = [sys.executable, "-P", "-m", self._module, str(theirs.fileno()), *self._words]
         self._is_up = False
@@ -154,7 +163,9 @@ class Questions:
             return 0
 
     async def _wake(self, worker: Child) -> None:
-        """One that somebody has stopped would neither answer nor end; to any other the signal is nothing."""
+        """Send SIGCONT periodically. A suspended worker would neither respond nor exit, and a running one ignores
+        it.
+        """
         while True:
             await trio.sleep(STOPPED_S)
             worker.signal(signal.SIGCONT)
@@ -164,7 +175,7 @@ class Questions:
             async for data in frames:
                 await stream.send_all(data)
         except trio.BrokenResourceError:
-            return  # it died: whoever reads sees it, too
+            return  # the worker died, which the reader also detects
 
     def _take(self, answer: list[Any]) -> None:
         self._is_up |= answer[0] == READY
@@ -174,9 +185,11 @@ class Questions:
             waiting[1].set()
 
     async def put(self, verb: str, *arguments: Any) -> tuple[VerbFault, Any]:
-        """What the worker answers, however often it dies meanwhile: no fault and a result, or a fault and a sentence."""
+        """Call the worker, retrying if it dies. Return `VerbFault.NONE` and the result, or a fault and its message."""
         self._number += 1
-        number, data, answered = self._number, frame([self._number, verb, *arguments]), trio.Event()
+        number = self._number
+        data = frame([self._number, verb, *arguments])
+        answered = trio.Event()
         self._waiting[number] = data, answered
         self._send.send_nowait(data)
         try:

@@ -1,1 +1,1 @@
-"""What each command of the command line does; their options and help are in node/words."""
+"""The commands of `lucid-node`. Each module defines its commands' options and help, and implements them."""

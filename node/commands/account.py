@@ -1,4 +1,4 @@
-"""account create, send and collect: an account for people, coins for it from the node's own, and what former accounts still have."""
+"""The `account` commands: create a personal account, send it coins, and collect the balances of former accounts."""
 
 import argparse
 import os
@@ -18,46 +18,49 @@ from node.wallet.passphrases import new_passphrase
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node account create`: a key that wallets import and that this node never signs with, with some coins."""
+    """Create and fund an account that wallets can import. The node never signs with it."""
     from node.secp256k1 import address_of
 
     phrase = new_passphrase(args.export_passphrase_file or args.passphrase_file, "the new account")
     secret = os.urandom(32)
     address = address_of(secret)
     put(Path(args.out), keystore(secret, address, phrase))
-    console.say(f"Wrote the account 0x{address.hex()} to {args.out}: wallets import it with its passphrase.")
+    console.say(f"Wrote the account 0x{address.hex()} to {args.out}. Wallets can import it with its passphrase.")
     facts: dict[str, object] = {"account": address, "file": args.out, "block": None}
     if args.coins and answers(home.path):
         facts |= {"block": _sent(home, console, address.hex(), args.coins, is_lucid=False)}
     elif args.coins:
-        console.say(f"It has no coins yet: beside a running node `lucid-node account send 0x{address.hex()} 0.01`.")
+        console.say(
+            f"It has no coins yet. With the node running, use `lucid-node account send 0x{address.hex()} 0.01`."
+        )
     console.result(facts)
     return DONE
 
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node account send`: coins or LUCID of the node's account, and in which block they went."""
+    """Send coins or LUCID from the node's account, and print the block that includes the transfer."""
     block = _sent(home, console, args.to, args.amount, is_lucid=args.lucid)
     console.result({"to": args.to, "amount": str(args.amount), "lucid": args.lucid, "block": block})
     return DONE
 
 
 def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node account collect`: what is left at accounts that were rotated away, moved to the one of now."""
+    """Move the balances of former accounts to the current account."""
     home.check()
 
     def tell(facts: Mapping[str, Any]) -> None:
         for one in facts["accounts"]:
             console.say(f"0x{one['account']} has {_plain(one['lucid'])} LUCID and {_plain(one['wei'])} coins.")
         if facts["accounts"] and not args.dry_run:
-            console.say(f"Moving it to 0x{facts['to']}: each transfer takes until the next block …")
+            console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")
 
     facts = ask(home.path, "collect", {"look": args.dry_run}, progress=tell)
     if not facts["accounts"]:
-        console.say("This node has no former account: `lucid-node keys rotate --account` makes one of the present.")
+        console.say("This node has no former account. Only `lucid-node keys rotate --account` creates one.")
     elif facts["block"] is not None:
         console.say(
-            f"Moved, in block {facts['block']}. A rest of coins stays: the account closes with it what it opened."
+            f"Moved in block {facts['block']}. A few coins remain, "
+            "so that the account can close the sessions that it opened."
         )
     elif not args.dry_run:
         console.say("There was nothing to move.")
@@ -66,17 +69,17 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _plain(amount: int | str) -> str:
-    """Base units as people write them: 0.05."""
+    """Format base units as a decimal amount, such as 0.05."""
     return f"{int(amount) // 10**18}.{int(amount) % 10**18:018}".rstrip("0").rstrip(".")
 
 
 def _sent(home: Home, console: Console, to: str, amount: int, *, is_lucid: bool) -> int:
     what = _plain(amount) + (" LUCID" if is_lucid else " coins")
-    console.say(f"Sending {what} to 0x{to}: as a rule it takes until the next block …")
+    console.say(f"Sending {what} to 0x{to}. This usually takes until the next block …")
     says = {"to": to, "amount": str(amount), "lucid": is_lucid, "name": os.urandom(16).hex()}
     home.check()
     block: int = ask(home.path, "send_coins", says)["block"]
-    console.say(f"Sent, in block {block}.")
+    console.say(f"Sent in block {block}.")
     return block
 
 
@@ -118,7 +121,8 @@ def _define_send(parser: CommandParser) -> None:
 def _define_collect(parser: CommandParser) -> None:
     parser.describe(
         collect,
-        "A former account is one that `lucid-node keys rotate --account` replaced. It keeps earning until the new registration takes effect at the start of an era (one week on mainnet), so collect again after that.",
+        "A former account is one that `lucid-node keys rotate --account` replaced. It keeps earning until the new "
+        "registration takes effect at the start of an era (one week on mainnet), so collect again after that.",
         examples=["lucid-node account collect --dry-run"],
     )
     parser.add_argument("--dry-run", action="store_true", help="show the balances without moving them")

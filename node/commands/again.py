@@ -1,4 +1,4 @@
-"""again, and `connect --again`: agreements to come to a desktop once more, made, listed, used and ended."""
+"""The `grants` command and the guest's side of `connect --grant`: create, list, use and revoke reconnect grants."""
 
 import argparse
 import os
@@ -25,41 +25,41 @@ from pipeline.proofs.manifest import Role
 
 
 def again(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node again`: the agreements of this home, or one of them ended."""
+    """List this node's reconnect grants, or revoke one."""
     home.check()
     kept = _listed(home)
     if args.end is not None:
         ended = _chosen(kept, args.end.strip() or "nobody")
         Agreements(home.agreements).end(ended)
-        console.say(f"Ended: {_line(ended)}")
+        console.say(f"Revoked: {_line(ended)}")
         parties = ended.agreement.host, ended.agreement.guest
         others = [other for other in _listed(home) if (other.agreement.host, other.agreement.guest) == parties]
         for other in others:
-            console.warn(f"Another agreement still applies: {_line(other)}. `lucid-node again` lists its number.")
+            console.warn(f"Another grant still applies: {_line(other)}. `lucid-node grants` lists its number.")
         console.result({"ended": ended.agreement.name})
         return DONE
     for number, one in enumerate(kept, 1):
         console.say(f"{number:>3}  {_line(one)}")
     if not kept:
         console.say(
-            "Nobody has agreed to come again: the owner of a desktop types `again NODE` while his guest is there."
+            "There are no grants. To offer one, the desktop's owner types `again NODE` while the guest is connected."
         )
     console.result({"agreements": [_facts(one) for one in kept]})
     return DONE
 
 
 def _listed(home: Home) -> list[SignedAgreement]:
-    """First those by which this home's owner may come to others."""
+    """Return the valid grants, starting with those that let this node connect to others."""
     return sorted(Agreements(home.agreements).kept(now()), key=lambda one: not one.key)
 
 
 def _line(one: SignedAgreement) -> str:
     of = one.agreement
-    what = "look at" if of.role is Role.OBSERVER else "come to"
+    what = "view" if of.role is Role.OBSERVER else "connect to"
     who = (
         f"you may {what} the desktop of {of.host.hex()[:12]}" if one.key else f"{of.guest.hex()[:12]} may {what} yours"
     )
-    return f"{who} until {moment(of.until)}; you met in session {of.session.hex()[:12]}"
+    return f"{who} until {moment(of.until)}; granted in session {of.session.hex()[:12]}"
 
 
 def _facts(one: SignedAgreement) -> dict[str, Any]:
@@ -69,15 +69,19 @@ def _facts(one: SignedAgreement) -> dict[str, Any]:
 
 
 def _chosen(kept: Sequence[SignedAgreement], text: str) -> SignedAgreement:
-    """The one that is meant by its number in the list or the beginning of the other's node; raises Usage."""
+    """Select a grant by its number in the list or by a prefix of the other node's ID. Raise UsageError unless one
+    matches.
+    """
     wanted = text.strip().lower()
     if wanted.isdecimal() and 0 < int(wanted) <= len(kept):
         return kept[int(wanted) - 1]
     others = [(one.agreement.host if one.key else one.agreement.guest).hex() for one in kept]
     found = [one for one, other in zip(kept, others, strict=True) if other.startswith(wanted)]
     if len(found) != 1:
-        many = f"{len(found)} agreements are" if found else "no agreement is"
-        raise UsageError(f"{many} with {text or 'somebody'}: name one by its number, as `lucid-node again` lists them")
+        many = f"{len(found)} grants match" if found else "no grant matches"
+        raise UsageError(
+            f"{many} {text or 'this request'}: give a number from the list that `lucid-node grants` prints"
+        )
     return found[0]
 
 
@@ -87,44 +91,48 @@ async def _signed(ask: Asked, agreement: GuestAgreement) -> bytes:
 
 
 def agreeing(home: Home, ask: Asked, invitation: Invitation) -> Agree:
-    """What agrees with the host of a desktop that this home's owner comes again."""
+    """Return the callback with which the guest accepts a host's offer of a grant."""
 
     async def agreed() -> str:
-        key, phrase = os.urandom(32), new_phrase()
+        key = os.urandom(32)
+        phrase = new_phrase()
         both = await trio.to_thread.run_sync(pair, key, phrase)
         async with passage(ask, where(invitation) | {"again": True}) as door:
             signed = await agree(door, invitation.host, both.public, key, partial(_signed, ask))
         Agreements(home.agreements).keep(signed, now())
         until = moment(signed.agreement.until)
-        return f"You may come again until {until}, by `lucid-node connect --again` and this phrase; write it down: {phrase}"
+        return (
+            f"You may reconnect until {until} with `lucid-node connect --grant` and this phrase; write it down: "
+            f"{phrase}"
+        )
 
     return agreed
 
 
 def agreement_to_use(args: argparse.Namespace, home: Home) -> SignedAgreement:
-    """Return the agreement that `connect --again` names; raise Usage."""
+    """Return the grant that `connect --grant` selects. Raise UsageError unless exactly one matches."""
     return _chosen([one for one in _listed(home) if one.key], args.again)
 
 
 async def wait_until_ended(home: Home, agreement: GuestAgreement) -> str:
-    """Wait until an agreement is ended in this home or expires, and return the reason for the guest."""
+    """Wait until a grant is revoked on this node or expires, and return the reason for the guest."""
     agreements = Agreements(home.agreements)
     while agreements.is_valid(agreement.name, now()):  # noqa: ASYNC110 - another process removes the file
         await trio.sleep(CHECK_INTERVAL_S)
     if now() > agreement.until:
-        return f"this agreement ended on {moment(agreement.until)}: {ASK_ANOTHER}"
-    return f"you have ended this agreement: {ASK_ANOTHER}"
+        return f"this grant expired on {moment(agreement.until)}: {ASK_ANOTHER}"
+    return f"you have revoked this grant: {ASK_ANOTHER}"
 
 
 def invited(args: argparse.Namespace, home: Home, ask: Asked, kept: SignedAgreement | None = None) -> Invitation:
-    """The invitation that an agreement and its phrase are worth now; raises Ended."""
+    """Exchange a grant and its phrase for a new invitation. Raise CommandError if that fails."""
     kept = kept or agreement_to_use(args, home)
     of = kept.agreement
-    phrase = passphrase_from_others(args.passphrase_file, f"your agreement with {of.host.hex()[:12]}")
+    phrase = passphrase_from_others(args.passphrase_file, f"your grant from {of.host.hex()[:12]}")
     both = pair(kept.key, phrase.decode(errors="replace"))
     if both.public != of.entry:
         raise CheckFailedError(
-            "this is not the phrase that you wrote down when you agreed to come again; nothing was sent"
+            "this is not the phrase that you wrote down when you accepted the grant; nothing was sent"
         )
 
     async def come() -> Invitation:
@@ -138,7 +146,8 @@ def define_grants(parser: CommandParser) -> None:
     """Define `lucid-node grants`."""
     parser.describe(
         again,
-        "A grant lets a guest reconnect to a desktop without a new invitation. The owner offers one by typing `again NODE` in `share` while the guest is connected. Either side can revoke it.",
+        "A grant lets a guest reconnect to a desktop without a new invitation. The owner offers one by typing `again "
+        "NODE` in `share` while the guest is connected. Either side can revoke it.",
         examples=["lucid-node grants", "lucid-node grants --revoke 1"],
     )
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""alerts: what fires now, what was told lately, and whether the owner's channels work."""
+"""The `alerts` commands: show active and recent alerts, and test their delivery."""
 
 import argparse
 import time
@@ -23,22 +23,25 @@ SHOWN: Final = 10
 
 
 def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node alerts`."""
+    """Print the active alerts and the most recent notifications."""
     home.check()
-    last, told = watched(home), kept(home)
+    last = watched(home)
+    told = kept(home)
     for name, one in last.firing.items():
         console.say(f"since {moment(one.since)}  {name}: {one.says}")
     if not last.firing:
         console.say(
-            "Nothing fires." if last.looked else "Nobody looked yet: a node that runs looks every five minutes."
+            "No alerts are active."
+            if last.looked
+            else "No health check has run yet. A running node checks itself every five minutes."
         )
     if told:
-        console.say("\nTold lately:")
+        console.say("\nRecent alerts:")
     for line in map(_line, told[-SHOWN:]):
         console.say(line)
     channels = _channels(home)
     if not channels:
-        console.say("\nNobody is told: name a file or a webhook under [alerts] in config.toml.")
+        console.say("\nAlerts are not delivered anywhere: set a file or a webhook under [alerts] in config.toml.")
     firing = [{"alert": name, "since": one.since, "says": one.says} for name, one in last.firing.items()]
     listed = [{**facts(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in told]
     for row in listed:
@@ -48,28 +51,31 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def test(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node alerts test`: exit 3 where a channel takes nothing."""
+    """Send a test alert to every channel. Exit with 3 if a delivery fails."""
     home.check()
     forbid_leaks()
-    channels, came = _channels(home), dict[str, dict[str, object]]()
+    channels = _channels(home)
+    came = dict[str, dict[str, object]]()
     if not channels:
-        raise UsageError(f"there is no channel: name a file or a webhook under [alerts] in {home.settings}")
-    says = "a test: this is where the node tells you what is wrong with it"
+        raise UsageError(f"no alert channel is configured: set a file or a webhook under [alerts] in {home.settings}")
+    says = "this is a test: the node sends its alerts here"
     alert = Alert("Test", says, Severity.INFO, since=Millis(time.time_ns() // 1_000_000))
     node = status_of(home).get("node") or ""
     for name, channel in channels.items():
         try:
-            said, is_taken = channel.send([alert], node), True
+            said = channel.send([alert], node)
+            is_taken = True
         except CommandError as error:
-            said, is_taken = str(error), False
+            said = str(error)
+            is_taken = False
         came[name] = {"taken": is_taken, "says": said}
-        console.say(f"{name}: {'taken by ' if is_taken else 'NOT TAKEN, '}{said}")
+        console.say(f"{name}: {'delivered to ' if is_taken else 'NOT DELIVERED, '}{said}")
     console.result({"channels": came})
     return DONE if all(one["taken"] for one in came.values()) else UNAVAILABLE
 
 
 def rules(_args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node alerts rules`."""
+    """Print the Prometheus alerting rules."""
     text = alerting_rules()
     console.say(text.rstrip("\n"))
     console.result({"rules": text})
@@ -83,7 +89,7 @@ def _channels(home: Home) -> Mapping[str, AlertChannel]:
 
 def _line(one: KeptAlert) -> str:
     alert = one.alert
-    waits = "" if one.told else "  (waits)"
+    waits = "" if one.told else "  (pending)"
     return f"  {moment(alert.until or alert.since)}  {alert.alert}, {alert.severity}{waits}: {alert.says}"
 
 
@@ -91,7 +97,8 @@ def define_alerts(parser: CommandParser) -> None:
     """Define `lucid-node alerts`."""
     parser.describe(
         alerts,
-        "A running node checks its health every five minutes, and sends alerts to the file and the webhook that are set under [alerts] in config.toml.",
+        "A running node checks its health every five minutes, and sends alerts to the file and the webhook that are "
+        "set under [alerts] in config.toml.",
         examples=["lucid-node alerts"],
     )
     parser.add_command("test", "send a test alert to the configured file and webhook", _define_test)

@@ -1,4 +1,4 @@
-"""backup …: copies of a home elsewhere, made, listed, restored, tried and forgotten."""
+"""The `backup` commands: create, list, restore, check and remove snapshots."""
 
 import argparse
 from collections.abc import Callable
@@ -29,12 +29,12 @@ from node.settings import Config
 from node.wallet.passphrases import unlock
 from node.wallet.vault import Secrets, close
 
-# What restores opens stores for writing, and onions take tor: a backup that has little to send would spend most of its time on loading them.
+# The restore code and tor are imported on demand: loading them would take most of the time of a small backup.
 Command = Callable[[argparse.Namespace, Home, Console, BackupPlace], int]
 
 
 def _at_place(command: Command) -> Callable[[argparse.Namespace, Home, Console], int]:
-    """The command with its place open."""
+    """Wrap a command so that it receives the opened backup destination."""
 
     @wraps(command)
     def run(args: argparse.Namespace, home: Home, console: Console) -> int:
@@ -67,19 +67,20 @@ def _socks(home: Home, config: Config, console: Console, until: ExitStack) -> En
 
 @_at_place
 def backup(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
-    """`lucid-node backup`: exit 1 where the copy lacks something that it should have."""
+    """Create a snapshot. Exit with 1 if it is incomplete."""
     home.check()
     wish = wish_of(home.config(), chunks=args.chunks, chain=args.chain)
     wish = replace(wish, append_only=args.append_only, init=args.init)
     made = accounted(home, unlock(home, args.passphrase_file), place, wish, _progress(console, "sent"))
     sessions = counted(made.copy.sessions, "session is", "sessions are")
     if made.faults:
-        console.say(f"INCOMPLETE: {sessions} in the new snapshot at {place.title}, but it lacks what is listed below.")
+        console.say(f"INCOMPLETE: {sessions} in the new snapshot at {place.title}, but the items below are missing.")
     else:
         console.say(f"{sessions} backed up at {place.title}; {size(made.sent)} were sent.")
     if made.left_out:
         console.say(
-            f"Without the recordings themselves, {size(made.left_out)} on this disk: --chunks takes them along."
+            f"The recordings themselves ({size(made.left_out)} on this disk) are not included: "
+            "add --chunks to include them."
         )
     for fault in made.faults:
         console.warn(f"not in this snapshot: {fault}")
@@ -95,23 +96,30 @@ def backup(args: argparse.Namespace, home: Home, console: Console, place: Backup
 
 
 def _inside_home(home: Home, place: BackupPlace) -> list[str]:
-    """Warn about a destination that is lost with the home. A disk that is mounted inside the home is not."""
+    """Warn about a destination inside the data directory, unless it is a separately mounted disk."""
     if not isinstance(place, FolderPlace) or not place.root.resolve().is_relative_to(home.path.resolve()):
         return []
     is_same_disk = place.root.stat().st_dev == home.path.stat().st_dev
-    return [f"{place.title} is inside the home, and would be lost with it: use another disk"] if is_same_disk else []
+    return (
+        [f"{place.title} is inside the data directory, and would be lost with it: use another disk"]
+        if is_same_disk
+        else []
+    )
 
 
 @_at_place
 def copies(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
-    """`lucid-node backup list`."""
+    """List the snapshots at the destination."""
     del home
     found = _opened(args, place)
-    catalog, listed = _catalog(found, place, console), []
+    catalog = _catalog(found, place, console)
+    listed = []
     for name, snapshot in catalog.readable.items():
-        copy, is_former = snapshot.copy, snapshot.series != found.series
+        copy = snapshot.copy
+        is_former = snapshot.series != found.series
         console.say(
-            f"{moment(copy.at)}  {snapshot_id(name)}  {counted(copy.sessions, 'session')}, {counted(copy.chunks, 'chunk')} "
+            f"{moment(copy.at)}  {snapshot_id(name)}  {counted(copy.sessions, 'session')}, "
+            f"{counted(copy.chunks, 'chunk')} "
             f"of recordings, {size(copy.size)} of records{', under a former master key' if is_former else ''}"
         )
         facts = {"at": copy.at, "sessions": copy.sessions, "chunks": copy.chunks, "bytes": copy.size}
@@ -125,29 +133,33 @@ def copies(args: argparse.Namespace, home: Home, console: Console, place: Backup
 
 @_at_place
 def restoring(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
-    """`lucid-node backup restore`: exit 1 if the new home lacks recordings or sessions that it should have."""
+    """Restore a snapshot. Exit with 1 if expected recordings or sessions are missing."""
     from node.backup.restore import restore
 
     del home
-    found, target = _opened(args, place), Home(Path(args.folder).absolute())
+    found = _opened(args, place)
+    target = Home(Path(args.folder).absolute())
     with DestinationLocks(place, DestinationKey.of(found.secrets), None, append_only=args.append_only).reading():
         choice = _choice(args, _catalog(found, place, console), target)
         for warning in choice.warnings:
             console.warn(warning)
         for fault in choice.faults:
             console.warn(f"incomplete: {fault}")
-        name, at, tell = choice.snapshot.name, choice.snapshot.copy.at, _progress(console, "fetched")
+        name = choice.snapshot.name
+        at = choice.snapshot.copy.at
+        tell = _progress(console, "fetched")
         came = restore(target, found, place, name, tell, chunks=not args.no_chunks, all_here=args.all_here)
-    said = f"this home came back from its backup of {moment(at)}, at {place.title}"
+    said = f"this node was restored from its backup of {moment(at)} at {place.title}"
     told(target, Alert("HomeRestored", said, Severity.INFO))
     console.say(
-        f"{target.path} is the home of {moment(at)}: {counted(came.sessions, 'session')}, {counted(came.chunks, 'chunk')}."
+        f"Restored the snapshot of {moment(at)} to {target.path}: {counted(came.sessions, 'session')}, "
+        f"{counted(came.chunks, 'chunk')}."
     )
     if came.absent:
-        advice = "start the node, and `lucid-node restore --all` asks the network for them"
+        advice = "start the node and run `lucid-node restore --all` to fetch them from the network"
         console.say(
             f"{counted(came.absent, 'chunk is', 'chunks are')} not in the backup: "
-            f"{advice if target.network.exists() else 'this home is in no network, so only another backup can have them'}."
+            f"{advice if target.network.exists() else 'this node is in no network, so only another backup can have them'}."
         )
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
@@ -167,7 +179,7 @@ def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) ->
         if earlier := [snapshot for snapshot in catalog.readable.values() if snapshot.copy.at < args.at]:
             return RestoreChoice(earlier[-1])
         raise UnavailableError(
-            f"{title} has no snapshot from before that date: `lucid-node backup list` shows what there is"
+            f"{title} has no snapshot from before that date: `lucid-node backup list` shows the available ones"
         )
     choice = choose(catalog)
     started = catalog.readable.get(target.restoring.read_text()) if target.restoring.exists() else None
@@ -180,7 +192,7 @@ def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) ->
 
 @_at_place
 def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
-    """`lucid-node backup drill`: exit 1 where the backup would not bring everything back."""
+    """Test-restore the newest snapshot. Exit with 1 if it would not restore everything."""
     from node.backup.restore_test import BackupTrial
 
     home.check()
@@ -189,16 +201,18 @@ def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupP
     found = trial.run(whole=args.all, tell=_progress(console, "fetched"))
     if found.faults:
         console.say(
-            f"NOT SAFE: {place.title} would not bring back everything. The next backup uploads what this home still has."
+            f"NOT SAFE: {place.title} would not restore everything. "
+            "The next backup uploads the data that this node still has."
         )
         for fault in found.faults:
             console.say(f"  {fault}")
     else:
-        since = f"; {found.since} have begun since" if found.since else ""
+        since = f"; {found.since} more started after it" if found.since else ""
         console.say(
-            f"The copy of {moment(found.at)} was restored and compared: {counted(found.sessions, 'session')}{since}."
+            f"The snapshot of {moment(found.at)} was restored and compared: "
+            f"{counted(found.sessions, 'session')}{since}."
         )
-        console.say(f"{counted(found.chunks, 'chunk')} of recordings opened, {found.absent} not in the backup.")
+        console.say(f"{counted(found.chunks, 'chunk')} of recordings decrypted, {found.absent} not in the backup.")
         if found.absent:
             console.warn("this backup alone cannot restore every recording: `lucid-node backup --chunks` includes them")
     console.result({"place": place.title, "ok": not found.faults, **asdict(found)})
@@ -207,7 +221,7 @@ def drill(args: argparse.Namespace, home: Home, console: Console, place: BackupP
 
 @_at_place
 def forgetting(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
-    """`lucid-node backup forget`: exit 1 if something was kept because it may hold the only record of a session."""
+    """Remove snapshots. Exit with 1 if something was kept because it may hold the only record of a session."""
     if args.before is None and not args.snapshot and not args.force:
         raise UsageError("name the snapshots to remove with --before DATE or --snapshot ID")
     if args.append_only:
@@ -226,7 +240,7 @@ def forgetting(args: argparse.Namespace, home: Home, console: Console, place: Ba
 
 @_at_place
 def unlocking(args: argparse.Namespace, home: Home, console: Console, place: BackupPlace) -> int:
-    """`lucid-node backup unlock`: exit 1 if a lock stays."""
+    """Remove stale locks. Exit with 1 if a lock remains."""
     home.check()
     key = DestinationKey.of(unlock(home, args.passphrase_file))
     with alone(home):
@@ -248,10 +262,10 @@ def _catalog(found: OpenedSeries, place: BackupPlace, console: Console) -> Snaps
 
 
 def _opened(args: argparse.Namespace, place: BackupPlace, held: Secrets | None = None) -> OpenedSeries:
-    """The copies, opened as they would be after the loss of the disk; those of a vault in the clear by the keys held here."""
+    """Open the backup as it would be opened after a disk loss. A node with an unencrypted vault uses its local keys."""
     from node.commands.keys import EXPORT_BYTES_MAX
 
-    exported = None if args.keys is None else (args.keys, contents(args.keys, EXPORT_BYTES_MAX, "export of keys"))
+    exported = None if args.keys is None else (args.keys, contents(args.keys, EXPORT_BYTES_MAX, "key export"))
     if held is None:
         return opened(place, exported, args.passphrase_file, args.of)
     ours = CopySeries.of(held)
@@ -280,7 +294,10 @@ def _add_destination(parser: CommandParser, *names: str) -> None:
         metavar="DEST",
         dest="to",
         default=unset,
-        help="the backup location: a directory, or an S3 bucket such as http://ADDRESS.onion/BUCKET (default: backup.to in config.toml)",
+        help=(
+            "the backup location: a directory, or an S3 bucket such as http://ADDRESS.onion/BUCKET (default: "
+            "backup.to in config.toml)"
+        ),
     )
     parser.add_argument(
         "--keys-file",
@@ -330,7 +347,8 @@ def define_backup(parser: CommandParser) -> None:
     """Define `lucid-node backup`."""
     parser.describe(
         backup,
-        "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
+        "Without a subcommand, writes an encrypted snapshot of the data directory to a directory or an S3 bucket. "
+        "Only data that the destination does not have is sent. Exits with 1 if the snapshot is incomplete.",
         examples=["lucid-node backup --to /media/disk/lucid --chunks"],
     )
     _add_destination(parser, "--to")

@@ -1,4 +1,4 @@
-"""checkpoint save, show and load: a newcomer begins at a final checkpoint from a file, and checks it from the genesis on."""
+"""The `checkpoint` commands: start a new node from a finalised checkpoint, verified from the genesis."""
 
 import argparse
 from collections.abc import Iterator, Sequence
@@ -17,6 +17,7 @@ from consensus.signing import verify_as_is
 from node.chain.execution.accounts import adopt, values
 from node.chain.execution.evm import ChainRows, MemoryRows
 from node.chain.execution.index import HEAD
+from node.commands.epochs import epoch_formatter
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, shell_word, size
@@ -33,55 +34,57 @@ from node.store.chainrows import open_rows, read_rows
 
 FILE_BYTES_MAX = 2 << 30
 ACCOUNTS_BYTES = 1 << 20
-"""Of accounts in a section, about."""
+"""The approximate size of one section of accounts."""
 
 
 def save(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node checkpoint save`: what this node kept of its newest final checkpoint; beside a running daemon, too."""
+    """Write this node's newest finalised checkpoint to a file. This also works while the daemon is running."""
     terms = _terms(home)
     law = law_of(terms)
     with reading(home) as reader:
         parts = sections(lambda table, key: reader.get(table, (key,)))
     if parts is None:
         raise UnavailableError(
-            "this node has no checkpoint that it can show to be final yet: it has one after some HOURs, and again an HOUR "
-            "or two after each sixth; `lucid-node status` tells the final HOUR"
+            "no finalised checkpoint is available yet: the first takes a few hours on mainnet, "
+            "and later ones follow about every six hours; `lucid-node status` shows how far the chain is final"
         )
-    offered = _checked(law, parts, "the rows of this home", is_whole=False)
+    offered = _checked(law, parts, "this node's stored checkpoint", is_whole=False)
     out = Path(args.file or f"{terms.genesis.name}-{offered.point.hour}.checkpoint")
     with output(out, mode=0o644) as file:
         data = b"".join(spell([*parts, *_accounts(home, offered)]))
-        _checked(law, split(data), "the checkpoint of this home")  # the accounts too, as its recipient will
+        _checked(law, split(data), "this node's checkpoint")  # verify the accounts too, as the recipient will
         file.write(data)
     console.say(
-        f"Wrote {out}, {size(len(data))}. A newcomer begins there: `lucid-node checkpoint load {shell_word(out)}`."
+        f"Wrote {out}, {size(len(data))}. To start a new node from it: `lucid-node checkpoint load {shell_word(out)}`."
     )
-    return _show(offered, console, out, len(data))
+    return _show(offered, terms, console, out, len(data))
 
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node checkpoint show`: check a file from the genesis on, and say what it shows."""
+    """Verify a checkpoint file from the genesis, and print what it proves."""
     terms = _terms(home) if args.network is None else load(Path(args.network))[1]
     offered, taken = _read(law_of(terms), Path(args.file))
-    return _show(offered, console, Path(args.file), taken)
+    return _show(offered, terms, console, Path(args.file), taken)
 
 
 def load_file(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node checkpoint load`: this home's node begins there when it starts next; its keys and sessions stay."""
-    offered, taken = _read(law_of(_terms(home)), Path(args.file))
+    """Make this node start from a checkpoint file. Its keys and sessions are kept."""
+    terms = _terms(home)
+    offered, taken = _read(law_of(terms), Path(args.file))
     try:
         done = trio.run(_keep, home, offered)
     except StoreBusyError:
-        raise UnavailableError(f"a node runs in {home.path}: stop it first") from None
+        raise UnavailableError(f"a node is running in {home.path}: stop it first") from None
     except OSError as error:
         raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
-    console.say(f"The node of {home.path} {done}.")
-    return _show(offered, console, Path(args.file), taken)
+    console.say(f"The node in {home.path} {done}.")
+    return _show(offered, terms, console, Path(args.file), taken)
 
 
 async def _keep(home: Home, offered: Offered) -> str:
-    """Take what the home lacks of a file; what follows from that for its node."""
-    begins = f"will begin at HOUR {offered.point.hour} and ask its peers for what came since"
+    """Store the parts of a checkpoint that the node is missing, and return a description of the effect."""
+    when = epoch_formatter(_terms(home))(offered.point.hour)
+    begins = f"will start at the checkpoint of {when} and fetch newer blocks from its peers"
     home.store.mkdir(mode=0o700, parents=True, exist_ok=True)
     async with engine(home) as store:
         newest = [key async for key, _ in store.scan("chain", reverse=True, limit=1)]
@@ -92,10 +95,9 @@ async def _keep(home: Home, offered: Offered) -> str:
             if await trio.to_thread.run_sync(_restored, home, offered):
                 return begins
             if lacks_steps:
-                return f"stays where it is, and knows again who voted after whom up to HOUR {offered.point.hour}"
+                return f"keeps its position, and has recovered the history of voter changes up to {when}"
             raise CheckFailedError(
-                f"this home knows the chain beyond HOUR {offered.point.hour} already: nothing was changed; a younger file is of "
-                "use to it"
+                f"this node already has the chain beyond {when}: use a newer checkpoint; nothing was changed"
             )
         await trio.to_thread.run_sync(_begin, home, offered)
         new = {(one.table, one.key) for one in offered.rows}
@@ -110,7 +112,9 @@ async def _keep(home: Home, offered: Offered) -> str:
 
 
 def _restored(home: Home, offered: Offered) -> bool:
-    """Bring back the accounts alone where the home has lost them: from there on it executes its own blocks again."""
+    """Restore only the accounts, if the node has lost them. The node then executes its stored blocks again from
+    there.
+    """
     with open_rows(home.chain) as rows:
         if rows.get(HEAD) is not None:
             return False
@@ -119,13 +123,13 @@ def _restored(home: Home, offered: Offered) -> bool:
 
 
 def _begin(home: Home, offered: Offered) -> None:
-    """Have the execution layer begin there, too: before the records, so that a crash in between costs nothing."""
+    """Initialise the execution layer. This precedes the records, so that a crash in between is harmless."""
     with open_rows(home.chain) as rows:
         _check_accounts(offered, rows)
 
 
 def _accounts(home: Home, offered: Offered) -> Iterator[bytes]:
-    """The sections of the execution layer: the header of its payload, then accounts; none where it is the genesis."""
+    """Yield the execution layer's sections: the payload header, then the accounts. The genesis has none."""
     name = offered.state.payload
     if name == FIRST:
         return
@@ -133,15 +137,19 @@ def _accounts(home: Home, offered: Offered) -> Iterator[bytes]:
         with read_rows(home.chain) as rows:
             header = rows.get(name)
             if header is None:
-                raise UnavailableError("this node's accounts do not reach its checkpoint yet: ask again in an HOUR")
+                raise UnavailableError(
+                    "this node has not executed the chain up to its checkpoint yet: try again in an hour"
+                )
             yield header
-            section, taken = list[bytes](), 0
+            section = list[bytes]()
+            taken = 0
             for value in values(header, name, rows.get):
                 section.append(value)
                 taken += len(value)
                 if taken > ACCOUNTS_BYTES:
                     yield encode([*section])
-                    section, taken = [], 0
+                    section = []
+                    taken = 0
             yield encode([*section])
     except (OSError, MalformedError) as error:
         raise UnavailableError(f"the accounts in {home.chain} cannot be read: {error}") from error
@@ -151,18 +159,18 @@ def _values(sections: Sequence[bytes]) -> Iterator[bytes]:
     for section in sections:
         found = decode(section)
         if not isinstance(found, list) or not all(isinstance(one, bytes) for one in found):
-            raise MalformedError("a section that spells no accounts")
+            raise MalformedError("a section is not a list of accounts")
         yield from found  # type: ignore[misc]
 
 
 def _check_accounts(offered: Offered, rows: ChainRows) -> int:
-    """Put the accounts into rows; raises Malformed for others than those of the checkpoint's payload."""
+    """Write the accounts to `rows`. Raise MalformedError if they do not match the checkpoint's payload."""
     if offered.state.payload == FIRST:
         if offered.rest:
-            raise MalformedError("more sections than there are")
+            raise MalformedError("the file has unexpected extra sections")
         return 0
     if not offered.rest:
-        raise MalformedError("a checkpoint file without accounts")
+        raise MalformedError("the file has no accounts")
     header, *sections = offered.rest
     return adopt(rows, header, offered.state.payload, _values(sections))
 
@@ -171,7 +179,7 @@ def _terms(home: Home) -> NetworkTerms:
     home.check()
     terms = joined(home)
     if terms is None:
-        raise UsageError(f"{home.path} has joined no network: `lucid-node network join FILE` does it")
+        raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join FILE`")
     return terms
 
 
@@ -183,7 +191,7 @@ def _read(law: Constitution, file: Path) -> tuple[Offered, int]:
     try:
         parts = split(data)
     except MalformedError as error:
-        raise CheckFailedError(f"{file} is no checkpoint that can be trusted ({error}): get it again") from error
+        raise CheckFailedError(f"{file} is not a valid checkpoint ({error}): get a new copy") from error
     return _checked(law, parts, str(file)), len(data)
 
 
@@ -193,15 +201,17 @@ def _checked(law: Constitution, parts: Sequence[bytes], what: str, *, is_whole: 
         if is_whole:
             _check_accounts(offered, MemoryRows())
     except (MalformedError, InvalidProofError) as error:
-        raise CheckFailedError(f"{what} is no checkpoint of this network that can be trusted: {error}") from error
+        raise CheckFailedError(f"{what} is not a valid checkpoint of this network: {error}") from error
     return offered
 
 
-def _show(offered: Offered, console: Console, file: Path, taken: int) -> int:
-    point, verdict = offered.point, offered.verdict
-    console.say(f"  checkpoint  HOUR {point.hour}, block {point.block.hex()}")
+def _show(offered: Offered, terms: NetworkTerms, console: Console, file: Path, taken: int) -> int:
+    point = offered.point
+    verdict = offered.verdict
+    console.say(f"  checkpoint  {epoch_formatter(terms)(point.hour)}, block {point.block.hex()}")
     console.say(
-        f"  nodes       {len(offered.state.checkpoint.registry.members)} registered, {len(offered.state.checkpoint.voters)} vote"
+        f"  nodes       {len(offered.state.checkpoint.registry.members)} registered, "
+        f"{len(offered.state.checkpoint.voters)} voting"
     )
     console.say(f"  trust       {verdict.trust}")
     for line in verdict.proven:
@@ -209,7 +219,7 @@ def _show(offered: Offered, console: Console, file: Path, taken: int) -> int:
     for line in verdict.not_proven:
         console.say(f"  not proven  {line}")
     console.say(
-        "Compare the block with somebody whom you trust: who bought the keys of past voters could show another."
+        "Compare the block hash with a source that you trust: anyone with the keys of past voters could forge another."
     )
     console.result(
         {

@@ -1,4 +1,4 @@
-"""completion: what bash, zsh and fish need to complete this program's commands, made from its own command line."""
+"""The `completion` command: completion scripts for bash, zsh and fish, generated from the argument parser."""
 
 import argparse
 import os
@@ -16,7 +16,7 @@ from node.exits import DONE, UnavailableError, UsageError
 from pipeline import durable
 
 PLACES: Final = {
-    # Below a folder for shared data, where each shell looks by itself; a user's zsh has to be told.
+    # Paths below a shared data directory. The shells search them automatically, except for a per-user zsh.
     "bash": "bash-completion/completions/lucid-node",
     "zsh": "zsh/site-functions/_lucid-node",
     "fish": "fish/vendor_completions.d/lucid-node.fish",
@@ -24,7 +24,7 @@ PLACES: Final = {
 
 
 def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node completion`: a shell's script, or with --install all of them where the shells look, and with --remove none."""
+    """Print one shell's script, or install or remove all scripts and the man pages."""
     if args.remove:
         gone = remove()
         for place in gone:
@@ -36,11 +36,11 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
         for place in places.values():
             console.say(f"Wrote {place}.")
         if os.geteuid():
-            console.say(f"For zsh, in ~/.zshrc above `compinit`: fpath+=({places['zsh'].parent})")
+            console.say(f"For zsh, add this to ~/.zshrc before `compinit`: fpath+=({places['zsh'].parent})")
         console.result({shell: str(place) for shell, place in places.items()})
         return DONE
     if args.shell is None:
-        raise UsageError(f"name a shell, {', '.join(PLACES)}, or --install for all of them")
+        raise UsageError(f"name a shell ({', '.join(PLACES)}), or use --install for all of them")
     text = script(args.full_parser(), args.shell)
     console.say(text.rstrip("\n"))
     console.result({"shell": args.shell, "script": text})
@@ -48,7 +48,7 @@ def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def install(parser: argparse.ArgumentParser, share: Path | None = None) -> dict[str, Path]:
-    """Put each shell's script where it looks: for all users as root, else for this one; raises Unavailable."""
+    """Install each shell's script: for all users as root, else for this user. Raise UnavailableError on failure."""
     places = _places(share)
     for shell, place in places.items():
         try:
@@ -60,7 +60,9 @@ def install(parser: argparse.ArgumentParser, share: Path | None = None) -> dict[
 
 
 def remove(share: Path | None = None) -> list[Path]:
-    """Take the scripts away again, and folders that they leave empty; which were there. Raises Unavailable."""
+    """Remove the scripts and any directories left empty, and return the removed files. Raise UnavailableError on
+    failure.
+    """
     gone = [place for place in _places(share).values() if place.exists()]
     for place in gone:
         try:
@@ -68,7 +70,7 @@ def remove(share: Path | None = None) -> list[Path]:
         except OSError as error:
             raise UnavailableError(f"{place} cannot be removed: {error.strerror}") from error
         for folder in list(place.parents)[:2]:
-            with suppress(OSError):  # others have theirs there
+            with suppress(OSError):  # the directory contains other programs' files
                 folder.rmdir()
     return gone
 
@@ -79,7 +81,7 @@ def _places(share: Path | None) -> dict[str, Path]:
 
 
 def script(parser: argparse.ArgumentParser, shell: str) -> str:
-    """What a shell reads to complete our commands, options, choices and files."""
+    """Return a shell's script for completing commands, options, choices and file names."""
     for action in _actions(parser):
         words = action.metavar if isinstance(action.metavar, str) else ""
         if "FILE" in words or "BUNDLE" in words:
@@ -101,7 +103,8 @@ def define_completion(parser: CommandParser) -> None:
     """Define `lucid-node completion`."""
     parser.describe(
         complete,
-        "Prints the completion script for one shell, or installs the scripts for bash, zsh and fish together with the man pages.",
+        "Prints the completion script for one shell, or installs the scripts for bash, "
+        "zsh and fish together with the man pages.",
         examples=["lucid-node completion --install", "lucid-node completion bash"],
     )
     parser.add_argument(

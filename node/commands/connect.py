@@ -1,4 +1,4 @@
-"""connect: somebody else's desktop in this machine's browser, by an invitation."""
+"""The `connect` command: open a shared desktop in the local browser or an RDP client."""
 
 import argparse
 import os
@@ -27,13 +27,13 @@ NAME_CHARACTERS_MAX: Final = 40
 
 
 def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node connect INVITATION`: exit 1 when the desktop's owner lets nobody in, or ends the visit."""
+    """Connect to a desktop. Exit with 1 if its owner refuses or ends the connection."""
     if (args.invitation is None) is (args.again is None):
-        raise UsageError("name an invitation, or come by an agreement with --again: `lucid-node again` lists them")
+        raise UsageError("give either an invitation or --grant: `lucid-node grants` lists your grants")
     given = None if args.invitation is None else _given(args.invitation)
     home.check()
     if not answers(home.path):
-        raise UnavailableError(f"the way leads through this home's node, and it does not run: {start_hint(home)}")
+        raise UnavailableError(f"connecting requires your own node, which is not running: {start_hint(home)}")
 
     def asked(call: str, facts: dict[str, Any], fd: int | None) -> dict[str, Any]:
         try:
@@ -45,7 +45,8 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
     invitation = given or invited(args, home, asked, kept)
 
     async def stay() -> None:
-        stop, opens = trio.Event(), args.browser and display() is not None
+        stop = trio.Event()
+        opens = args.browser and display() is not None
         async with trio.open_nursery() as nursery:
 
             async def signals() -> None:
@@ -65,7 +66,7 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(sentence)
         if url:
             console.result({"url": url, "session": invitation.session, "node": invitation.host})
-        elif console.as_json and args.rdp:  # there is no page to show the policy, the question and the phrase
+        elif console.as_json and args.rdp:  # there is no viewer to show the policy, the question and the phrase
             console.warn(sentence)
 
     try:
@@ -82,10 +83,10 @@ async def _leave_when_ended(home: Home, agreement: GuestAgreement, current: Visi
 
 
 def _given(text: str) -> Invitation:
-    """The invitation in a text, or in the file of that name."""
+    """Parse an invitation from a text, or from the file with that name."""
     if os.path.isfile(text):
         data = contents(text, 2 * TEXT_CHARACTERS_MAX, "invitation")
-        with suppress(ValueError):  # it is no text, and no invitation
+        with suppress(ValueError):  # a binary file is rejected below as an invalid invitation
             text = decoded(data)
     return read(text)
 
@@ -101,7 +102,8 @@ def define_connect(parser: CommandParser) -> None:
     """Define `lucid-node connect`."""
     parser.describe(
         connect,
-        "Opens the desktop in your browser. Your own node must be running. Exits with 1 if the owner refuses or ends the connection.",
+        "Opens the desktop in your browser. Your own node must be running. "
+        "Exits with 1 if the owner refuses or ends the connection.",
         examples=["lucid-node connect invitation.txt --name Ann", "lucid-node connect --grant"],
     )
     parser.add_argument(
@@ -117,7 +119,10 @@ def define_connect(parser: CommandParser) -> None:
         dest="again",
         nargs="?",
         const="",
-        help="reconnect with a grant and its phrase instead of an invitation; if you have several, give its number or a prefix of the host's node ID",
+        help=(
+            "reconnect with a grant and its phrase instead of an invitation; if you have several, "
+            "give its number or a prefix of the host's node ID"
+        ),
     )
     parser.add_argument(
         "--rdp", action="store_true", help="open a local port for your RDP client instead of using a browser"

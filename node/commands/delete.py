@@ -1,4 +1,4 @@
-"""delete: says what goes and what stays, asks, and does it; by the daemon, or where none runs by itself."""
+"""The `delete` command: show what will be deleted, ask for confirmation, and delete with or without the daemon."""
 
 import argparse
 from collections.abc import Iterator, Mapping
@@ -12,9 +12,9 @@ from node.sessions.local_fallback import ask_or_do
 
 
 def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node delete`: exit 1 for a session on legal hold, and when the answer is no."""
+    """Delete sessions. Exit with 1 if one is on legal hold or the user declines."""
     if bool(args.session) is args.unknown:
-        raise UsageError("name the sessions to delete, or `--unknown`: `lucid-node sessions` lists them")
+        raise UsageError("name either the sessions to delete or `--unknown`: `lucid-node sessions` lists the sessions")
     if args.unknown:
         return _delete_unknown(args, home, console)
     plans = ask_or_do(home, "deletion_plan", {"sessions": args.session}, args.passphrase_file)["sessions"]
@@ -30,7 +30,8 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     if done:
         total = size(sum(plan["size"] for plan in new))
         console.say(
-            f"Deleted {counted(len(done), 'session')}, {total}. `lucid-node verify SESSION` shows what stays provable."
+            f"Deleted {counted(len(done), 'session')}, {total}. `lucid-node verify SESSION` shows what can still be "
+            "proven."
         )
     before = [{"session": plan["session"], "deletion": plan["deletion"]} for plan in plans if plan["deletion"]]
     console.result({"deleted": done, "deleted_before": before, "bytes": sum(plan["size"] for plan in new)})
@@ -45,15 +46,19 @@ def _planned(plans: list[Mapping[str, Any]]) -> Iterator[str]:
             what = f"was deleted at {moment(plan['deletion']['at'])}"
         yield f"  {plan['session'][:12]}  {moment(plan['started'])}  {what}{label}"
     if any(plan["deletion"] is None for plan in plans):
-        yield "Picture and audit trail go for good, here and at their holders. What was signed and anchored stays, and verifies."
+        yield (
+            "The video and the audit trail will be deleted permanently, here and on storage nodes. "
+            "The signed and anchored records remain verifiable."
+        )
 
 
 def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> int:
     found = ask_or_do(home, "delete_unknown", {"look": True}, args.passphrase_file)
     if found["files"]:
         console.say(
-            f"{counted(found['files'], 'sealed file')}, {size(found['bytes'])}, of {counted(len(found['sessions']), 'session')}, "
-            "in no record. Were the store's or the network's records to come back, these could be played."
+            f"No record refers to {counted(found['files'], 'sealed file')} ({size(found['bytes'])}) of "
+            f"{counted(len(found['sessions']), 'session')}. They could be played again if their records were restored "
+            "from a store or from the network."
         )
         if not console.agrees("Delete?", "nothing was deleted", yes=args.yes):
             return NO
@@ -73,7 +78,9 @@ def define_delete(parser: CommandParser) -> None:
     """Define `lucid-node delete`."""
     parser.describe(
         delete,
-        "Deletes the video and the audit trail permanently. The signed and anchored records remain and can still be verified, and the deletion is itself a signed record. To delete old sessions automatically, set `retention` under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm.",
+        "Deletes the video and the audit trail permanently. The signed and anchored records remain and can still be "
+        "verified, and the deletion is itself a signed record. To delete old sessions automatically, set `retention` "
+        "under [store] in config.toml. Exits with 1 if a session is on legal hold or you do not confirm.",
         examples=['lucid-node delete last --reason "requested by the customer"'],
     )
     parser.add_argument("session", metavar="SESSION", nargs="*", help=SESSION_HELP)

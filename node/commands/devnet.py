@@ -1,4 +1,4 @@
-"""devnet: N real daemons on this machine, with a live view, until Ctrl-C; or a drill in which one of them loses its disk."""
+"""The `devnet` command: several real daemons on this machine with a live view, or a disk loss demonstration."""
 
 import argparse
 import signal
@@ -20,7 +20,7 @@ from pipeline.session import cause
 
 
 def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node devnet`."""
+    """Run a local test network until it is interrupted or the demonstration ends."""
     with ExitStack() as until:
         if args.dir is None:
             folder = Path(until.enter_context(TemporaryDirectory(prefix="devnet-")))
@@ -38,7 +38,8 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
     if args.drill and args.nodes <= REPLICAS:
         raise UsageError(
-            f"a drill needs {REPLICAS + 1} nodes at least: {REPLICAS} hold what the one records that is lost"
+            f"--drill needs at least {REPLICAS + 1} nodes: one that loses its disk, "
+            f"and {REPLICAS} that store its recording"
         )
     is_unfinished = args.once or args.drill  # otherwise a signal is the normal way to end
     async with trio.open_nursery() as nursery:
@@ -61,7 +62,8 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
 
 
 async def _watch(net: Devnet, console: Console, *, once: bool) -> None:
-    drawn, told = 0, False
+    drawn = 0
+    told = False
     while True:
         await net.look()
         if console.is_live:
@@ -83,7 +85,7 @@ def _advise(net: Devnet, console: Console) -> None:
     console.say("Try:")
     console.say(f"  lucid-node record --home {shell_word(home)} --input FILE")
     console.say(f"  lucid-node status --home {shell_word(home)}")
-    console.say("Ctrl-C stops them all.")
+    console.say("Press Ctrl-C to stop all nodes.")
 
 
 async def _stop(scope: trio.CancelScope) -> None:
@@ -116,5 +118,7 @@ def define_devnet(parser: CommandParser) -> None:
     parser.add_argument(
         "--drill",
         action="store_true",
-        help="demonstrate recovery: record on one node, erase its disk, restore the recording from the others, and stop",
+        help=(
+            "demonstrate recovery: record on one node, erase its disk, restore the recording from the others, and stop"
+        ),
     )

@@ -1,4 +1,4 @@
-"""doctor: what is wrong with this machine and this home, each with a mend; it asks the daemon and tor, and nobody else."""
+"""The `doctor` command: diagnose this machine and the data directory. It contacts only the local daemon and tor."""
 
 import argparse
 from dataclasses import asdict
@@ -15,16 +15,16 @@ from node.sessions.key_restore_test import last
 
 
 def doctor(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node doctor`: exit 1 when something stops the node, 0 with warnings."""
+    """Print each finding with its fix. Exit with 1 if one prevents the node from running; warnings exit with 0."""
     found = examined(home, _checks(args.display))
     for name, findings in found:
         for one in findings:
-            console.say(f"  {'MEND' if one.stops else 'warn'}  {name}: {one.mend}")
+            console.say(f"  {'FAIL' if one.stops else 'warn'}  {name}: {one.mend}")
         if not findings:
             console.say(f"  ok    {name}")
     tried = last(home.drill)
     if tried is not None:
-        console.say(f"  The keys were last drilled at {moment(tried.at)}, from {tried.file}.")
+        console.say(f"  The exported keys in {tried.file} were last checked at {moment(tried.at)}.")
     listed = [
         {"check": name, "code": one.code, "stops": one.stops, "mend": one.mend}
         for name, findings in found
@@ -49,7 +49,8 @@ def define_doctor(parser: CommandParser) -> None:
     """Define `lucid-node doctor`."""
     parser.describe(
         doctor,
-        "Checks this machine and the data directory, and contacts only the local daemon and tor. Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
+        "Checks this machine and the data directory, and contacts only the local daemon and tor. "
+        "Exits with 1 if a problem prevents the node from running; warnings alone exit with 0.",
         examples=["lucid-node doctor"],
     )
     parser.add_argument("--display", metavar=":N", help="the X display to check (default: $DISPLAY)")

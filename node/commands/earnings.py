@@ -1,4 +1,4 @@
-"""earnings: what this node's accounts earned and were paid, month by month, for its owner and for his tax office."""
+"""The `earnings` command: this node's rewards and payouts by month, for its owner and for tax records."""
 
 import argparse
 import csv
@@ -20,17 +20,18 @@ from node.payouts.payroll import usdt
 
 COLUMNS = ("time", "month", "month_closed", "slot", "block", "transaction", "account", "lucid")
 PAID_COLUMNS = ("payroll", "usdt_due", "usdt_fees", "usdt_paid", "tron_transaction", "rolls_on")
-"""Of the CSV file: times in ISO 8601, UTC, and numbers without separators. None of it is text that somebody wrote.
+"""The CSV columns. Times are ISO 8601 in UTC, numbers have no separators, and no field contains user-written text.
 
-A line is a reward, whose last columns are empty, or what a MONTH's payroll owes to an account, without slot, block and transaction.
+A row is either a reward, with empty payout columns, or an amount due from a payroll, without slot, block and
+transaction.
 """
 
 
 def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node earnings`."""
+    """Print the rewards and payouts, and optionally write them to a CSV file."""
     home.check()
-    progress = console.progress("Looking through blocks")
-    rewards, last = rewards_of(home, lambda said: progress.tell(f"Looking through blocks: {said}"))
+    progress = console.progress("Scanning blocks")
+    rewards, last = rewards_of(home, lambda said: progress.tell(f"Scanning blocks: {said}"))
     progress.end()
     rewards = [one for one in rewards if one["time"] >= (args.since or 0)]
     rows = months(home, rewards, last["now"])
@@ -39,14 +40,14 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(line)
     if args.csv is not None:
         put(Path(args.csv), _csv(rewards, payouts, last["now"]).encode())
-        console.say(f"Wrote {len(rewards)} rewards and {len(payouts)} payouts to {args.csv}, one a line.")
+        console.say(f"Wrote {len(rewards)} rewards and {len(payouts)} payouts to {args.csv}, one per line.")
     told = {"payouts": payouts, "payouts_unknown": unknown}
     console.result({"months": rows, "begins_block": last["begins"], "csv": args.csv, **told})
     return DONE
 
 
 def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str, Any]], str | None]:
-    """What MONTHs that ended since a time owe, and what of it was paid; else why that is not known."""
+    """Return the payouts of periods that ended since a time, or the reason why they are unavailable."""
     progress = console.progress("Payouts")
     try:
         found = ask(home.path, "payouts", progress=lambda said: progress.tell(said["doing"]))
@@ -58,28 +59,32 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str
 
 
 def _table(rows: Sequence[Mapping[str, Any]], begins: int) -> Iterator[str]:
-    yield f"{'month':<9}{'slots':>7}{'LUCID earned':>14}{'LUCID held at its end':>23}{'of all':>11}"
+    yield f"{'month':<9}{'slots':>7}{'LUCID earned':>14}{'LUCID at month end':>23}{'share':>11}"
     for row in rows:
-        held, share = f"{int(row['lucid']) / 10**18:.2f}", f"{row['share_ppm'] / 10_000:.4f} %"
+        held = f"{int(row['lucid']) / 10**18:.2f}"
+        share = f"{row['share_ppm'] / 10_000:.4f} %"
         still = "" if row["closed"] else "  still open"
         yield f"{row['month']:<9}{row['slots']:>7}{row['earned_lucid']:>14}{held:>23}{share:>11}{still}"
-    yield "LUCID are earned by publishing slots, more of them where a slot pays for sessions that others keep."
-    yield "Who publishes is drawn by the work that others witnessed: `lucid-node explain` shows it by HOUR."
-    yield "The last column is the part of a payout to all holders that would go to this node."
+    yield "A node earns LUCID by publishing slots, and earns more for slots that pay for sessions stored by other nodes."
+    yield (
+        "Publishers are elected according to the work that other nodes witnessed: "
+        "`lucid-node explain` shows the details."
+    )
+    yield "The last column is this node's share of a payout to all LUCID holders."
     if begins:
-        yield f"This node has the chain from block {begins} on: what was earned before is not in the table."
+        yield f"This node's chain starts at block {begins}: earlier earnings are not in the table."
 
 
 def _paid(payouts: Sequence[Mapping[str, Any]], unknown: str | None) -> Iterator[str]:
     if unknown is not None:
         yield f"USDT: {unknown}."
         return
-    yield f"{'MONTH':<7}{'ended':<12}{'USDT due':>16}{'fees':>12}{'paid':>16}  "
+    yield f"{'period':<7}{'ended':<12}{'USDT due':>16}{'fees':>12}{'paid':>16}  "
     for one in payouts:
         if one["txid"] is not None:
             how = f"{_day(one['time'])} in {one['txid']}"
         else:
-            how = "rolls on: less than 10 USDT are due" if one["rolls_on"] else "TRON shows no payment yet"
+            how = "carried over: less than 10 USDT is due" if one["rolls_on"] else "TRON shows no payment yet"
         fee, paid = ("" if one[name] is None else usdt(one[name]) for name in ("fee", "paid"))
         yield f"{one['month']:<7}{_day(one['ends']):<12}{usdt(one['due']):>16}{fee:>12}{paid:>16}  {how}"
     if not payouts:
@@ -117,7 +122,8 @@ def define_earnings(parser: CommandParser) -> None:
     """Define `lucid-node earnings`."""
     parser.describe(
         earnings,
-        "Lists LUCID by calendar month (UTC), then the USDT that each payroll owes this node, the fees, and the TRON transaction that paid it.",
+        "Lists LUCID by calendar month (UTC), then the USDT that each payroll owes this node, the fees, "
+        "and the TRON transaction that paid it.",
         examples=["lucid-node earnings --since 2026-01 --csv earnings.csv"],
     )
     parser.add_argument(

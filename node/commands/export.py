@@ -1,4 +1,4 @@
-"""export: a session as a proof bundle that a third party can verify, and play if its owner wants that."""
+"""The `export` command: write a session as a proof bundle that a third party can verify and, optionally, play."""
 
 import argparse
 import contextlib
@@ -23,9 +23,9 @@ from pipeline.proofs.manifest import Opening
 
 
 def export(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node export`: a proof bundle."""
+    """Write a session's proof bundle, and a verification page if requested."""
     if args.in_page and not args.out.lower().endswith((".html", ".htm")):
-        raise UsageError(f"browsers know a page by its name: write --out {args.out}.html")
+        raise UsageError(f"browsers recognise a web page by its extension: use --out {args.out}.html")
     with reading(home) as reader:
         kept = closed_session(reader, which(reader, args.session))
         anchors, missing = anchors_of(home, kept.opening.session, reader)
@@ -38,7 +38,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     with_chunks = args.with_chunks or is_playable
     if with_chunks and deletion is not None:
         raise CheckFailedError(
-            "the chunks of this session were deleted: what is left is exported without --with-chunks"
+            "the chunks of this session were deleted: export its remaining records without --with-chunks"
         )
     check_records(home, kept, anchors, deletion)
     handover = _handover(args, home, kept.opening) if is_playable else None
@@ -65,19 +65,19 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
     if deletion is not None:
         what = "with the record of its deletion"
     console.say(f"Exported session {manifest.session.hex()} {what}: {args.out}, {size(length)}.")
-    console.say("Its anchors are in it." if anchors is not None else f"It has no anchors: {missing}.")
+    console.say("The bundle includes its anchors." if anchors is not None else f"It has no anchors: {missing}.")
     if any(kept.opening.policy):
-        console.say("The policy of its guests is in it, and `verify` tells what that allowed.")
+        console.say("The bundle includes the guest policy; `verify` shows what it allowed.")
     saved = "proof.tar" if args.in_page else args.out
     if args.in_page:
-        console.say(f"It checks itself in any browser, offline, and saves its bundle as {saved}.")
-    console.say(f"Anyone checks it: lucid-node verify {shell_word(saved)}")
+        console.say(f"The page verifies itself offline in any browser, and can save its bundle as {saved}.")
+    console.say(f"To verify it: lucid-node verify {shell_word(saved)}")
     if page is not None:
-        console.say(f"Or opens {page} in a browser and drops the bundle there: that page works offline.")
+        console.say(f"Or open {page} in a browser and drop the bundle on it. The page works offline.")
     if is_playable:
-        who = f"The owner of {' or '.join(args.to)}" if args.to else "Whoever has it and the passphrase"
-        console.say(f"{who} can watch this session and read its audit trail, and opens no other session with it:")
-        console.say(f"  lucid-node play {shell_word(saved)} --out video.mp4")
+        who = f"The owner of {' or '.join(args.to)}" if args.to else "Anyone with the bundle and its passphrase"
+        console.say(f"{who} can watch this session and read its audit trail, but cannot decrypt any other session:")
+        console.say(f"  lucid-node extract {shell_word(saved)} --out video.mp4")
     console.result(
         {
             "session": manifest.session,
@@ -95,7 +95,7 @@ def export(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
-    """The session's secret, sealed for those who shall play it. Raises Usage where there is no good passphrase."""
+    """Encrypt the session's secret for its recipients. Raise UsageError if there is no acceptable passphrase."""
     from node.wallet.handover import to_identity, to_passphrase
     from node.wallet.passphrases import new_passphrase, unlock, vault_bytes
     from node.wallet.vault import needs_passphrase, open_vault
@@ -103,18 +103,21 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
 
     if not (args.to or args.playable_passphrase_file or sys.stdin.isatty()):
         raise UsageError(
-            "a bundle that can be played needs a passphrase of its own (--playable-passphrase-file FILE) or the key of whoever shall play it (--to KEY)"
+            "a playable bundle needs its own passphrase (--playable-passphrase-file FILE) or the recipient's key "
+            "(--to KEY)"
         )
     secrets = unlock(home, args.passphrase_file)
     if secrets.identity.public != opening.identity:
-        raise UnavailableError(f"{opening.identity.hex()} recorded this session, and only that home can hand it on")
+        raise UnavailableError(
+            f"this session was recorded by {opening.identity.hex()}: only that node can export it as playable"
+        )
     secret = secrets.session_secret(opening.key_generation, opening.session)
     if len({*(args.to or ())}) > RECIPIENTS_MAX:
-        raise UsageError(f"a bundle can be made for {RECIPIENTS_MAX} recipients at most: export it several times")
+        raise UsageError(f"a bundle can have at most {RECIPIENTS_MAX} recipients: export it several times")
     if args.to:
         recipients = tuple(to_identity(secret, bytes.fromhex(key)) for key in dict.fromkeys(args.to))
     else:
-        phrase = new_passphrase(args.playable_passphrase_file, "whoever shall play this session", for_others=True)
+        phrase = new_passphrase(args.playable_passphrase_file, "the playable bundle", for_others=True)
         if needs_passphrase(vault := vault_bytes(home)):
             try:
                 open_vault(vault, phrase)
@@ -122,7 +125,7 @@ def _handover(args: argparse.Namespace, home: Home, opening: Opening) -> bytes:
                 pass
             else:
                 raise UsageError(
-                    "this passphrase opens your own key vault: choose another one to hand on; nothing was written"
+                    "this passphrase unlocks your own key vault: choose a different one to share; nothing was written"
                 )
         recipients = (to_passphrase(opening.session, secret, phrase),)
     return sign_handover(Handover(opening.session, recipients), secrets.identity, opening)
@@ -132,9 +135,15 @@ def define_export(parser: CommandParser) -> None:
     """Define `lucid-node export`."""
     parser.describe(
         export,
-        "A bundle cannot be played unless you use `--playable` or `--to`. The auditor then runs `lucid-node extract BUNDLE --out FILE`, and can decrypt this session only. For `--to`, the auditor gets the key from `lucid-node keys show`.",
-        "`--page` also writes FILE.html for auditors without Lucid. They open it in any browser and drop the bundle on it, with the network file if they have one. It makes the same checks as `verify`, except that it cannot start from a checkpoint, and it loads and sends nothing. Get the page from a source that you trust: anyone who sends a forged bundle can send a forged page with it.",
-        "`--in-page` writes one HTML file that contains the bundle (at most 50 MB), verifies it when opened, and can save it for checking by other means.",
+        "A bundle cannot be played unless you use `--playable` or `--to`. The auditor then runs `lucid-node extract "
+        "BUNDLE --out FILE`, and can decrypt this session only. For `--to`, "
+        "the auditor gets the key from `lucid-node keys show`.",
+        "`--page` also writes FILE.html for auditors without Lucid. They open it in any browser and drop the bundle "
+        "on it, with the network file if they have one. It makes the same checks as `verify`, except that it cannot "
+        "start from a checkpoint, and it loads and sends nothing. Get the page from a source that you trust: "
+        "anyone who sends a forged bundle can send a forged page with it.",
+        "`--in-page` writes one HTML file that contains the bundle (at most 50 MB), verifies it when opened, "
+        "and can save it for checking by other means.",
         examples=[
             "lucid-node export last --with-chunks --page --out proof.tar",
             "lucid-node export last --in-page --out proof.html",

@@ -1,4 +1,4 @@
-"""governance list, propose, vote, execute: what the nodes of a network vote on, and this node's account taking part in it."""
+"""The `governance` commands: list proposals, and propose, vote and execute with this node's account."""
 
 import argparse
 from collections.abc import Iterator, Mapping
@@ -14,25 +14,29 @@ from node.tron.addresses import parse
 from node.value_parsers import account
 
 _MEANS: Final = {
-    "slotTimeoutMs": "how long a slot's leader is waited for, in ms",
-    "cooldownSlots": "slots for which a publisher rests",
-    "leaderWindowDays": "days of work that count in the draw of leaders",
+    "slotTimeoutMs": "time to wait for a slot's leader, in ms",
+    "cooldownSlots": "slots before a publisher can be elected again",
+    "leaderWindowDays": "days of work that count in leader election",
     "baseMbPerSession": "MB that count as one session in a reward",
-    "dMinPpm": "sessions for each node with credit from which a reward rises, in millionths",
-    "payoutEpochHours": "hours from one payout to the next",
-    "maxChunkBytes": "the largest chunk, in bytes",
-    "policyTimeoutMs": "how long an answer to a session's policy is waited for, in ms",
+    "dMinPpm": "sessions per credited node above which the reward rises, in millionths",
+    "payoutEpochHours": "hours between payouts",
+    "maxChunkBytes": "maximum chunk size, in bytes",
+    "policyTimeoutMs": "time to wait for a response to a session's policy, in ms",
 }
 DIGITS_MAX: Final = 78
-"""Of the largest number that a contract knows."""
-_UNREAD: Final = "No rule of this release reads these parameters: the network goes by its genesis, and a vote records a value without any effect."
+"""The number of decimal digits of the largest uint256."""
+_UNREAD: Final = (
+    "This release does not use these parameters: the network follows its genesis, "
+    "so a vote records a value but has no effect."
+)
 _TREASURY: Final = (
-    "The treasury follows the vote once two of its signers sign that: `lucid-node wallet signers --out FILE` writes it."
+    "The treasury's signers change only after two of them sign the change: "
+    "`lucid-node wallet signers --out FILE` writes it."
 )
 
 
 def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node governance list`."""
+    """Print the proposals, the parameters and the payout signers."""
     del args
     home.check()
     facts = ask(home.path, "governance")
@@ -43,20 +47,22 @@ def list_all(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def propose(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node governance propose`: a parameter and its value, or three signers."""
+    """Propose a value for a parameter, or three payout signers."""
     change: dict[str, Any]
     match " ".join(args.change).replace("=", " ").replace(",", " ").split():
         case ["signers", *accounts] if len(accounts) == 3:
-            change, remark = {"signers": [*map(_account, accounts)]}, _TREASURY
+            change = {"signers": [*map(_account, accounts)]}
+            remark = _TREASURY
         case [parameter, value] if value.isdecimal() and len(value) <= DIGITS_MAX and parameter != "signers":
-            change, remark = {"parameter": parameter, "value": int(value)}, _UNREAD
+            change = {"parameter": parameter, "value": int(value)}
+            remark = _UNREAD
         case _:
             raise UsageError("a proposal is PARAMETER N with a whole number, or signers ACCOUNT ACCOUNT ACCOUNT")
     return _taking_part(args, home, console, {"do": "propose", "description": args.why, **change}, remark)
 
 
 def _account(text: str) -> str:
-    """An account of either chain: they have the same keys."""
+    """Parse an account address in TRON or Ethereum format. Both chains use the same keys."""
     try:
         return parse(text).hex() if text.startswith("T") else account(text)
     except argparse.ArgumentTypeError as error:
@@ -64,30 +70,31 @@ def _account(text: str) -> str:
 
 
 def vote(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node governance vote`."""
+    """Vote on a proposal."""
     return _taking_part(args, home, console, {"do": "vote", "proposal": args.proposal, "support": args.support})
 
 
 def execute(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node governance execute`."""
+    """Execute a proposal that has passed."""
     return _taking_part(args, home, console, {"do": "execute", "proposal": args.proposal})
 
 
 def _taking_part(
     args: argparse.Namespace, home: Home, console: Console, says: Mapping[str, Any], remark: str = ""
 ) -> int:
-    """Have the daemon do it, and tell how far it is until a final block has it."""
+    """Submit a governance transaction through the daemon, and print its progress until it is final."""
     home.check()
 
     def tell(facts: Mapping[str, Any]) -> None:
         if facts["final"]:
-            console.say(f"Block {facts['block']} is final: it is done for good.")
+            console.say(f"Block {facts['block']} is final: the transaction is confirmed.")
         elif facts["block"] is not None:
             console.say(
-                f"In block {facts['block']}. That is final an HOUR or two later; Ctrl-C ends the waiting alone."
+                f"Included in block {facts['block']}, which becomes final in an hour or two on mainnet. "
+                "Ctrl-C only stops the wait."
             )
         else:
-            coins = f"{int(facts['takes']) / 10**18:.6g} coins at the most"
+            coins = f"at most {int(facts['takes']) / 10**18:.6g} coins"
             console.say(f"Proposal {facts['proposal'][:8]}: the account 0x{facts['account']} may do this, for {coins}.")
 
     if remark:
@@ -100,32 +107,33 @@ def _taking_part(
 
 
 def _listed(facts: Mapping[str, Any]) -> Iterator[str]:
-    may = "this node's account may" if facts["may_vote"] else "this node's account may not yet"
+    may = "this node's account is eligible" if facts["may_vote"] else "this node's account is not eligible yet"
     yield f"Accounts that may propose and vote: {facts['eligible']}; {may} (0x{facts['account']})."
     yield ""
     for one in facts["proposals"]:
         yield from _proposal(one, {row["name"]: row["value"] for row in facts["parameters"]})
     if not facts["proposals"]:
-        yield "Nothing is voted on."
+        yield "There are no proposals."
     yield ""
-    yield f"{'parameter':<18}{'value':>11}{'usual':>11}{'least':>11}{'most':>11}  what it is for"
+    yield f"{'parameter':<18}{'value':>11}{'default':>11}{'minimum':>11}{'maximum':>11}  description"
     for row in facts["parameters"]:
         numbers = "".join([f"{row[name]:>11}" for name in ("value", "usual", "low", "high")])
         yield f"{row['name']:<18}{numbers}  {_MEANS.get(row['name'], '')}".rstrip()
     yield _UNREAD
     signers = (
-        ", ".join([f"0x{one}" for one in facts["signers"]]) or "no vote has named any, so those of the network's file"
+        ", ".join([f"0x{one}" for one in facts["signers"]])
+        or "those in the network file, because no vote has replaced them"
     )
-    yield f"Signers of payouts, two of three: {signers}."
+    yield f"Payout signers (2-of-3 multisig): {signers}."
 
 
 def _proposal(one: Mapping[str, Any], values: Mapping[str, int]) -> Iterator[str]:
     change = one["change"]
     if "signers" in change:
-        what = f"payouts are signed by {', '.join(change['signers'])}"
+        what = f"change the payout signers to {', '.join(change['signers'])}"
     else:
         name = change["parameter"]
-        what = f"{name} becomes {change['value']}, and is {values.get(name)}: {_MEANS.get(name, '')}"
+        what = f"change {name} from {values.get(name)} to {change['value']}: {_MEANS.get(name, '')}"
     yield f"{one['proposal'][:8]}  {what}"
     if one["description"]:
         yield f"          “{' '.join(one['description'].split())}”"
@@ -140,11 +148,11 @@ def _state(one: Mapping[str, Any]) -> str:
     until = "" if one["until"] is None else f"block {one['until_block']}, {moment(one['until'])} at the earliest"
     match one["state"]:
         case "active":
-            return f"voted on until {until}; as it stands it {'carries' if one['carries'] else 'does not carry'}"
+            return f"voting is open until {until}; currently {'passing' if one['carries'] else 'not passing'}"
         case "locked":
-            return f"carried; it can be executed after {until}"
+            return f"passed; it can be executed after {until}"
         case "ready":
-            return f"carried; anybody can execute it until {until}"
+            return f"passed; anyone can execute it until {until}"
         case state:
             return str(state)
 

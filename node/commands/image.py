@@ -1,4 +1,4 @@
-"""image seed: the files that make another machine a node."""
+"""The `image` commands: first-boot files for a Raspberry Pi, and an OCI container image."""
 
 import argparse
 import re
@@ -31,43 +31,45 @@ from pipeline import durable
 FILE_BYTES_MAX: Final = 1 << 20
 UBUNTU_PYTHON: Final = "3.12"
 OCI_PYTHON: Final = "3.11"
-"""Debian 12's."""
+"""The Python version of Debian 12."""
 _KEY: Final = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]+ [A-Za-z0-9+/]+=*( .*)?")
 
 
 def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node image seed`."""
-    load(Path(args.network))  # whatever is no network's file is told now, and not by a machine without a screen
+    """Write the files that set up a node on a Raspberry Pi's first boot."""
+    load(Path(args.network))  # report an invalid network file now, because the Pi may have no screen
     about = _package(args.package)
     wifi = _wifi(args.wifi) if args.wifi is not None else None
     if bool(args.releases) != bool(args.root):
-        raise UsageError("--releases and --root go together: where releases are, and whose signatures count for them")
+        raise UsageError(
+            "--releases and --root must be used together: they name the repository and its trusted signing keys"
+        )
     made = Seed(
-        package=f"lucid-node_{about['Architecture']}.deb",  # a later seed replaces it
+        package=f"lucid-node_{about['Architecture']}.deb",  # a fixed name, so that a later seed replaces it
         network=contents(args.network, FILE_BYTES_MAX, "network file"),
         name=_host_name(args.name),
         quota_gb=args.quota_gb,
         time_zone=_time_zone(args.time_zone) if args.time_zone else None,
         keys=tuple(key for file in args.ssh_key for key in _keys(file)),
         wifi=wifi,
-        wifi_key=hashed(wifi, other(args.wifi_passphrase_file, f"the Wi-Fi {wifi}", "--wifi-passphrase-file"))
+        wifi_key=hashed(wifi, other(args.wifi_passphrase_file, f"the Wi-Fi network {wifi}", "--wifi-passphrase-file"))
         if wifi
         else None,
         country=_country(args.country) if args.country else None,
         releases=args.releases,
-        root=contents(args.root, FILE_BYTES_MAX, "list of keys") if args.root else b"",
+        root=contents(args.root, FILE_BYTES_MAX, "root.json") if args.root else b"",
     )
     place = Path(args.place)
     _put(place, made.files(), Path(args.package), made.package)
-    console.say(f"{place} makes a node of a Raspberry Pi with Ubuntu Server: version {about['Version']}.")
+    console.say(f"Wrote the files for a Raspberry Pi with Ubuntu Server to {place}: version {about['Version']}.")
     if f"+py{UBUNTU_PYTHON}" not in about["Version"] or about["Architecture"] != "arm64":
         console.warn(
-            f"this package is for {about['Architecture']} and another Python than that of Ubuntu Server 24.04 on a Raspberry Pi: "
-            f"that takes lucid-node_…+py{UBUNTU_PYTHON}_arm64.deb"
+            f"this package ({about['Architecture']}, {about['Version']}) does not match Ubuntu Server 24.04 on a "
+            f"Raspberry Pi: use lucid-node_…+py{UBUNTU_PYTHON}_arm64.deb"
         )
     if not made.keys:
-        console.warn("nobody can log in to that machine: --ssh-key names a public key that may")
-    console.say("Put the card into it, plug it in, and wait a quarter of an hour. A screen on it shows how far it is.")
+        console.warn("nobody will be able to log in to that machine: add a public key with --ssh-key")
+    console.say("Insert the card, power the Pi on, and wait about 15 minutes. An attached screen shows the progress.")
     console.say(
         "It then writes its recovery kit, the keys and their passphrase, to the card. The node starts once you have"
     )
@@ -78,7 +80,7 @@ def seed(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node image oci`."""
+    """Build an OCI image archive from Debian packages."""
     with output(args.out, mode=0o644) as out, tempfile.TemporaryDirectory(prefix="oci-") as folder:
         packages = [Path(file) for file in args.package or ()]
         if not packages:
@@ -94,7 +96,9 @@ def oci(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def _put(place: Path, files: Mapping[str, str], package: Path, name: str) -> None:
-    """Write all of it to a folder, or into an image; the package first, since without it the rest is of no use."""
+    """Write the files to a directory or a card image. The package comes first, because the rest is useless without
+    it.
+    """
     try:
         if place.is_file():
             with tempfile.TemporaryDirectory(prefix="seed-") as folder:
@@ -105,7 +109,7 @@ def _put(place: Path, files: Mapping[str, str], package: Path, name: str) -> Non
                 copy_into(place, [made / name, *(made / one for one in files)])
             return
         place.mkdir(exist_ok=True)
-        with suppress(shutil.SameFileError):  # the package is in its place already
+        with suppress(shutil.SameFileError):  # the package is already there
             shutil.copyfile(package, place / name)
         for other_name, text in files.items():
             durable.replace(place / other_name, text.encode(), 0o644)
@@ -114,15 +118,18 @@ def _put(place: Path, files: Mapping[str, str], package: Path, name: str) -> Non
 
 
 def _package(name: str) -> dict[str, str]:
-    """What a Debian package says of itself; raises Usage for one that is not the program."""
+    """Return a Debian package's control fields. Raise UsageError if it is not lucid-node."""
     if shutil.which("dpkg-deb") is None:
-        raise UnavailableError("dpkg-deb is not here, which looks into the package: type this on Debian or Ubuntu")
+        raise UnavailableError(
+            "dpkg-deb is needed to read the package but is not installed: run this on Debian or Ubuntu"
+        )
     command = ["dpkg-deb", "-f", name, "Package", "Version", "Architecture"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     found = dict(row.partition(": ")[::2] for row in done.stdout.splitlines())
     if done.returncode or found.get("Package") != "lucid-node":
         raise UsageError(
-            f"{name} is no Debian package of lucid-node: `./lucid release publish DIR --debian OUT --key FILE` writes one"
+            f"{name} is not a Debian package of lucid-node: `./lucid release publish DIR --debian OUT --key FILE` "
+            "builds one"
         )
     return found
 
@@ -130,13 +137,13 @@ def _package(name: str) -> dict[str, str]:
 def _wifi(text: str) -> str:
     name = line(text)
     if not name or not name.isprintable() or len(name.encode()) > SSID_BYTES_MAX:
-        raise UsageError(f"{text!r} is no name of a Wi-Fi: those have 1 to {SSID_BYTES_MAX} bytes")
+        raise UsageError(f"{text!r} is not a valid Wi-Fi name: it must have 1 to {SSID_BYTES_MAX} bytes")
     return name
 
 
 def _country(text: str) -> str:
     if not re.fullmatch("[A-Za-z]{2}", found := line(text)):
-        raise UsageError(f"{text!r} is no country: write its two letters, as DE or US")
+        raise UsageError(f"{text!r} is not a country code: write two letters, such as DE or US")
     return found.upper()
 
 
@@ -146,27 +153,27 @@ def _time_zone(text: str) -> str:
         if name.lower() == wanted:
             return name
     raise UsageError(
-        f"{text!r} is no time zone: write one as Europe/Berlin (`timedatectl list-timezones` has them all)"
+        f"{text!r} is not a time zone: write one such as Europe/Berlin (`timedatectl list-timezones` lists them)"
     )
 
 
 def _host_name(text: str) -> str:
     if not re.fullmatch("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", found := line(text).lower()):
-        raise UsageError(f"{text!r} is no name for a machine: letters a to z, digits and dashes")
+        raise UsageError(f"{text!r} is not a valid host name: use letters a to z, digits and hyphens")
     return found
 
 
 def _keys(name: str) -> list[str]:
-    """The public keys in a file, as ssh-keygen writes it, or as others saved it again."""
+    """Return the public SSH keys in a file, even if an editor changed its encoding."""
     try:
         rows = [line(row) for row in decoded(contents(name, FILE_BYTES_MAX, "SSH key")).splitlines()]
     except ValueError as error:
-        raise UsageError(f"{name} is no SSH key: {error}") from error
+        raise UsageError(f"{name} is not an SSH key: {error}") from error
     if any("PRIVATE KEY" in row for row in rows):
-        raise UsageError(f"{name} is the private half, which stays with you: name {name}.pub")
+        raise UsageError(f"{name} is a private key, which must stay with you: use {name}.pub")
     found = [row for row in rows if row and not row.startswith("#")]
     if not found or not all(_KEY.fullmatch(row) for row in found):
-        raise UsageError(f"{name} has no public SSH key: `ssh-keygen` makes one, in ~/.ssh/id_ed25519.pub")
+        raise UsageError(f"{name} contains no public SSH key: `ssh-keygen` creates one in ~/.ssh/id_ed25519.pub")
     return found
 
 

@@ -1,4 +1,4 @@
-"""init: a home made."""
+"""The `init` command: create a data directory."""
 
 import argparse
 from typing import TYPE_CHECKING
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def init(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Make a home with new keys, in a network if one is given; refuses to overwrite one."""
+    """Create a data directory with new keys, and join a network if one is given. Never overwrite an existing one."""
     home.check_free()
     pair = _taken_offer(args)
     network = check_file(args.network) if args.network else pair.network if pair else None
@@ -29,7 +29,7 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
     quota = (
         args.quota_gb
         if network is None
-        else room_to_offer(args.quota_gb, home, console, "your own chunks, and as many for ")
+        else room_to_offer(args.quota_gb, home, console, "your own chunks, and the same amount for ")
     )
     phrase = None if args.insecure_plaintext_keys else new_passphrase(args.passphrase_file, "the key vault")
     secrets = pair.secrets() if pair else Secrets.generate()
@@ -40,25 +40,25 @@ def init(args: argparse.Namespace, home: Home, console: Console) -> int:
         keep(home, network[0], first=not home.network.exists())
     if pair is not None:
         pair.introduce(home, secrets)
-    put(home.vault, data)  # the last: a home counts as one from here on
+    put(home.vault, data)  # written last, because the vault marks the directory as initialised
     if phrase is None:
-        console.warn("the keys stand in the clear: for tests only")
-    console.say(f"Made {home.path}.")
+        console.warn("the keys are stored unencrypted: use this for tests only")
+    console.say(f"Created {home.path}.")
     if network is not None:
         console.say(f"  network   {network[1].genesis.name} {network[1].network.hex()}")
     if quota is not None:
-        console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for those of others (config.toml)")
+        console.say(f"  disk      {quota} GB for your own chunks, {quota} GB for other nodes' chunks (config.toml)")
     more: dict[str, object] = {"network": network[1].network if network else None, "quota_gb": quota}
     if pair is not None:
         pair.end(console)
         more["paired_with"] = pair.offer.origin
     say_keys(home, secrets, console, more)
-    console.say("Back the keys up now: `lucid-node keys export --out FILE`. Without them no recording can be played.")
+    console.say("Back up the keys now: `lucid-node keys export --out FILE`. Without them no recording can be played.")
     return DONE
 
 
 def _taken_offer(args: argparse.Namespace) -> "TakenOffer | None":
-    """With --pair, what another device of the owner offers; loaded only then."""
+    """Open the offer that --pair names, if any. The pairing code is imported only when it is needed."""
     if not args.pair:
         return None
     from node.commands.pair import take
@@ -70,7 +70,8 @@ def define_init(parser: CommandParser) -> None:
     """Define `lucid-node init`."""
     parser.describe(
         init,
-        "The keys are stored in a vault that is encrypted with a passphrase. An existing data directory is never overwritten.",
+        "The keys are stored in a vault that is encrypted with a passphrase. "
+        "An existing data directory is never overwritten.",
         examples=[
             "lucid-node init",
             "lucid-node init --network club.network --quota-gb 20",
@@ -96,5 +97,8 @@ def define_init(parser: CommandParser) -> None:
         "--quota-gb",
         metavar="N",
         type=value_parsers.quota,
-        help="gigabytes of disk for your own chunks, and the same amount for other nodes' (default with --network: a fifth of the free space, at most 50)",
+        help=(
+            "gigabytes of disk for your own chunks, and the same amount for other nodes' (default with --network: "
+            "a fifth of the free space, at most 50)"
+        ),
     )

@@ -1,4 +1,4 @@
-"""keys …: a home's keys brought out and in, renewed, tried, opened by a TPM; and one for another's onion."""
+"""The `keys` commands: export, import, check and rotate keys, use the TPM, and generate onion client keys."""
 
 import argparse
 import base64
@@ -34,14 +34,15 @@ EXPORT_BYTES_MAX: Final = 1 << 20
 
 
 def put(file: Path, data: bytes) -> None:
-    """A new file of keys; raises Usage where there is one, Unavailable where none can be."""
+    """Write a new private file. Raise UsageError if it exists, and UnavailableError if it cannot be written."""
     with output(file, len(data)) as out:
         out.write(data)
 
 
 def say_keys(home: Home, secrets: Secrets, console: Console, more: dict[str, object] | None = None) -> None:
-    """Say what is public of a home's keys, and the result of a command with it."""
-    identity, address = secrets.identity.public, secrets.address
+    """Print the public identity and account, and emit them as the command's JSON result."""
+    identity = secrets.identity.public
+    address = secrets.address
     console.say(f"  identity  {identity.hex()}")
     console.say(f"  account   0x{address.hex()}")
     facts = {"home": str(home.path), "identity": identity, "account": address, "generations": len(secrets.masters)}
@@ -49,14 +50,14 @@ def say_keys(home: Home, secrets: Secrets, console: Console, more: dict[str, obj
 
 
 def show_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Show the public keys of a home."""
+    """Print this node's public keys."""
     home.check()
     say_keys(home, unlock(home, args.passphrase_file), console)
     return DONE
 
 
 def export_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Write the keys to a file under a passphrase of its own; exit 1 if the file lacks the voting keys."""
+    """Write the keys to a passphrase-protected file. Exit with 1 if the voting keys could not be included."""
     home.check()
     with output(args.out) as out:
         secrets = unlock(home, args.passphrase_file)
@@ -65,50 +66,57 @@ def export_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         if lacks:
             console.warn(lacks)
         out.write(data)
-    console.say(f"Exported the keys to {args.out}. Try them: `lucid-node keys drill --from {shell_word(args.out)}`.")
+    console.say(
+        f"Exported the keys to {args.out}. Test them with `lucid-node keys check --from {shell_word(args.out)}`."
+    )
     say_keys(home, secrets, console, {"complete": not lacks})
     return NO if lacks else DONE
 
 
 def _export_passphrase(args: argparse.Namespace, console: Console) -> bytes:
-    """Return the passphrase for an export. The vault's passphrase file is lost with the machine, so it is never used silently."""
+    """Return the passphrase for an export. The vault's passphrase file is lost with the machine, so it is never used
+    silently.
+    """
     vault_file = passphrase_file(args.passphrase_file)
     if args.export_passphrase_file or vault_file is None:
         return new_passphrase(args.export_passphrase_file, "the exported keys")
     if not recovery.is_only_here(vault_file):
         console.warn(
-            f"the export is encrypted with the passphrase in {vault_file}: keep a copy of that passphrase away from this "
+            f"the export is encrypted with the passphrase in {vault_file}: "
+            "keep a copy of that passphrase away from this "
             "machine, or choose another with --export-passphrase-file"
         )
         return new_passphrase(vault_file, "the exported keys")
     if not sys.stdin.isatty():
         raise UsageError(
-            f"the passphrase in {vault_file} exists only on this machine, so the export would be lost with it: choose another "
+            f"the passphrase in {vault_file} exists only on this machine, so the export would be lost with it: "
+            "choose another "
             f"with --export-passphrase-file, or {recovery.remedy()}"
         )
     return new_passphrase(None, "the exported keys", for_others=True)
 
 
 def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Make a home from exported keys, or with --update add them to its vault."""
-    data = contents(args.file, EXPORT_BYTES_MAX, "export of keys")
+    """Create a data directory from exported keys, or with --update add them to the existing vault."""
+    data = contents(args.file, EXPORT_BYTES_MAX, "key export")
     if not is_vault(data):
         raise UsageError(
-            f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` wrote"
+            f"{args.file} is not a key export, or is damaged: name a file that `lucid-node keys export --out FILE` "
+            "wrote"
         )
     if args.update:
         return _update_keys(args, home, console, data)
     if home.vault.exists():
         raise UsageError(
-            f"{home.path} is a node's home already: add --update to take a newer export of its keys, or choose another "
-            "home with --home; nothing was changed"
+            f"{home.path} is already a node's data directory: add --update to import a newer export of its keys, "
+            "or choose another directory with --home; nothing was changed"
         )
     home.check_free()
     exported = open_data(data, args.passphrase_file, args.file)
     secrets = replace(exported, eras=None)
     phrase = new_passphrase(args.vault_passphrase_file or args.passphrase_file, "the key vault")
     sealed = close(secrets, phrase)
-    # A home that lost only its vault still has its voting keys, which an export may lack.
+    # A data directory that lost only its vault still has its voting keys, which an export may not contain.
     present = era_keys(home, secrets.identity).secrets if exported.eras is None and home.eras.exists() else None
     home.create(PAGE)
     brought = exported.eras or present or EraSecrets(0, os.urandom(32), (), has_signed=True)
@@ -120,8 +128,8 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"Imported the keys into {home.path}.")
     if exported.eras is None and present is None:
         console.warn(
-            "this export is of an earlier release and holds nothing that votes are signed with: on its network's chain the node "
-            "registers anew, and votes again once the other voters have made an ERA's change final without it"
+            "this export is from an earlier release and contains no voting keys: the node will register again, "
+            "and can vote once the other voters have finalised an era change without it"
         )
     say_keys(home, secrets, console)
     return DONE
@@ -130,16 +138,17 @@ def import_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
 def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: bytes) -> int:
     home.check()
     if answers(home.path):
-        raise UnavailableError(f"the node of {home.path} is running: stop it, then import the keys")
+        raise UnavailableError(f"the node in {home.path} is running: stop it, then import the keys")
     exported = open_data(data, args.passphrase_file, args.file)
     option = args.vault_passphrase_file or args.passphrase_file
     phrase = passphrase_of(vault_bytes(home), option, str(home.vault), home.tpm)
     before = open_vault(vault_bytes(home), phrase)
     secrets = update(home.vault, phrase, exported)
-    masters, accounts = len(secrets.masters) - len(before.masters), len(secrets.former) - len(before.former)
+    masters = len(secrets.masters) - len(before.masters)
+    accounts = len(secrets.former) - len(before.former)
     if masters or accounts:
         console.say(f"Added {counted(masters, 'master key')} and {counted(accounts, 'account')} to {home.path}.")
-        console.say("Start the node and run `lucid-node restore --all` to fetch the sessions that they open.")
+        console.say("Start the node and run `lucid-node restore --all` to fetch the sessions that they decrypt.")
     else:
         console.say(f"{home.path} already has every key in {args.file}.")
     say_keys(home, secrets, console, {"added": masters + accounts})
@@ -147,10 +156,10 @@ def _update_keys(args: argparse.Namespace, home: Home, console: Console, data: b
 
 
 def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Add a master key under which sessions are recorded from now on."""
+    """Add a master key for future recordings, or with --account replace the account key."""
     home.check()
     if answers(home.path):
-        raise UnavailableError(f"the node of {home.path} runs, and it holds the keys as they are: stop it, then rotate")
+        raise UnavailableError(f"the node in {home.path} is running with the current keys: stop it, then rotate")
     if not args.account and not args.force and lacks_keys(home):
         raise UnavailableError(ROTATION_REFUSED)
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault), home.tpm)
@@ -159,57 +168,66 @@ def rotate_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say(
             f"The account is now 0x{secrets.address.hex()}: the next registration binds it to this node's identity."
         )
-        console.say("What the former one opened on the chain it still closes.")
+        console.say("The former account still closes the sessions that it opened on the chain.")
+        console.say("Its LUCID and coins stay there until you run `lucid-node account collect` with the node running.")
         console.say(
-            "Its LUCID and coins stay there until `lucid-node account collect` moves them, beside the running node."
-        )
-        console.say(
-            "USDT that come to it are shown by `lucid-node wallet`, and sent on by `lucid-node withdraw all --from TRON-ACCOUNT --to ADDRESS`."
+            "`lucid-node wallet` shows any USDT that it receives, "
+            "and `lucid-node withdraw all --from TRON-ACCOUNT --to ADDRESS` transfers them."
         )
     else:
-        console.say(f"Sessions are now recorded under master key {len(secrets.masters) - 1}. Older ones keep theirs.")
+        console.say(
+            f"Sessions are now recorded under master key {len(secrets.masters) - 1}. Older sessions keep their keys."
+        )
     console.say(
-        "Exports made before do not hold it: `lucid-node keys export --out FILE`, then `lucid-node keys drill --from FILE`."
+        "Earlier exports do not contain the new key: run `lucid-node keys export --out FILE`, "
+        "then `lucid-node keys check --from FILE`."
     )
     say_keys(home, secrets, console)
     return DONE
 
 
 def seal_by_tpm(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Have this machine's TPM open the vault, or with --remove the passphrase alone."""
+    """Let this machine's TPM unlock the vault, or with --remove stop using the TPM."""
     home.check()
     if args.remove:
         home.tpm.unlink(missing_ok=True)
-        console.say("The vault opens with its passphrase alone.")
+        console.say("The vault can now be unlocked only with its passphrase.")
         console.result({"sealed": False})
         return DONE
     phrase = passphrase_of(vault_bytes(home), args.passphrase_file, str(home.vault))
     if phrase is None:
         raise UsageError(
-            "this vault has no passphrase, so anybody can open it: run `lucid-node keys export --out FILE`, then `lucid-node keys import FILE --home NEW_HOME` with a passphrase"
+            "this vault has no passphrase, so anyone can open it: run `lucid-node keys export --out FILE`, "
+            "then `lucid-node keys import FILE --home NEW_HOME` with a passphrase"
         )
     seal(home.tpm, phrase)
     if unseal(home.tpm) != phrase:
         raise UnavailableError(
-            "the TPM gives back something else than it was given: the passphrase goes on opening the vault"
+            "the TPM did not return the data that it sealed: continue to unlock the vault with the passphrase"
         )
-    console.say("The vault opens by itself on this machine, as long as the machine starts as it did today.")
-    console.say("Keep the passphrase: it opens the vault everywhere, and here after an update of the firmware.")
+    console.say(
+        "The vault now unlocks automatically on this machine, as long as its boot configuration does not change."
+    )
+    console.say("Keep the passphrase: you need it on other machines, and on this one after a firmware update.")
     console.result({"sealed": True})
     return DONE
 
 
 def make_reader(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Make the key of whoever shall reach a node's JSON-RPC or page by its onion; nothing is kept of it here."""
+    """Generate an onion client authorisation key for a node's JSON-RPC or web UI. The key is not stored."""
     del args, home
     secret = os.urandom(32)
-    key, spelled = reader_key(secret), base64.b32encode(secret).decode().rstrip("=")
+    key = reader_key(secret)
+    spelled = base64.b32encode(secret).decode().rstrip("=")
     console.say(f"  key     {key}")
     console.say(f"  secret  {spelled}")
     console.say(
-        "On the node: network.rpc_reader or web.reader in config.toml is the key; `lucid-node status` then tells the onion."
+        "On the node, set network.rpc_reader or web.reader in config.toml to the key. "
+        "`lucid-node status` then shows the onion address."
     )
-    console.say("Here: Tor Browser asks for the secret when you open that onion. For another program take")
+    console.say(
+        "On this machine, Tor Browser asks for the secret when you open that address. For other programs, create"
+    )
     console.say(
         "a file NAME.auth_private in the ClientOnionAuthDir of your tor, with the line "
         f'ONION:descriptor:x25519:{spelled}, without ".onion".'
@@ -219,11 +237,11 @@ def make_reader(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def drill_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Try exported keys on this home's recordings; exit 1 when a lost disk would lose something."""
+    """Test exported keys against this node's recordings. Exit with 1 if they would not restore everything."""
     home.check()
     held = unlock(home, args.passphrase_file)
     option = args.export_passphrase_file or args.passphrase_file
-    exported = open_data(contents(args.file, EXPORT_BYTES_MAX, "export of keys"), option, args.file)
+    exported = open_data(contents(args.file, EXPORT_BYTES_MAX, "key export"), option, args.file)
     name = os.path.abspath(args.file)
     if has_store(home.store) or home.redo.exists():
         with reading(home) as reader:
@@ -232,14 +250,15 @@ def drill_keys(args: argparse.Namespace, home: Home, console: Console) -> int:
     else:
         found = tried(home, name, exported, held, ())
     if found.faults:
-        console.say(f"NOT SAFE: {args.file} would not bring back everything.")
+        console.say(f"NOT SAFE: {args.file} would not restore everything.")
         for fault in found.faults:
             console.say(f"  {fault}")
     else:
         console.say(
-            f"{args.file} brings back the identity, {counted(found.generations, 'master key')} and {counted(found.sessions, 'session')}."
+            f"{args.file} restores the identity, {counted(found.generations, 'master key')} and "
+            f"{counted(found.sessions, 'session')}."
         )
-        console.say(f"{counted(found.opened, 'chunk was', 'chunks were')} opened with it alone.")
+        console.say(f"{counted(found.opened, 'chunk was', 'chunks were')} decrypted using only this export.")
     console.result({"ok": not found.faults, "drill": asdict(found)})
     return NO if found.faults else DONE
 
@@ -274,8 +293,11 @@ def _define_show(parser: CommandParser) -> None:
 def _define_export(parser: CommandParser) -> None:
     parser.describe(
         export_keys,
-        "The export decrypts all your recordings and lets a restored node vote again. Store the file and its passphrase separately: anyone who has both can play every recording and vote as this node.",
-        "With `--passphrase-file`, the export gets the vault's passphrase unless you give `--export-passphrase-file`, and a warning is printed. Keep a copy of that passphrase away from this machine. Exits with 1 if the voting keys could not be included.",
+        "The export decrypts all your recordings and lets a restored node vote again. Store the file and its "
+        "passphrase separately: anyone who has both can play every recording and vote as this node.",
+        "With `--passphrase-file`, the export gets the vault's passphrase unless you give `--export-passphrase-file`, "
+        "and a warning is printed. Keep a copy of that passphrase away from this machine. "
+        "Exits with 1 if the voting keys could not be included.",
         examples=["lucid-node keys export --out keys.backup"],
     )
     parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")
@@ -285,7 +307,8 @@ def _define_export(parser: CommandParser) -> None:
 def _define_import(parser: CommandParser) -> None:
     parser.describe(
         import_keys,
-        "To replace a lost machine, import the keys, then run `lucid-node network join FILE`, `lucid-node run` and `lucid-node restore --all`.",
+        "To replace a lost machine, import the keys, then run `lucid-node network join FILE`, "
+        "`lucid-node run` and `lucid-node restore --all`.",
         examples=["lucid-node keys import keys.backup"],
     )
     parser.add_argument("file", metavar="FILE", help="the exported keys")
@@ -302,7 +325,8 @@ def _define_import(parser: CommandParser) -> None:
 def _define_check(parser: CommandParser) -> None:
     parser.describe(
         drill_keys,
-        "Also reports an export that is too old to restore the voting keys, as those of the first release are. `doctor` reminds you to run this check. Exits with 1 if the export would not restore everything.",
+        "Also reports an export that is too old to restore the voting keys, as those of the first release are. "
+        "`doctor` reminds you to run this check. Exits with 1 if the export would not restore everything.",
         examples=["lucid-node keys check --from keys.backup"],
     )
     parser.add_argument("--from", metavar="FILE", dest="file", required=True, help="the exported keys")

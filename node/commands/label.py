@@ -1,4 +1,4 @@
-"""label, note and hold: what an owner says of a session; the daemon takes it down, or the command where none runs."""
+"""The `label`, `note` and `hold` commands. The daemon stores the annotation if it is running, else the command does."""
 
 import argparse
 from typing import Any
@@ -11,22 +11,22 @@ from node.sessions.local_fallback import ask_or_do
 
 
 def label(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node label`."""
+    """Set or remove a session's label."""
     facts = _say(args, home, "label", {"text": args.text})
-    words = f"is called {facts['label']}" if facts["label"] else "has no label"
+    words = f"is labelled {facts['label']}" if facts["label"] else "has no label"
     return _told(console, facts, words)
 
 
 def note(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node note`."""
+    """Add a note to a session."""
     facts = _say(args, home, "note", {"text": args.text})
     return _told(console, facts, f"has {counted(len(facts['notes']), 'note')}")
 
 
 def hold(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node hold`, and with --release the end of it."""
+    """Place a legal hold on a session, or with --release remove it."""
     facts = _say(args, home, "release", {}) if args.release else _say(args, home, "hold", {"reason": args.reason})
-    return _told(console, facts, "is on hold: nothing deletes it" if facts["legal_hold"] else "is not on hold")
+    return _told(console, facts, "is on hold and cannot be deleted" if facts["legal_hold"] else "is not on hold")
 
 
 def _told(console: Console, facts: dict[str, Any], words: str) -> int:

@@ -1,4 +1,4 @@
-"""leave: a node goes for good, after others have what it held for them."""
+"""The `leave` command: hand over the stored replicas and leave the network permanently."""
 
 import argparse
 import time
@@ -13,23 +13,23 @@ from node.exits import DONE, NO
 
 LOOK_S: Final = 2.0
 ABSENT_S: Final = 180.0
-"""For so long a node that has ended is waited for."""
+"""How long to wait for a daemon that has stopped responding."""
 STUCK_S: Final = 60.0
-"""For so long nobody was asked to take what is left: all who could have refused, and are asked again each HOUR."""
+"""How long to wait after every eligible node has refused the remaining replicas. The daemon retries each epoch."""
 
 
 def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node leave`: exit 0 when the node may be switched off; with --no-wait 1 while it may not."""
+    """Start or cancel leaving. Exit with 0 once the node can be switched off, and with 1 before that."""
     home.check()
     facts = ask(home.path, "leave", {"for_good": not args.stay})
     if args.stay:
-        console.say("This node stays, and offers its room again.")
+        console.say("This node stays in the network and offers storage again.")
         console.result(facts)
         return DONE
     for line in _at_stake(facts):
         console.say(line)
     if not args.no_wait and not facts["done"]:
-        console.say("Ctrl-C ends this command alone: the node goes on, and `lucid-node leave` shows how far it is.")
+        console.say("Ctrl-C only stops the wait: the node continues, and `lucid-node leave` shows its progress.")
         facts = _awaited(facts, home, console)
     for line in _verdict(facts):
         console.say(line)
@@ -38,9 +38,10 @@ def leave(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _awaited(facts: dict[str, Any], home: Home, console: Console) -> dict[str, Any]:
-    """How it stands once all is handed on, or nobody takes the rest; a line on a terminal meanwhile."""
+    """Show progress until all replicas are handed over or no node accepts the rest, and return the final state."""
     moved = heard = time.monotonic()
-    progress, all_of_it = console.progress("handed on", total=facts["replica_bytes"]), facts["replica_bytes"]
+    progress = console.progress("handed over", total=facts["replica_bytes"])
+    all_of_it = facts["replica_bytes"]
     try:
         while not facts["done"]:
             progress.update(
@@ -48,12 +49,13 @@ def _awaited(facts: dict[str, Any], home: Home, console: Console) -> dict[str, A
             )
             time.sleep(LOOK_S)
             try:
-                facts, heard = ask(home.path, "leave"), time.monotonic()
+                facts = ask(home.path, "leave")
+                heard = time.monotonic()
             except (
                 NoDaemonError,
                 DaemonUnresponsiveError,
                 DaemonStartingError,
-            ):  # it may begin anew, as after an update, and then goes on with this
+            ):  # the daemon may be restarting, as after an update, and then resumes leaving
                 if time.monotonic() - heard > ABSENT_S:
                     raise
                 continue
@@ -67,37 +69,62 @@ def _awaited(facts: dict[str, Any], home: Home, console: Console) -> dict[str, A
 
 
 def _at_stake(facts: Mapping[str, Any]) -> Iterator[str]:
-    """What others would lose if the node were off now."""
+    """Describe what other nodes would lose if this node were switched off now."""
     if facts["replicas"]:
-        yield f"This node holds {counted(facts['replicas'], 'replica')} for others ({size(facts['replica_bytes'])}), and takes no more."
+        yield (
+            f"This node stores {counted(facts['replicas'], 'replica')} for others ({size(facts['replica_bytes'])}), "
+            "and accepts no more."
+        )
     if facts["last_copies"]:
-        yield f"Of {facts['last_copies']} of them nobody else has one: if it were off now, their owners could lose recordings."
+        yield (
+            f"It has the only replica of {counted(facts['last_copies'], 'chunk')}: "
+            "switching it off now could lose other people's recordings."
+        )
     if facts["scarce_copies"]:
-        yield f"{counted(facts['scarce_copies'], 'has', 'have')} fewer than three holders, this one among them."
+        yield (
+            f"{counted(facts['scarce_copies'], 'chunk is', 'chunks are')} on fewer than three storage nodes, "
+            "including this one."
+        )
 
 
 def _verdict(facts: Mapping[str, Any]) -> Iterator[str]:
     if not facts["leaving"]:
-        yield "This node stays: somebody has said so meanwhile."
+        yield "This node stays in the network: leaving was cancelled in the meantime."
     elif facts["done"]:
-        yield "It holds nothing for others any more: it may be switched off now."
+        yield "The node no longer stores anything for others: it can be switched off now."
     elif facts["replicas"] and facts["untaken"] == facts["replicas"]:
-        yield f"Nobody takes the {counted(facts['replicas'], 'replica that is', 'replicas that are')} left: there are too few other nodes with room. They are asked again each HOUR."
-        yield f"If it is switched off all the same, nobody has {facts['last_copies']} of these chunks any more, but for their owners."
+        yield (
+            f"No node accepts the remaining {counted(facts['replicas'], 'replica')}: "
+            "too few other nodes have free space. The node retries regularly (hourly on mainnet)."
+        )
+        yield (
+            f"If you switch it off anyway, {facts['last_copies']} of these chunks will exist only on their owners' "
+            "disks."
+        )
     else:
-        yield f"It may not be switched off yet, nor before {moment(facts['not_before'])}: others have to show that they hold it."
+        yield (
+            f"Do not switch the node off yet, and not before {moment(facts['not_before'])}: "
+            "other nodes must first prove that they store the replicas."
+        )
     if facts["chunks_owed"]:
-        yield f"Of your own recordings {counted(facts['chunks_owed'], 'chunk is', 'chunks are')} not with three others yet: keep this disk until `status` owes none."
+        yield (
+            f"Of your own recordings, {counted(facts['chunks_owed'], 'chunk is', 'chunks are')} not on three other "
+            "nodes yet: keep this disk until `status` shows no pending replicas."
+        )
     if facts["done"]:
-        yield "Your own recordings stay with their holders: `lucid-node keys export --out FILE` is what brings them back elsewhere."
-        yield "`lucid-node service uninstall` takes the service out, `./lucid uninstall` the program."
+        yield (
+            "Your own recordings stay on their storage nodes. To restore them elsewhere you need `lucid-node keys "
+            "export --out FILE`."
+        )
+        yield "`lucid-node service uninstall` removes the service, and `./lucid uninstall` removes the program."
 
 
 def define_leave(parser: CommandParser) -> None:
     """Define `lucid-node leave`."""
     parser.describe(
         leave,
-        "Transfers the replicas that this node stores to other nodes, and waits until it is safe to switch the node off.",
+        "Transfers the replicas that this node stores to other nodes, "
+        "and waits until it is safe to switch the node off.",
         examples=["lucid-node leave", "lucid-node leave --no-wait"],
     )
     parser.add_argument(

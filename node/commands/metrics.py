@@ -1,4 +1,4 @@
-"""metrics: the running daemon's figures for programs that watch it."""
+"""The `metrics` command: the running daemon's metrics for monitoring systems."""
 
 import argparse
 
@@ -12,7 +12,7 @@ from node.health.metrics import exposition
 
 
 def metrics(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node metrics`: the figures of `status` as Prometheus reads them."""
+    """Print the values of `status` in Prometheus text format."""
     home.check()
     text = exposition(ask(home.path, "status"), watched(home))
     console.say(text.rstrip("\n"))
@@ -24,6 +24,7 @@ def define_metrics(parser: CommandParser) -> None:
     """Define `lucid-node metrics`."""
     parser.describe(
         metrics,
-        "The running node also serves them on its control socket: `curl --unix-socket ~/.lucid/control http://lucid/metrics`.",
+        "The running node also serves them on its control socket: "
+        "`curl --unix-socket ~/.lucid/control http://lucid/metrics`.",
         examples=["lucid-node metrics"],
     )

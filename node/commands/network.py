@@ -1,4 +1,4 @@
-"""network create, revise, show, join and update: a network's one signed file made, shown, and put into a home."""
+"""The `network` commands: create, revise, show, join and update a signed network file."""
 
 import argparse
 import sys
@@ -45,14 +45,16 @@ _BOOTSTRAP_HELP: Final = (
 )
 
 QUOTA_GB_MAX: Final = 50
-"""Offered at most, and a fifth of what is free."""
+"""The upper limit of the default quota, which is otherwise a fifth of the free space."""
 
 
 def create(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node network create`: a new network, signed by this home's identity."""
+    """Create a network and sign its file with this node's identity."""
     home.check()
     identity = unlock(home, args.passphrase_file).identity
-    author, mode, now = NodeId(identity.public), Mode[args.mode.upper()], Millis(time.time_ns() // 1_000_000)
+    author = NodeId(identity.public)
+    mode = Mode[args.mode.upper()]
+    now = Millis(time.time_ns() // 1_000_000)
     genesis = Genesis(
         name=args.name,
         mode=mode,
@@ -64,7 +66,8 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
         admission_bits=ADMISSION_BITS[mode] if args.admission_bits is None else args.admission_bits,
         carrier=Carrier[args.transport.upper()],
     )
-    from node.transport_setup import own_address  # they load the network, which the other commands here do without
+    # imported here because they load the network stack, which the other commands do not need
+    from node.transport_setup import own_address
     from node.wallet.eras import founded
 
     if home.eras.exists() and not home.network.exists():
@@ -74,7 +77,7 @@ def create(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node network revise`: the same network under the next sequence, with other bootstrap addresses if any are given."""
+    """Write the next revision of a network file, with new bootstrap addresses if any are given."""
     home.check()
     _, terms = load(Path(args.file))
     author = terms.genesis.author
@@ -85,14 +88,14 @@ def revise(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def write_terms(terms: NetworkTerms, args: argparse.Namespace, home: Home, console: Console) -> int:
-    """Sign a network's terms with the identity of this home, and write them to the file that was asked for."""
+    """Sign a network specification with this node's identity, and write it to the requested file."""
     out = Path(args.out or f"{terms.genesis.name}.network")
     with output(out, mode=0o644) as file:
         try:
             signed = seal_terms(terms, unlock(home, args.passphrase_file).identity)
             open_terms(signed)
         except MalformedError as error:
-            raise UsageError(f"this network cannot be: {error}") from error
+            raise UsageError(f"invalid network specification: {error}") from error
         file.write(write_file(signed, _comments(terms)).encode())
     name = shell_word(out)
     console.say(
@@ -110,12 +113,12 @@ def _timing(usual: Timing, changes: Sequence[tuple[str, int]]) -> Timing:
     names = [field.name for field in fields(Timing)]
     for name, _ in changes:
         if name not in names:
-            raise UsageError(f"{name} is no parameter; the parameters are {', '.join(names)}")
+            raise UsageError(f"{name} is not a parameter; the parameters are {', '.join(names)}")
     return replace(usual, **dict(changes))
 
 
 def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...]:
-    """The nodes of [NODE@]MULTIADDR texts, the author's where no node is named, in the order they are first named."""
+    """Group [NODE@]MULTIADDR arguments by node, in order of first appearance. The default node is the author."""
     found: dict[NodeId, tuple[str, ...]] = {}
     for text in texts:
         head, at, address = text.rpartition("@")
@@ -124,20 +127,20 @@ def _bootstrap(texts: Sequence[str], author: NodeId) -> tuple[BootstrapNode, ...
         except ValueError:
             node = NodeId(b"")
         if len(node) != 32:
-            raise UsageError(f"{text} does not begin with a node's id of 64 hex digits: write NODE@MULTIADDR")
+            raise UsageError(f"{text} does not start with a node ID of 64 hex digits: write NODE@MULTIADDR")
         found[node] = (*found.get(node, ()), address)
     return tuple(BootstrapNode(node, addresses) for node, addresses in found.items())
 
 
 def show(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node network show`."""
+    """Verify a network file and print its contents."""
     signed, terms = load(Path(args.file))
     _show(signed, terms, console, {})
     return DONE
 
 
 def join(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node network join`: for a home that was made without a network."""
+    """Join a network with a data directory that was created without one."""
     home.check()
     signed, terms = load(Path(args.file))
     carrier_of(home, terms)
@@ -146,47 +149,49 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     keep(home, write_file(signed, _comments(terms)), first=True)
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")
-    console.say(f"  disk      {offered} GB for the chunks of others (store.replicas_gb in config.toml)")
+    console.say(f"  disk      {offered} GB for other nodes' chunks (store.replicas_gb in config.toml)")
     _show(signed, terms, console, {"replicas_gb": offered})
     return DONE
 
 
 def room_to_offer(chosen: int | None, home: Home, console: Console, besides: str = "") -> int:
-    """How many GB a node offers to others: as chosen, or asked for at a terminal; `besides` says what the answer counts for too."""
+    """Return the gigabytes to offer to other nodes: the chosen value, else the answer to a prompt, else the default.
+
+    `besides` is inserted into the prompt to name anything else that the answer applies to.
+    """
     if chosen is not None:
         return chosen
     usual = max(1, min(QUOTA_GB_MAX, free_bytes(home) // 5_000_000_000))
     if console.as_json or not sys.stdin.isatty():
         return usual
-    answer = input(f"Gigabytes of disk for {besides}the chunks of others [{usual}]: ").strip()
+    answer = input(f"Gigabytes of disk for {besides}other nodes' chunks [{usual}]: ").strip()
     if not answer.isascii() or not (answer or "0").isdigit() or len(answer) > 6:
-        raise UsageError(f"{answer} is no number of gigabytes; nothing was changed")
+        raise UsageError(f"{answer} is not a number of gigabytes; nothing was changed")
     return int(answer or usual)
 
 
 def update(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node network update`: a newer file of the network that the home has joined."""
+    """Install a newer revision of the joined network's file."""
     home.check()
     signed, terms = load(Path(args.file))
     held = joined(home)
     if held is None:
-        raise UsageError(
-            f"{home.path} has joined no network: `lucid-node network join {shell_word(args.file)}` does it"
-        )
+        raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join {shell_word(args.file)}`")
     if terms.network != held.network:
         raise UsageError(
-            f"{args.file} is of another network, {terms.network.hex()[:12]}: a home belongs to one for ever"
+            f"{args.file} belongs to another network, {terms.network.hex()[:12]}: "
+            "a data directory cannot change its network"
         )
     if terms == held:
-        console.say("This file is the one that the home has already.")
+        console.say("This node already has this revision of the network file.")
     elif not newer(terms, held):
         raise UsageError(
-            f"{args.file} is no newer than what the home has (sequence {held.sequence}): nothing was changed"
+            f"{args.file} is not newer than this node's network file (sequence {held.sequence}): nothing was changed"
         )
     elif (payouts := payouts_of(held)) is not None and payouts_of(terms) != payouts:
         raise UsageError(
-            f"{args.file} names other payouts than this network has: what rolled on would be lost, and payments could be made "
-            "twice. Nothing was changed; ask its author to revise the newest file"
+            f"{args.file} changes the network's payout accounts, which would lose carried-over amounts and could "
+            "repeat payments: ask its author to revise the newest file; nothing was changed"
         )
     else:
         keep(home, write_file(signed, _comments(terms)), first=False)
@@ -196,20 +201,23 @@ def update(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def check_file(file: str) -> tuple[str, NetworkTerms]:
-    """The text to keep and the terms of a network file, for `init`; raises Unavailable, Usage."""
+    """Verify a network file for `init`, and return the text to store and the specification.
+
+    Raise UnavailableError or UsageError if it is unreadable or invalid.
+    """
     signed, terms = load(Path(file))
     return text_of(signed, terms), terms
 
 
 def text_of(signed: Signed, terms: NetworkTerms) -> str:
-    """The text of a network's file, with what it says in words."""
+    """Return the text of a network file, including its comments."""
     return write_file(signed, _comments(terms))
 
 
 def _comments(terms: NetworkTerms) -> list[str]:
-    """What people read; nobody else does."""
-    lines = ["These lines are for people and are not read; only the letters below them count.", *_lines(terms)]
-    return [*lines, "Show it checked: lucid-node network show FILE"]
+    """Return a network file's comments, which the program never parses."""
+    lines = ["These comments are informational and not signed; only the encoded text below counts.", *_lines(terms)]
+    return [*lines, "To verify this file: lucid-node network show FILE"]
 
 
 def _lines(terms: NetworkTerms) -> list[str]:
@@ -220,17 +228,23 @@ def _lines(terms: NetworkTerms) -> list[str]:
         f"id         {terms.network.hex()}",
         f"created    {moment(genesis.created)}; sequence {terms.sequence} of {moment(terms.issued)}",
         f"author     {genesis.author.hex()}",
-        f"slots      {timing.slot_s} s, T {timing.rank_ms} ms, votes at {timing.vote_ms} ms, leaders by {genesis.leader_rule.name.lower()}",
-        f"periods    HOUR {timing.hour_slots} slots, ERA {timing.era_hours} HOURs, MONTH {timing.month_hours} HOURs, window {timing.window_days} days",
+        (
+            f"slots      {timing.slot_s} s, leader timeout {timing.rank_ms} ms, votes at {timing.vote_ms} ms, "
+            f"leaders by {genesis.leader_rule.name.lower()}"
+        ),
+        (
+            f"periods    epoch {timing.hour_slots} slots, era {timing.era_hours} epochs, "
+            f"payout period {timing.month_hours} epochs, window {timing.window_days} days"
+        ),
         f"admission  2^{genesis.admission_bits} hashes",
     ]
     if (payouts := payouts_of(terms)) is not None:
         lines += [
-            f"treasury   {written(payouts.treasury)} on TRON, with USDT of {written(payouts.usdt)}",
-            f"pays by    {written(payouts.router)}, and with KYC by {written(payouts.kyc_router)}",
-            f"signers    {', '.join(map(written, payouts.signers))}, until a vote names others",
+            f"treasury   {written(payouts.treasury)} on TRON, USDT contract {written(payouts.usdt)}",
+            f"routers    {written(payouts.router)}, and {written(payouts.kyc_router)} with KYC",
+            f"signers    {', '.join(map(written, payouts.signers))}, until a vote replaces them",
         ]
-    lines += [f"{'founder' if at else 'server':<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
+    lines += [f"{'founder' if at else 'fallback':<11}{node.hex()}" for at, node in enumerate(genesis.founders)]
     return lines + [f"bootstrap  {one.node.hex()}@{where}" for one in terms.bootstrap for where in one.addresses]
 
 
@@ -260,7 +274,7 @@ def _show(signed: Signed, terms: NetworkTerms, console: Console, more: dict[str,
 
 
 def _picture(signed: Signed, terms: NetworkTerms, columns: int) -> str | None:
-    """The whole file as a QR code; where that does not fit, the network's id and its first bootstrap address."""
+    """Return the whole file as a QR code or, if that does not fit, the network ID and its first bootstrap address."""
     from node.commands.qr import drawn
 
     first = [where for one in terms.bootstrap for where in one.addresses][:1]
@@ -279,7 +293,8 @@ def define_network(parser: CommandParser) -> None:
 def _define_create(parser: CommandParser) -> None:
     parser.describe(
         create,
-        "Give the file to everyone who should join. A mainnet is for real use. A sandbox has the same timing, but joining takes little proof of work. A devnet has slots of a few seconds.",
+        "Give the file to everyone who should join. A mainnet is for real use. A sandbox has the same timing, "
+        "but joining takes little proof of work. A devnet has slots of a few seconds.",
         examples=["lucid-node network create club --mode mainnet"],
     )
     parser.add_argument(
@@ -336,7 +351,10 @@ def _define_join(parser: CommandParser) -> None:
         "--replicas-gb",
         metavar="N",
         type=value_parsers.quota,
-        help="gigabytes of disk for other nodes' chunks (default: store.replicas_gb if config.toml sets it, else a fifth of the free space, at most 50)",
+        help=(
+            "gigabytes of disk for other nodes' chunks (default: store.replicas_gb if config.toml sets it, "
+            "else a fifth of the free space, at most 50)"
+        ),
     )
 
 

@@ -1,4 +1,4 @@
-"""onion: under which address this node is met over Tor, since when, and its move to a new one."""
+"""The `onion` commands: show and rotate this node's onion address."""
 
 import argparse
 import time
@@ -19,28 +19,28 @@ DAY_MS: Final = 86_400_000
 
 
 def show(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node onion`: from the disk, whether the node runs or not."""
+    """Print the onion address from the disk, whether or not the node is running."""
     _check(home)
     facts = _facts(home)
     console.say(f"onion      {facts['onion']}, for {counted(facts['days'], 'day')}: since {moment(facts['since'])}")
     if (old := facts["old"]) is not None:
-        console.say(f"before     {old['onion']}, which answers until {moment(old['until'])}")
+        console.say(f"previous   {old['onion']}, reachable until {moment(old['until'])}")
     console.result(facts)
     return DONE
 
 
 def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node onion rotate`: ends when the new onion answers, which may take minutes."""
+    """Rotate the onion address, and wait until the new one is reachable. This can take minutes."""
     _check(home)
     said = ask(home.path, "onion_rotate", {"emergency": args.emergency})
     facts = {**_facts(home), "named": said["named"]}
-    console.say(f"This node is met at {facts['onion']} from now on.")
+    console.say(f"This node is now reachable at {facts['onion']}.")
     if (old := facts["old"]) is not None:
-        console.say(f"The old onion answers until {moment(old['until'])}.")
+        console.say(f"The old onion address works until {moment(old['until'])}.")
     if said["named"]:
         address = f"/onion3/{facts['onion'].removesuffix(SUFFIX)}:{PORT}"
         console.say(
-            "The network's file names the old one, which newcomers ask first. Sign a newer file while both answer:"
+            "The network file lists the old address for bootstrapping. Sign a new revision while both addresses work:"
         )
         console.say(f"    lucid-node network revise FILE --bootstrap {address} --out NEW")
     console.result(facts)
@@ -48,16 +48,19 @@ def rotate(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _check(home: Home) -> None:
-    """Refuse a home that has no onion of its own; raises Usage, Unavailable."""
+    """Raise UsageError or UnavailableError unless this node manages its own onion service."""
     home.check()
     if (terms := joined(home)) is not None and carrier_of(home, terms) is Carrier.LOOPBACK:
-        raise UsageError("this node is met over loopback, as devnets are, and has no onion")
+        raise UsageError("this node uses the loopback transport for devnets, and has no onion address")
     if home.config().tor_mode == "external":
-        raise UsageError('tor.mode is "external": the onion is that of your own tor, and config.toml names it')
+        raise UsageError(
+            'tor.mode is "external": your own tor runs the onion service, and its address is in config.toml'
+        )
 
 
 def _facts(home: Home) -> dict[str, Any]:
-    keys, now = onion_keys(home), time.time_ns() // 1_000_000
+    keys = onion_keys(home)
+    now = time.time_ns() // 1_000_000
     since = onion_since(home, keys)
     old = None
     if keys.old is not None and now < keys.old_until:
@@ -77,7 +80,9 @@ def define_onion(parser: CommandParser) -> None:
 def _define_rotate(parser: CommandParser) -> None:
     parser.describe(
         rotate,
-        "The peer directory announces the new address, and the old one keeps working for 14 days. This can take several minutes. To rotate automatically, set `rotate_days` under [tor] in config.toml; that does not apply to a node that the network file lists as a bootstrap node.",
+        "The peer directory announces the new address, and the old one keeps working for 14 days. This can take "
+        "several minutes. To rotate automatically, set `rotate_days` under [tor] in config.toml; "
+        "that does not apply to a node that the network file lists as a bootstrap node.",
         examples=["lucid-node onion rotate"],
     )
     parser.add_argument(

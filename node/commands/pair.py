@@ -1,4 +1,6 @@
-"""pair offer, pair devices and init --pair: an owner's keys handed to a second device, which has an identity of its own."""
+"""The `pair` commands and `init --pair`: copy the owner's master keys to another device, which gets its own
+identity.
+"""
 
 import argparse
 import getpass
@@ -35,13 +37,14 @@ from pipeline.proofs.manifest import Signed
 
 
 def offer(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node pair offer`."""
+    """Write a pairing offer and print its code."""
     home.check()
     name = _name(args.name)
     with output(args.out) as out:
         secrets = unlock(home, args.passphrase_file)
         network = pack(load(home.network)[0]) if home.network.exists() else b""
-        now, code = _now(), pairing.new_code()
+        now = _now()
+        code = pairing.new_code()
         made = Offer(NodeId(secrets.identity.public), name, now, secrets.masters, network)
         expires = Millis(now + LIFE_MS)
         number, text = pairing.seal(made, code, expires)
@@ -49,9 +52,11 @@ def offer(args: argparse.Namespace, home: Home, console: Console) -> int:
     _draw(text, console)
     console.say(f"Code  {code}")
     console.say(
-        f"Bring {args.out} to the new device and type there, before {moment(expires)}: `lucid-node init --pair FILE`."
+        f"Copy {args.out} to the new device, and run `lucid-node init --pair FILE` there before {moment(expires)}."
     )
-    console.say("Whoever has both the file and the code has your keys: bring them by different ways, and keep neither.")
+    console.say(
+        "Anyone with both the file and the code has your keys: send them through different channels, and keep neither."
+    )
     console.result({"file": args.out, "code": code, "expires": expires, "offer": number})
     return DONE
 
@@ -63,38 +68,42 @@ def _draw(text: str, console: Console) -> None:
 
 
 def devices(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node pair devices`: exit 1 when two devices came by one offer."""
+    """List the paired devices. Exit with 1 if two used the same offer."""
     found = ask_or_do(home, "devices", {}, args.passphrase_file)["devices"]
     for row in found:
-        mark = "  CAME BY AN OFFER THAT WAS USED TWICE" if row["reused"] else ""
+        mark = "  PAIRED WITH AN OFFER THAT WAS USED TWICE" if row["reused"] else ""
         console.say(f"{row['node'][:12]}  {moment(row['at'])}  {row['name']}{mark}")
     reused = any(row["reused"] for row in found)
     if reused:
-        console.say("An offer is for one device: if you know only one of these, `lucid-node keys rotate` on it.")
+        console.say(
+            "An offer is for one device. If you recognise only one of these, run `lucid-node keys rotate` on it."
+        )
     if not found:
-        console.say("No other device was paired: `lucid-node pair offer --out FILE` makes an offer.")
+        console.say("No other device is paired: `lucid-node pair offer --out FILE` creates an offer.")
     console.result({"devices": found, "ok": not reused})
     return NO if reused else DONE
 
 
 @dataclass(frozen=True, slots=True)
 class TakenOffer:
-    """What `init --pair` was given, opened."""
+    """The decrypted offer that was passed to `init --pair`."""
 
     file: Path | None
     number: bytes
     offer: Offer
     name: str
     network: tuple[str, NetworkTerms] | None
-    """The text to keep and its terms."""
+    """The text of the network file and its specification."""
 
     def secrets(self) -> Secrets:
-        """The owner's master keys with an identity and an account that are new."""
+        """Return the owner's master keys with a new identity and a new account."""
         return Secrets(os.urandom(32), os.urandom(32), self.offer.masters)
 
     def introduce(self, home: Home, secrets: Secrets) -> None:
-        """Say in the owner's index that there are two devices; raises Unavailable."""
-        first, me, at = self.offer, NodeId(secrets.identity.public), _now()
+        """Add both devices to the owner's session index. Raise UnavailableError if it cannot be written."""
+        first = self.offer
+        me = NodeId(secrets.identity.public)
+        at = _now()
 
         async def say() -> None:
             async with opened(home, home.config(), secrets) as desk:
@@ -109,31 +118,32 @@ class TakenOffer:
             raise UnavailableError(f"{home.store} cannot be written: {error.strerror or error}") from error
 
     def end(self, console: Console) -> None:
-        """Remove the offer's file: it was for one device."""
-        console.say(f"  owner     that of {self.offer.name}; what is said of sessions on either is seen on both")
+        """Delete the offer's file, because an offer is for one device."""
+        console.say(f"  owner     the same as on {self.offer.name}; labels, notes and holds appear on both devices")
         if self.file is None:
             return
         try:
             self.file.unlink()
         except OSError as error:
-            console.warn(f"{self.file} has been used and cannot be removed ({error.strerror}): destroy it")
+            console.warn(f"{self.file} has been used but cannot be removed ({error.strerror}): delete it yourself")
 
 
 def take(args: argparse.Namespace) -> TakenOffer:
-    """The offer that --pair names, opened with its code. Raises Refuted, Unavailable, Usage; nothing has changed then."""
+    """Decrypt the offer that --pair names with its code. Raise CommandError, without changing anything, on failure."""
     file = None if pairing.is_text(args.pair) else Path(args.pair)
     try:
         text = args.pair if file is None else decoded(contents(file, 4 * TEXT_CHARACTERS_MAX, "offer"))
     except UnavailableError as error:
-        raise UnavailableError(f"{error}; an offer is used once") from error
+        raise UnavailableError(f"{error}; an offer is deleted after its first use") from error
     except ValueError:
         raise UsageError(
-            f"{args.pair} is no offer to pair a device: make one with `lucid-node pair offer --out FILE`"
+            f"{args.pair} is not a pairing offer: create one with `lucid-node pair offer --out FILE`"
         ) from None
-    name, sealed = _name(args.name), pairing.read(text)
+    name = _name(args.name)
+    sealed = pairing.read(text)
     found = pairing.unseal(sealed, _code(args.code_file), _now())
     if found.network and args.network:
-        raise UsageError("the offer names the network: leave --network out; nothing was changed")
+        raise UsageError("the offer already names a network: remove --network; nothing was changed")
     return TakenOffer(file, sealed.offer, found, name, _network(found.network))
 
 
@@ -144,7 +154,7 @@ def _network(record: bytes) -> tuple[str, NetworkTerms] | None:
         signed = unpack(Signed, record)
         terms = open_terms(signed)
     except MalformedError as error:
-        raise UsageError(f"the offer's network is none that can be trusted ({error}); nothing was changed") from error
+        raise UsageError(f"the offer's network file is invalid ({error}); nothing was changed") from error
     return text_of(signed, terms), terms
 
 
@@ -152,14 +162,14 @@ def _code(file: str | None) -> str:
     if file is not None:
         return from_file(file).decode("utf-8", "replace")
     if sys.stdin.isatty():
-        return getpass.getpass("Code of the offer: ")
-    raise UsageError("the offer needs its code: put it in a file and name that with --code-file")
+        return getpass.getpass("Pairing code: ")
+    raise UsageError("the offer needs its code: put it in a file and pass that with --code-file")
 
 
 def _name(chosen: str | None) -> str:
     name: str = os.uname().nodename[:NAME_MAX] if chosen is None else chosen
     if not (0 < len(name) <= NAME_MAX and name.isprintable()):
-        raise UsageError(f"a device's name has 1 to {NAME_MAX} characters that can be printed")
+        raise UsageError(f"a device name must have 1 to {NAME_MAX} printable characters")
     return name
 
 
@@ -176,7 +186,8 @@ def define_pair(parser: CommandParser) -> None:
 def _define_offer(parser: CommandParser) -> None:
     parser.describe(
         offer,
-        "The offer contains your master keys, encrypted with a code. It is valid for one hour and one device. On the new device, run `lucid-node init --pair FILE` and enter the code.",
+        "The offer contains your master keys, encrypted with a code. It is valid for one hour and one device. "
+        "On the new device, run `lucid-node init --pair FILE` and enter the code.",
         examples=["lucid-node pair offer --out offer.txt"],
     )
     parser.add_argument("--out", metavar="FILE", required=True, help="the file to write")

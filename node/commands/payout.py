@@ -1,4 +1,4 @@
-"""payout found, prepare, pass, attest, sign, send: a MONTH's payroll paid, with two of three signatures and nobody's bytes taken on trust."""
+"""The `payout` commands: pay a payroll from the 2-of-3 multisig treasury. Each signer recalculates what it signs."""
 
 import argparse
 import time
@@ -56,13 +56,15 @@ APPROVED_BYTES_MAX: Final = 4 << 20
 
 
 def found(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout found`."""
+    """Create the treasury and the routers on TRON, and write a network file that names them."""
     home.check()
     terms = joined(home)
     if terms is None or terms.genesis.author != unlock(home, args.passphrase_file).identity.public:
-        raise CheckFailedError("the author of a network's file founds its payouts, and this home is not his")
+        raise CheckFailedError("only the network's author can set up payouts, and this node is not the author")
     if payouts_of(terms) is not None:
-        raise CheckFailedError("this network pays already: `lucid-node network show FILE` says by which accounts")
+        raise CheckFailedError(
+            "payouts are already set up for this network: `lucid-node network show FILE` lists the accounts"
+        )
     asked = {
         "usdt": args.usdt,
         "signers": args.signer,
@@ -70,59 +72,65 @@ def found(args: argparse.Namespace, home: Home, console: Console) -> int:
         "caps": [args.most_payment, args.most_day],
         "first_month": args.first_month,
     }
-    progress = console.progress("Founding")
+    progress = console.progress("Setting up")
     made = ask(home.path, "found_payouts", asked, progress=lambda said: progress.tell(said["doing"]))
     progress.end()
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)
     later = PayingTerms(terms.genesis, terms.sequence + 1, now, terms.bootstrap, payouts)
-    console.say(f"The treasury is {written(payouts.treasury)}: what comes there in USDT is this network's income.")
+    console.say(f"The treasury is {written(payouts.treasury)}. USDT sent to it is this network's income.")
     return write_terms(later, args, home, console)
 
 
 def prepare(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout prepare`."""
+    """Write a payout period's payments to a batch file."""
     home.check()
-    wishes = [contents(one, 1_000, "wish to be paid elsewhere").hex() for one in args.elsewhere or ()]
+    wishes = [contents(one, 1_000, "payout address override").hex() for one in args.elsewhere or ()]
     asked = {"month": args.month, "trx_price": args.trx_price, "elsewhere": wishes}
     made = ask(home.path, "prepare_batch", asked)
     file = read_batch(b64decode(made["batch"]))
-    batch, out = file.batch, args.out or f"payouts-{args.month}.batch"
+    batch = file.batch
+    out = args.out or f"payouts-{args.month}.batch"
     put(Path(out), pack(file))
     workers = sum(not is_ready(one) for one in batch.payments)
     console.say(
-        f"Wrote {out}: {len(batch.payments)} payments of MONTH {args.month}, to be sent by {moment(batch.expires)}."
+        f"Wrote {out}: {len(batch.payments)} payments for payout period {args.month}, "
+        f"to be sent by {moment(batch.expires)}."
     )
     if made["later"]:
         console.say(
-            f"  {made['later']} more are above what the routers still pay today: prepare this MONTH again tomorrow."
+            f"  {made['later']} more exceed the routers' remaining limit for today: prepare this period again tomorrow."
         )
     for account in made["too_large"]:
-        console.say(f"  {_tron(account)} is due more than a router pays at once, ever: two signers pay him by hand.")
+        console.say(
+            f"  {_tron(account)} is due more than a router's limit for one payment: two signers must pay it manually."
+        )
     if workers:
         console.say(
-            f"  {workers} go to people whose nodes work: `lucid-node payout attest {shell_word(out)} --approved FILE` by the compliance key comes first."
+            f"  {workers} go to node operators, so the compliance key must attest them first: "
+            f"`lucid-node payout attest {shell_word(out)} --approved FILE`"
         )
-    console.say(f"  Then two of the three signers: `lucid-node payout sign {shell_word(out)}`")
+    console.say(f"  Then two of the three signers run `lucid-node payout sign {shell_word(out)}`")
     facts = {"file": out, "month": args.month, "payments": len(batch.payments), "to_attest": workers, "fee": batch.fee}
     console.result(facts | {name: made[name] for name in ("later", "too_large")})
     return DONE
 
 
 def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout attest`."""
+    """Attest the KYC status of a batch's recipients with the compliance key."""
     name = _next(args.file, home)
     file, payouts = _opened(name, home)
     try:
-        seen = people(decoded(contents(args.approved, APPROVED_BYTES_MAX, "list of people")), args.approved)
+        seen = people(decoded(contents(args.approved, APPROVED_BYTES_MAX, "list of approved accounts")), args.approved)
     except ValueError as error:
-        raise UsageError(f"{args.approved} is no list of people: {error}") from error
+        raise UsageError(f"{args.approved} is not a list of approved accounts: {error}") from error
     expires_s = int(time.time()) + args.days * 86_400
     secrets = unlock(home, args.passphrase_file)
-    key = secrets.accounts.get(payouts.compliance)  # also that of an account which was replaced: routers know no other
+    key = secrets.accounts.get(payouts.compliance)  # may be a former account: the routers accept only the original key
     if key is None:
         raise CheckFailedError(
-            f"the account of this home is {written(secrets.address)}, and the compliance key {written(payouts.compliance)}"
+            f"this node does not have the compliance key {written(payouts.compliance)}: "
+            f"its account is {written(secrets.address)}"
         )
     made = vouched(file, payouts, seen, key, expires_s)
     name = _settle(args.file, made, home, console)
@@ -131,7 +139,7 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say(f"Attested {count} payments in {name}.")
     for account in lacking[:SHOWN]:
         console.say(
-            f"  {written(account)} is not in {args.approved}, and is not paid by this batch. Nothing of it is lost."
+            f"  {written(account)} is not in {args.approved}, and is not paid by this batch. The amount remains due."
         )
     if len(lacking) > SHOWN:
         console.say(f"  and {len(lacking) - SHOWN} more: --json lists all")
@@ -140,20 +148,20 @@ def attest(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout sign`."""
+    """Recalculate a batch on this node, show its payments, and sign it after confirmation."""
     name = _next(args.file, home)
     file, payouts = _opened(name, home)
-    with in_memory(pack(file)) as fd:  # what is signed, and not what lies there by then
+    with in_memory(pack(file)) as fd:  # review the bytes that will be signed, because the file could change
         found = ask(home.path, "review_batch", fd=fd)
     check_payable(file.batch)
     orders = transactions(file.network, payouts, file.batch)
-    console.say(f"This node comes to the same payments of MONTH {file.batch.month}:")
+    console.say(f"This node calculates the same payments for payout period {file.batch.month}:")
     for said in _shown(payouts, file, orders):
         console.say(f"  {said}")
     if found["waiting"]:
-        console.say(f"  {len(found['waiting'])} more wait for the compliance key's word, and are not paid by this.")
+        console.say(f"  {len(found['waiting'])} more are waiting for KYC attestation, and are not paid by this batch.")
     if args.by.startswith("ledger-blind"):
-        console.say("The Ledger shows each by its number alone. Compare them:")
+        console.say("The Ledger shows only each transaction's ID. Compare them:")
         for one in orders:
             console.say(f"  {txid(one.raw).hex().upper()}  {written(one.to)}{one.amount / USDT:>16,.6f} USDT")
     if not console.agrees("Sign this?", "nothing was signed", yes=args.yes):
@@ -162,7 +170,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     with signer(home, args.by, args.passphrase_file, signing) as key:
         if key.address not in signing:
             raise CheckFailedError(
-                f"{written(key.address)} is none of the three signers: {', '.join(map(written, signing))}"
+                f"{written(key.address)} is not one of the three signers: {', '.join(map(written, signing))}"
             )
         progress = console.progress("Signing", "", len(orders))
         signatures = sign_all(key, [one.raw for one in orders], progress.update)
@@ -171,24 +179,26 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     whole = merged([file, BatchFile(file.network, file.batch, (made,))])
     name = _settle(args.file, whole, home, console)
     signed = len(whole.approvals)
-    mend = f"`lucid-node payout send {shell_word(name)}` pays." if signed > 1 else "One more signer is needed."
-    console.say(f"Signed {len(orders)} transactions by {written(made.signer)}. {mend}")
+    next_step = (
+        f"To pay, run `lucid-node payout send {shell_word(name)}`." if signed > 1 else "One more signer is needed."
+    )
+    console.say(f"Signed {len(orders)} transactions with {written(made.signer)}. {next_step}")
     console.result({"file": name, "signer": made.signer, "signatures": signed, "transactions": len(orders)})
     return DONE
 
 
 def pass_on(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout pass`."""
+    """Send a batch to the nodes that attest and sign it. Exit with 1 if it reached none."""
     found = _passed(_opened(args.file, home)[0], home, console)
     has_gone = any(one["problem"] is None for one in found["nodes"])
     if has_gone:
-        console.say("There `lucid-node payout sign` is enough: it takes the newest that has come.")
+        console.say("On those nodes, `lucid-node payout sign` finds the batch without a file name.")
     console.result(found)
     return DONE if has_gone else NO
 
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout send`."""
+    """Broadcast a signed batch and wait until it is final. Exit with 1 if some payments were not made."""
     home.check()
     try:
         whole = merged([_opened(one, home)[0] for one in args.file or [_next(None, home)]])
@@ -196,7 +206,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(str(error)) from error
     progress = console.progress("Sending", "")
     with in_memory(pack(whole)) as fd:
-        tell = lambda said: progress.tell(f"{said['done']} of {said['of']} transactions are over")  # noqa: E731
+        tell = lambda said: progress.tell(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
         found = ask(home.path, "send_batch", fd=fd, progress=tell)
     progress.end()
     payments = [one for one in found["transactions"] if one["account"] is not None]
@@ -206,120 +216,134 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     if len(payments) > SHOWN:
         console.say(f"  and {len(payments) - SHOWN} more: --json lists all")
     paid = sum(one["done"] for one in payments)
-    mend = "" if paid == len(payments) else " What is not paid is in the next batch of this MONTH."
-    console.say(f"{paid} of {len(payments)} payments are made, for good.{mend}")
+    next_step = "" if paid == len(payments) else " The unpaid amounts will be in the next batch for this period."
+    console.say(f"{paid} of {len(payments)} payments are final.{next_step}")
     console.result(found)
     return DONE if paid == len(payments) else NO
 
 
 def elsewhere(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout elsewhere`."""
+    """Write a signed request to pay this node's USDT to another address."""
     home.check()
-    secrets, network, now = unlock(home, args.passphrase_file), network_of(home), Millis(time.time_ns() // 1_000_000)
+    secrets = unlock(home, args.passphrase_file)
+    network = network_of(home)
+    now = Millis(time.time_ns() // 1_000_000)
     to = parse(args.account)
     wanted = sign_digest(secrets.account_key, wish(network, secrets.address, to, now))
     put(Path(args.out), pack(PayoutAddress(secrets.address, to, now, wanted)))
     console.say(
-        f"Wrote {args.out}: give it to whoever prepares the payouts. This node's USDT then go to {written(to)}."
+        f"Wrote {args.out}. Give it to the person who prepares the payouts, "
+        f"and this node's USDT will go to {written(to)}."
     )
     console.result({"file": args.out, "account": secrets.address, "to": to})
     return DONE
 
 
 def pause(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payout pause`."""
+    """Pause or resume all payouts."""
     home.check()
     found = ask(home.path, "pause_payouts", {"pause": not args.end})
-    state = "pay again" if args.end else "pay nobody until `lucid-node payout pause --end`"
-    console.say(f"The routers {state}{'' if found['changed'] else ', as they did'}.")
+    state = "active" if args.end else "paused until you run `lucid-node payout pause --resume`"
+    console.say(f"The routers are {'now' if found['changed'] else 'already'} {state}.")
     console.result(found)
     return DONE
 
 
-# ------------------------------------------------------------------ files
+# Batch files
 
 
 def _opened(name: str, home: Home) -> tuple[BatchFile, Payouts]:
-    """A batch of this home's network, and what the network says of payouts."""
+    """Read a batch of this node's network, and return it with the network's payout configuration."""
     home.check()
     terms = joined(home)
     payouts = None if terms is None else payouts_of(terms)
     if terms is None or payouts is None:
         raise UsageError(
-            f"the network of {home.path} pays nothing out: `lucid-node payout found --help` shows how its author sets that up"
+            f"the network of {home.path} has no payouts: `lucid-node payout setup --help` shows how its author sets "
+            "them up"
         )
     try:
         file = read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))
     except MalformedError as error:
         raise UsageError(
-            f"{name} is no batch of payments, or was changed on its way ({error}): have it sent again as it is, as in a ZIP archive"
+            f"{name} is not a batch of payments, or was changed in transit ({error}): "
+            "ask for it to be sent again unchanged, for example in a ZIP archive"
         ) from error
     if file.network != terms.network:
-        raise UsageError(f"{name} is of another network than this home")
+        raise UsageError(f"{name} belongs to a different network than this node")
     return file, payouts
 
 
 def _next(name: str | None, home: Home) -> str:
-    """The file that was named, or of what others have passed here the batch that is next."""
+    """Return the named file, or else the next batch that other nodes distributed to this one."""
     home.check()
     if name is not None:
         return name
     found = waiting(home.inbox)
     if not found:
         raise UsageError(
-            "no payments wait here: name their FILE, or have whoever prepared them pass them: `lucid-node payout pass FILE`"
+            "no batch is waiting on this node: name its FILE, or ask the person who prepared it to run `lucid-node "
+            "payout distribute FILE`"
         )
     return str(found[0].place)
 
 
 def _settle(name: str | None, file: BatchFile, home: Home, console: Console) -> str:
-    """Put a batch where it came from: into the file that was named, or to everybody who signs; its file."""
+    """Save a batch to the named file, or distribute it to the signers if none was named. Return its path."""
     if name is None:
         return str(_passed(file, home, console)["file"])
-    with suppress(MalformedError, CommandError):  # another signer may have signed the same file meanwhile
+    with suppress(MalformedError, CommandError):  # another signer may have signed the same file in the meantime
         file = merged([file, read_batch(contents(name, BATCH_BYTES_MAX, "batch of payments"))])
     durable.replace(Path(name), pack(file), 0o600)
     return name
 
 
 def _passed(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
-    """Have the daemon pass a batch to the nodes of all who sign, and say which have it."""
-    progress = console.progress("Passing")
+    """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
+    progress = console.progress("Distributing")
     with in_memory(pack(file)) as fd:
-        tell = lambda said: progress.tell(f"Passed to {said['done']} of {said['of']} nodes")  # noqa: E731
+        tell = lambda said: progress.tell(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
         found = ask(home.path, "pass_batch", fd=fd, progress=tell)
     progress.end()
     problems = [one for one in found["nodes"] if one["problem"] is not None]
-    console.say(f"Passed to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} nodes that take part.")
+    console.say(f"Sent to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} participating nodes.")
     for one in problems:
         console.say(f"  node {one['node'][:12]}: {one['problem']}")
     if not found["nodes"]:
         console.say(
-            "  No node of another signer is known: name them in config.toml, as partners under [payouts], or send the file."
+            "  No other signer's node is known: list them as partners under [payouts] in config.toml, "
+            "or send the file yourself."
         )
     return found
 
 
-# ------------------------------------------------------------------ words
+# Formatting
 
 
 def _shown(payouts: Payouts, file: BatchFile, orders: Sequence[PayrollOrder]) -> Iterator[str]:
-    """What the transactions do, by their own bytes."""
-    batch, payments = file.batch, [one for one in orders if one.payment is not None]
+    """Describe the transactions that are about to be signed."""
+    batch = file.batch
+    payments = [one for one in orders if one.payment is not None]
     for one in orders:
         if one.payment is None:
-            yield f"{written(one.to)}{one.amount / USDT:>16,.6f} USDT  from the treasury to {'the KYC ' if one.to == payouts.kyc_router else 'the '}router"
+            yield (
+                f"{written(one.to)}{one.amount / USDT:>16,.6f} USDT  from the treasury to "
+                f"{'the KYC ' if one.to == payouts.kyc_router else 'the '}router"
+            )
     for one in payments[:SHOWN]:
         elsewhere = (
             ""
             if one.payment is None or one.payment.elsewhere is None
-            else f", as 0x{one.payment.account.hex()} wants it"
+            else f", as requested by 0x{one.payment.account.hex()}"
         )
         yield f"{written(one.to)}{one.amount / USDT:>16,.6f} USDT{elsewhere}"
     if len(payments) > SHOWN:
         yield f"and {len(payments) - SHOWN} more"
     total = sum(net(batch, one.payment) for one in payments if one.payment is not None)
-    yield f"{len(payments)} payments of {total / USDT:,.6f} USDT; each had {batch.fee / USDT:.2f} USDT taken out for TRON's fee"
+    yield (
+        f"{len(payments)} payments totalling {total / USDT:,.6f} USDT; "
+        f"{batch.fee / USDT:.2f} USDT was deducted from each for the TRON fee"
+    )
 
 
 def _tron(account: str) -> str:
@@ -330,7 +354,9 @@ def define_payout(parser: CommandParser) -> None:
     """Define `lucid-node payout`."""
     parser.describe(
         None,
-        "The network's author runs `setup` once. For each payout period, one node runs `prepare` and `distribute`, the holder of the compliance key runs `attest`, and two of the three signers run `sign`. `send` then makes the payments.",
+        "The network's author runs `setup` once. For each payout period, one node runs `prepare` and `distribute`, "
+        "the holder of the compliance key runs `attest`, and two of the three signers run `sign`. "
+        "`send` then makes the payments.",
     )
     parser.add_command(
         "setup", "create the network's treasury and payout routers on TRON", _define_setup, aliases=["found"]
@@ -354,7 +380,8 @@ def define_payout(parser: CommandParser) -> None:
 def _define_setup(parser: CommandParser) -> None:
     parser.describe(
         found,
-        "Only the network's author can do this. It writes a new revision of the network file that names these accounts.",
+        "Only the network's author can do this. It writes a new revision of the network file that names these "
+        "accounts.",
         examples=[
             "lucid-node payout setup --usdt USDT_CONTRACT --signer SIGNER_1 SIGNER_2 SIGNER_3 --compliance KYC_ACCOUNT"
         ],
@@ -479,7 +506,8 @@ def _define_send(parser: CommandParser) -> None:
 def _define_set_address(parser: CommandParser) -> None:
     parser.describe(
         elsewhere,
-        "Writes a signed payout address override, for example for an account at an exchange. Give the file to the person who prepares the payouts.",
+        "Writes a signed payout address override, for example for an account at an exchange. "
+        "Give the file to the person who prepares the payouts.",
         examples=["lucid-node payout set-address TJRabPrwbZy45sbavfcjinPJC18kjpRTv8"],
     )
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""payroll show, export and check: what a MONTH pays to whom, as this node works it out."""
+"""The `payroll` commands: show, export and check the payroll of a payout period, as this node calculates it."""
 
 import argparse
 import csv
@@ -21,62 +21,64 @@ from node.tron.addresses import written
 from node.value_parsers import payout_period
 
 COLUMNS: Final = ("month", "account", "tron", "lucid", "worker", "usdt_due", "rolls_on")
-"""Of the CSV file: decimals with a point. None of it is text that somebody wrote."""
+"""The CSV columns. Amounts have a decimal point, and no field contains user-written text."""
 ROWS_SHOWN: Final = 40
 
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payroll show`."""
+    """Print a period's payroll, and optionally write it to a CSV file."""
     facts, made = _closed(args, home, console)
     rows = made.rows()
     for line in (*_summary(facts), *_table(rows)):
         console.say(line)
     if args.csv is not None:
         put(Path(args.csv), _csv(made.month, rows).encode())
-        console.say(f"Wrote {len(rows)} accounts to {args.csv}, one a line.")
+        console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
     told = [one._asdict() | {"lucid": str(one.lucid)} for one in rows]
     console.result({**facts, "accounts": told, "csv": args.csv})
     return DONE
 
 
 def export(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payroll export`."""
+    """Write a period's payroll to a file for other nodes to check."""
     facts, made = _closed(args, home, console)
     out = args.out or f"{facts['name']}-{made.month}.payroll"
     put(Path(out), Path(facts["file"]).read_bytes())
     console.say(
-        f"Wrote the payroll of MONTH {made.month} to {out}: `lucid-node payroll check FILE` compares it with one's own."
+        f"Wrote the payroll of payout period {made.month} to {out}. "
+        "Other nodes can compare it with `lucid-node payroll check FILE`."
     )
     console.result({**facts, "file": out})
     return DONE
 
 
 def check(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node payroll check`."""
+    """Compare an exported payroll with this node's calculation. Exit with 1 if they differ."""
     home.check()
     data = contents(args.file, PAYROLL_BYTES_MAX, "payroll")
     try:
         listed = read_payroll(data)
     except MalformedError as error:
-        raise UsageError(f"{args.file} is no payroll ({error}): `lucid-node payroll export` writes one") from error
+        raise UsageError(f"{args.file} is not a payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
     with in_memory(data) as fd:
         found = ask(home.path, "check_payroll", fd=fd, progress=lambda said: progress.tell(said["doing"]))
     progress.end()
     if found["difference"] is None:
         console.say(
-            f"Yes: this node comes to the same payroll of MONTH {listed.month}. Its hash is {name_of(listed).hex()}."
+            f"Yes: this node calculates the same payroll for payout period {listed.month}. "
+            f"Its hash is {name_of(listed).hex()}."
         )
     else:
         console.say(f"No: {found['difference']}.")
     for one in found["not_proven"]:
-        console.say(f"  not proven  {one}: this node's chain begins later")
+        console.say(f"  not proven  {one}: this node's chain starts later")
     console.result({"file": args.file, "hash": name_of(listed), **found})
     return DONE if found["difference"] is None else NO
 
 
 def _closed(args: argparse.Namespace, home: Home, console: Console) -> tuple[Mapping[str, Any], Payroll]:
-    """What the daemon says of a MONTH, and the payroll that it keeps."""
+    """Ask the daemon to close a payout period, and return its summary and the stored payroll."""
     home.check()
     progress = console.progress("Payroll")
     facts = ask(home.path, "payroll", {"month": args.month}, progress=lambda said: progress.tell(said["doing"]))
@@ -85,9 +87,14 @@ def _closed(args: argparse.Namespace, home: Home, console: Console) -> tuple[Map
 
 
 def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
-    yield f"MONTH {facts['month']}, {moment(facts['begins'])} to {moment(facts['ends'])}; LUCID as held after block {facts['block']}"
+    yield (
+        f"Payout period {facts['month']}, {moment(facts['begins'])} to {moment(facts['ends'])}; "
+        f"LUCID balances after block {facts['block']}"
+    )
     among = (
-        f"among {facts['holders']} accounts with LUCID" if facts["holders"] else "with the next MONTH: nobody has LUCID"
+        f"among {facts['holders']} accounts with LUCID"
+        if facts["holders"]
+        else "in the next period, because no account has LUCID"
     )
     goes = f"the vault then has {_plain(facts['vault_after'])} of {_plain(facts['goal'])}"
     for what, name, remark in (
@@ -97,13 +104,20 @@ def _summary(facts: Mapping[str, Any]) -> Iterator[str]:
         ("vault", "vault", f"40 %; {goes}"),
         ("from the vault", "stimulus", "a tenth of its goal, once that is reached"),
         ("shared", "shared", among),
-        ("due", "due", f"to {facts['paid']} accounts, with what had rolled on"),
-        ("rolls on", "rolled_due", f"of {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT"),
+        ("due", "due", f"to {facts['paid']} accounts, including amounts carried over"),
+        (
+            "carried over",
+            "rolled_due",
+            f"for {facts['rolled']} accounts that are due less than {PAYABLE_MIN // USDT} USDT",
+        ),
     ):
         yield f"  {what:<15}{_plain(facts[name]):>22}  {remark}"
-    yield f"  {'hash':<15}{facts['hash']}: nodes that agree show the same"
+    yield f"  {'hash':<15}{facts['hash']}: the same on every node that agrees"
     if not facts["proven"]:
-        yield "This node's chain begins later: who worked, and which block was the last, are as in the list that it checked."
+        yield (
+            "This node's chain starts later: the node operators and the last block are taken from the payroll that it "
+            "checked."
+        )
 
 
 def _table(rows: list[PayrollRow]) -> Iterator[str]:
@@ -112,11 +126,11 @@ def _table(rows: list[PayrollRow]) -> Iterator[str]:
     first = sorted(rows, key=lambda one: -one.due)[:ROWS_SHOWN]
     yield f"{'account on TRON':<36}{'LUCID':>16}{'USDT due':>18}  "
     for one in first:
-        how = "due, its node works" if one.is_worker else "due"
-        how = "" if not one.due else "rolls on" if one.due < PAYABLE_MIN else how
+        how = "due, node operator" if one.is_worker else "due"
+        how = "" if not one.due else "carried over" if one.due < PAYABLE_MIN else how
         yield f"{written(one.account):<36}{one.lucid / 10**18:>16.2f}{_plain(one.due):>18}  {how}".rstrip()
     if len(rows) > len(first):
-        yield f"{len(rows) - len(first)} accounts are due less: `--csv FILE` writes all."
+        yield f"{len(rows) - len(first)} more accounts are due less: `--csv FILE` writes all of them."
 
 
 def _plain(amount: int) -> str:
@@ -148,7 +162,8 @@ def define_payroll(parser: CommandParser) -> None:
     """Define `lucid-node payroll`."""
     parser.describe(
         None,
-        "A payout period lasts 30 days on mainnet. Calculating its payroll requires two TRON nodes, set under [tron] in config.toml.",
+        "A payout period lasts 30 days on mainnet. Calculating its payroll requires two TRON nodes, "
+        "set under [tron] in config.toml.",
     )
     parser.add_command("show", "show a period's income and the amount due to each account", _define_show)
     parser.add_command("export", "write a period's payroll to a file for others to check", _define_export)

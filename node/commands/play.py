@@ -1,4 +1,4 @@
-"""play: what was recorded as a file that a player opens."""
+"""The `extract` command (formerly `play`): decrypt a recording to a file that a video player can open."""
 
 import argparse
 import contextlib
@@ -33,11 +33,11 @@ from pipeline.stream import Stream
 from pipeline.video.fmp4 import MalformedVideoError
 
 LONG_MS: Final = 600_000
-"""A recording that lasts longer is no joy to seek in without an index."""
+"""The length above which seeking in a recording without an index is slow."""
 
 
 def play(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node play`: the decrypted recording."""
+    """Write the decrypted recording of a session or a playable bundle."""
     if args.out == "-":
         console = replace(console, out=sys.stderr)
     with contextlib.ExitStack() as stack:
@@ -47,14 +47,17 @@ def play(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _play(recording: Recording, args: argparse.Namespace, console: Console) -> int:
-    session, streams = recording.opening.session, recording.opening.streams
+    session = recording.opening.session
+    streams = recording.opening.streams
     stream = Stream[args.stream.upper()]
     span = _span(args)
     if stream not in streams:
         raise UnavailableError(f"this session has no {args.stream} stream")
     with_sound = stream is Stream.VIDEO and not args.raw
     joined = [one for one in streams if one is stream or (with_sound and one is not Stream.AUDIT)]
-    progress, written, read = console.progress("played"), 0, 0
+    progress = console.progress("extracted")
+    written = 0
+    read = 0
 
     def watched(chunk: Chunk) -> bytes | memoryview:
         nonlocal read
@@ -76,18 +79,18 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
             if span is not None:
                 raise CheckFailedError(f"this clip cannot be cut from the recording: {error}") from error
             raise CheckFailedError(
-                f"no MP4 with an index can be made of this recording: {error}; --raw writes it as it was recorded"
+                f"this recording cannot be converted to an indexed MP4: {error}; --raw writes it as it was recorded"
             ) from error
         except DamagedChunkError as error:
             raise CheckFailedError(
-                f"{error}; nothing was written (`lucid-node verify` tells all that is wrong)"
+                f"{error}; nothing was written (`lucid-node verify SESSION` lists all the damage)"
             ) from error
     progress.end()
-    console.say(f"Played session {session.hex()} into {args.out}, {size(written)}.")
+    console.say(f"Extracted session {session.hex()} to {args.out}, {size(written)}.")
     lasted = 0 if recording.ended is None else recording.ended - recording.opening.started
     if stream is Stream.VIDEO and not is_indexed and not args.raw and lasted > LONG_MS:
         console.say(
-            f"It lasts {clock(lasted / 1000)} and has no index, as it was recorded: --index lets players seek quickly."
+            f"The video is {clock(lasted / 1000)} long and has no index: add --index so that players can seek quickly."
         )
     console.result(
         {"session": session, "out": args.out, "stream": args.stream, "bytes": written, "indexed": is_indexed}
@@ -96,7 +99,7 @@ def _play(recording: Recording, args: argparse.Namespace, console: Console) -> i
 
 
 def open_recording(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
-    """A session of this home, or the one in a bundle, which stays open as long as the stack."""
+    """Open a local session or the session in a bundle. It stays readable until `stack` is closed."""
     if os.path.isfile(name):
         return _bundled(name, home, passphrase_file, stack)
     with reading(home) as reader:
@@ -106,10 +109,13 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
         raise CheckFailedError(
             f"this session was deleted at {moment(deletion.at)}: {deletion.reason or 'no reason was given'}"
         )
-    opening, manifest, files = kept.opening, kept.manifest, chunks_of(home)
+    opening = kept.opening
+    manifest = kept.manifest
+    files = chunks_of(home)
     assert manifest is not None
     secret = unlock(home, passphrase_file).session_secret(opening.key_generation, opening.session)
-    gaps, ended = manifest.gaps, manifest.ended
+    gaps = manifest.gaps
+    ended = manifest.ended
     repair = partial(repair_session, home, opening.session)
     return Recording(
         opening, gaps, ended, kept.chunks, kept.heads, lambda chunk: files.read(chunk.file), secret, repair
@@ -117,16 +123,18 @@ def open_recording(name: str, home: Home, passphrase_file: str | None, stack: co
 
 
 def _bundled(name: str, home: Home, passphrase_file: str | None, stack: contextlib.ExitStack) -> Recording:
-    """The session in a bundle, after the checks of `verify`."""
+    """Verify a bundle and open the session in it."""
     view = stack.enter_context(mapped(name))
     verdict = verify_bundle(view, side_by_side)
     if verdict.faults or verdict.opening is None or verdict.manifest is None:
         first = verdict.faults[0]
         raise CheckFailedError(
-            f"{name} is not as it was sealed: {first.chunk or first.part}: {first.reason}; nothing was written"
+            f"{name} was changed or damaged: {first.chunk or first.part}: {first.reason}; nothing was written"
         )
     if not verdict.with_chunks:
-        raise UnavailableError(f"{name} holds no recording: its owner makes one to play with `export --playable`")
+        raise UnavailableError(
+            f"{name} contains no recording: ask its owner for a bundle created with `export --playable`"
+        )
     held = {entry.name: entry.data for entry in entries(view)}
     return Recording(
         verdict.opening,
@@ -140,23 +148,25 @@ def _bundled(name: str, home: Home, passphrase_file: str | None, stack: contextl
 
 
 def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None) -> bytes:
-    """The secret of a bundle's session: handed over with it, or derived from this home's own keys."""
+    """Return the secret of a bundle's session, either from the bundle or derived from this node's keys."""
     from node.wallet.handover import open_with_identity, open_with_passphrase
 
-    opening, handover = verdict.opening, verdict.handover
+    opening = verdict.opening
+    handover = verdict.handover
     assert opening is not None
     if handover is not None and not any(recipient.key for recipient in handover.recipients):
         return open_with_passphrase(handover, passphrase_from_others(passphrase_file, name))
-    closed = f"{name} opens with the keys of its owner alone: `export --playable` makes one for others"
+    closed = f"only its owner's keys can decrypt {name}: ask for a bundle created with `export --playable`"
     if not home.vault.exists():
         names = " or ".join(recipient.key.hex() for recipient in handover.recipients) if handover else ""
         raise UnavailableError(
-            f"{name} opens with the keys of {names}: name that home with --home" if names else closed
+            f"{name} is encrypted for {names}: select that node's data directory with --home" if names else closed
         )
     secrets = unlock(home, passphrase_file)
     if handover is not None and secrets.identity.public != opening.identity:
         return open_with_identity(handover, secrets.identity)
-    secret, first = secrets.session_secret(opening.key_generation, opening.session), verdict.chunks[0]
+    secret = secrets.session_secret(opening.key_generation, opening.session)
+    first = verdict.chunks[0]
     if (
         SessionKeys(opening.network, opening.session, secret).chunk(first.stream, first.index).committed
         != first.commitment
@@ -167,30 +177,31 @@ def _secret(verdict: Verdict, name: str, home: Home, passphrase_file: str | None
 
 @contextlib.contextmanager
 def _written(name: str, expected: int) -> Iterator[BinaryIO]:
-    """The file that is asked for, or standard output for "-"; `expected` is about how many bytes come."""
+    """Open the output file, or standard output for "-". `expected` is the approximate size in bytes."""
     if name != "-":
         with output(name, expected) as out:
             yield out
     elif sys.stdout.isatty():
-        raise UsageError("a recording is no text for a terminal: send it to a program, or name a file with --out")
+        raise UsageError("a recording cannot be written to a terminal: pipe it to a program, or name a file with --out")
     else:
         with open(
             sys.stdout.fileno(), "wb", closefd=False
-        ) as out:  # sys.stdout's own may write a part of what it is given
+        ) as out:  # sys.stdout's own buffer may be unbuffered and write only a part of the data
             yield out
 
 
 def _span(args: argparse.Namespace) -> tuple[int, int] | None:
-    """The part that is asked for, in ms."""
+    """Return the requested clip's start and end in milliseconds, or None for the whole recording."""
     if args.since is None and args.until is None:
         return None
     if args.raw or args.stream == "audit":
         raise UsageError(
-            "--from and --to choose a part of the picture or the sound: leave --raw and --stream audit out"
+            "--from and --to select a clip of the video or the sound: they cannot be used with --raw or --stream audit"
         )
-    since, until = round(1000 * (args.since or 0)), round(1000 * (args.until or 1e9))
+    since = round(1000 * (args.since or 0))
+    until = round(1000 * (args.until or 1e9))
     if since >= until:
-        raise UsageError("--from has to be before --to: both count from the beginning of the video")
+        raise UsageError("--from must be before --to: both are measured from the start of the video")
     return since, until
 
 
@@ -199,7 +210,10 @@ def define_extract(parser: CommandParser) -> None:
     parser.describe(
         play,
         "Reads a session, or a bundle that was exported with `--playable`, and writes a file for a video player.",
-        "`--from` and `--to` write a clip of exactly that length, which contains nothing from before or after it. The times refer to the file that the same command writes without them. Frames up to the next keyframe are re-encoded and the rest is copied. Up to 22 ms of sound at the start and 43 ms at the end are replaced by silence, and a clip that starts in a gap starts black. A clip has no audit trail and carries no proof.",
+        "`--from` and `--to` write a clip of exactly that length, which contains nothing from before or after it. The "
+        "times refer to the file that the same command writes without them. Frames up to the next keyframe are "
+        "re-encoded and the rest is copied. Up to 22 ms of sound at the start and 43 ms at the end are replaced by "
+        "silence, and a clip that starts in a gap starts black. A clip has no audit trail and carries no proof.",
         examples=[
             "lucid-node extract last --out video.mp4",
             "lucid-node extract last --from 1:30 --to 2:00 --out clip.mp4",

@@ -1,4 +1,4 @@
-"""policy check: what a file allows guests of a shared desktop, in words; each mistake in it with its line."""
+"""The `policy check` command, and the policy options of `share`."""
 
 import argparse
 from dataclasses import replace
@@ -15,10 +15,11 @@ from pipeline.proofs.policy import ENTRIES_MAX, Policy, policy_digest
 
 
 def check(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node policy check FILE`."""
+    """Validate a policy file and print what it allows."""
     warnings = list[str]()
     policy = read_policy(args.file, warnings.append)
-    digest, entries = policy_digest(policy, network_of(home)).hex(), parsed_entries(policy)
+    digest = policy_digest(policy, network_of(home)).hex()
+    entries = parsed_entries(policy)
     console.say("Entries, one per line:")
     for setting, values in entries.items():
         for value in values:
@@ -28,14 +29,17 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
     console.say()
     for sentence in in_words(policy):
         console.say(sentence)
-    console.say(f"A session that is shared under it names it as {digest}.")
+    console.say(f"Sessions shared under this policy identify it by the hash {digest}.")
     _print_warnings(args.file, warnings, console)
     console.result({"policy": digest, "words": [*in_words(policy)], "entries": entries, "warnings": warnings})
     return DONE
 
 
 def chosen(args: argparse.Namespace, console: Console | None = None) -> Policy | None:
-    """Combine --policy, --for and --visit-lasts of `share` and print any warnings; None without these. Raises Usage."""
+    """Combine --policy, --for and --visit-lasts of `share` into one policy, and print any warnings.
+
+    Return None if none of them was given. Raise UsageError if they conflict.
+    """
     if not (args.policy or args.guests or args.visit_lasts):
         return None
     warnings = list[str]()
@@ -45,7 +49,7 @@ def chosen(args: argparse.Namespace, console: Console | None = None) -> Policy |
     if len(guests) > ENTRIES_MAX:
         raise UsageError(f"--for names {len(guests)} nodes, and the limit is {ENTRIES_MAX}: name fewer")
     if policy.guests and (others := [one.hex() for one in guests if one not in policy.guests]):
-        raise UsageError(f"{args.policy} does not let {', '.join(others)} come: add them there, or leave --for away")
+        raise UsageError(f"{args.policy} does not admit {', '.join(others)}: add them to the policy, or remove --for")
     if beyond := [right for right in args.allow or () if right not in policy.rights]:
         raise UsageError(f"{args.policy} never allows {', '.join(beyond)}: leave it out of --allow")
     return replace(policy, guests=guests or policy.guests, visit_s=_visit_seconds(args, policy))

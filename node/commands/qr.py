@@ -1,11 +1,11 @@
-"""A QR code drawn in a terminal, two rows of modules a line: to carry a few hundred bytes to a phone or another machine."""
+"""QR codes for the terminal, to transfer a few hundred bytes to a phone or another machine. Each line has two rows."""
 
 from typing import Final
 
 import segno
 
 QUIET: Final = 2
-"""Modules of white around the code."""
+"""The width of the white border, in modules."""
 
 _HALVES: Final = {(0, 0): " ", (0, 1): "▄", (1, 0): "▀", (1, 1): "█"}
 _BLACK_ON_WHITE: Final = "\x1b[30;107m"
@@ -13,7 +13,7 @@ _PLAIN: Final = "\x1b[0m"
 
 
 def drawn(text: str, columns: int) -> str | None:
-    """The code of a text, of the lowest error correction; None when a terminal so many columns wide cannot show it."""
+    """Render a text with the lowest error correction level. Return None if it does not fit in `columns`."""
     try:
         code = segno.make_qr(text, error="l", boost_error=False)
     except segno.DataOverflowError:

@@ -1,4 +1,4 @@
-"""record, pause and resume: a session from a desktop, a file or a pipe, beside whatever else works in its home."""
+"""The `record`, `pause` and `resume` commands. Recording works alongside the daemon and other recorders."""
 
 import argparse
 import os
@@ -34,7 +34,7 @@ from pipeline.sealing.chunk import Bounds
 
 
 def run_record(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node record`."""
+    """Record a desktop, a file or a pipe."""
     if args.input is not None:
         _refuse_screen_options(args)
     return guarded(partial(record_with, args, home, console))
@@ -50,11 +50,12 @@ def _refuse_screen_options(args: argparse.Namespace) -> None:
 
 
 async def record_with(args: argparse.Namespace, home: Home, console: Console, beside: Beside | None = None) -> int:
-    """Record a session, and do something else beside it, until it ends."""
+    """Record a session until it ends, and run `beside` concurrently."""
     home.check()
     config = home.config()
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
-    # A daemon has the home, and closes itself what was interrupted; or the records are away, and those of this session wait.
+    # A running daemon owns the store and closes interrupted sessions itself. If the cluster is unreachable, this
+    # session's records are spooled.
     with suppress(StoreBusyError, ClusterUnavailableError):
         async with opened(home, config, secrets) as desk:
             await close_interrupted(desk, wall_clock, partial(tell_closed, console))
@@ -66,15 +67,19 @@ async def record_with(args: argparse.Namespace, home: Home, console: Console, be
 async def _record_into(
     args: argparse.Namespace, home: Home, console: Console, secrets: Secrets, beside: Beside | None
 ) -> int:
-    recorder, manifest = Recorder(), None
+    recorder = Recorder()
+    manifest = None
     subject = await _subject(recorder, args, home.config())
-    # A file or a pipe ends by itself. A screen must not be recorded unnoticed, unless nohup asked for that.
+    # A file or a pipe has an end. A screen must not be recorded unnoticed, unless nohup asked for that.
     is_attended = subject.can_pause and not is_ignored(signal.SIGHUP)
 
     def begun(session: SessionId) -> None:
         console.say(f"Recording session {session.hex()}")
         if subject.can_pause:
-            console.say("Ctrl-C ends it; Ctrl-Z or `lucid-node pause` pauses it, fg or `lucid-node resume` goes on.")
+            console.say(
+                "Ctrl-C stops the recording. Ctrl-Z or `lucid-node pause` pauses it; "
+                "fg or `lucid-node resume` resumes it."
+            )
 
     with console.deferring_failures(recorder.stop.set if is_attended else lambda: None):
         async with trio.open_nursery() as nursery:
@@ -98,9 +103,7 @@ async def _record_into(
             )
             nursery.cancel_scope.cancel()
         if manifest is None:
-            raise UnavailableError(
-                "stopped at once: `lucid-node recover` closes this session with what its journals hold"
-            )
+            raise UnavailableError("stopped immediately: `lucid-node recover` closes this session from its journals")
         return _report(manifest, recorder, secrets, console)
 
 
@@ -125,7 +128,8 @@ async def _subject(recorder: Recorder, args: argparse.Namespace, config: Config)
 
 
 def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: Console) -> int:
-    session, figures = manifest.session.hex(), recorder.figures
+    session = manifest.session.hex()
+    figures = recorder.figures
     if manifest.complete:
         console.say(
             f"Sealed {counted(manifest.chunk_count, 'chunk')}, {size(figures.sealed)} in, {size(figures.written)} out, "
@@ -133,7 +137,8 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
         )
     else:
         console.say(
-            f"Ended early: {manifest.reason}. What was sealed until then, {counted(manifest.chunk_count, 'chunk')}, can be verified."
+            f"Ended early: {manifest.reason}. The part sealed until then ({counted(manifest.chunk_count, 'chunk')}) "
+            "can be verified."
         )
     for gap in manifest.gaps:
         console.say(f"Gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
@@ -142,7 +147,7 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
         if told != manifest.reason:
             console.say(f"Noted: {told}")
     console.say(f"Root {manifest.root.hex()}")
-    console.say(f"Check it: lucid-node verify {session}")
+    console.say(f"To verify it: lucid-node verify {session}")
     console.result(
         {
             "session": session,
@@ -169,14 +174,14 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
 
 
 def _pictures(figures: Figures) -> str:
-    return f", {counted(figures.pictures, 'picture')}" if figures.pictures else ""
+    return f", {counted(figures.pictures, 'frame')}" if figures.pictures else ""
 
 
-# ------------------------------------------------------------------ while it runs
+# Tasks that run during a recording
 
 
 async def _show(subject: Subject, console: Console, recorder: Recorder, _opening: Opening, _folder: Path) -> None:
-    """One line on a terminal: that it runs, and what comes in."""
+    """Keep a progress line for the recording on the terminal."""
     progress = console.progress("sealed", total=subject.total)
     try:
         while True:
@@ -190,18 +195,17 @@ async def _show(subject: Subject, console: Console, recorder: Recorder, _opening
 
 
 def line_of(recorder: Recorder, *, has_pictures: bool) -> str:
-    """How a recording stands, in one line."""
-    figures, now = recorder.figures, recorder.now()
+    """Return a one-line status of a recording."""
+    figures = recorder.figures
+    now = recorder.now()
     parts = [clock((now - figures.started) / 1000)]
     if figures.missing and not recorder.paused:
-        parts.append(f"NO PICTURE: {figures.missing}")
+        parts.append(f"NO VIDEO: {figures.missing}")
     elif has_pictures and figures.changed is None:
-        parts.append("no picture yet")
+        parts.append("no video yet")
     elif figures.changed is not None:
         ago = (now - figures.changed) // 1000
-        parts.append(
-            f"{counted(figures.pictures, 'picture')}, the last change {f'{clock(ago)} ago' if ago > 1 else 'now'}"
-        )
+        parts.append(f"{counted(figures.pictures, 'frame')}, last change {f'{clock(ago)} ago' if ago > 1 else 'now'}")
     parts.append(f"{size(figures.sealed)} sealed, {size(figures.taken - figures.sealed)} in the journal")
     if figures.gaps:
         parts.append(counted(figures.gaps, "gap"))
@@ -212,17 +216,18 @@ def line_of(recorder: Recorder, *, has_pictures: bool) -> str:
 
 async def _signals(recorder: Recorder, scope: trio.CancelScope, console: Console) -> None:
     """Seal the session at the first signal; abandon that only after a second Ctrl-C or SIGTERM."""
-    from_terminal, was_requested = terminal_signals(), False
+    from_terminal = terminal_signals()
+    was_requested = False
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, *from_terminal) as signals:
         async for number in signals:
             # A closing terminal sends several SIGHUPs, and a logout adds SIGTERM: none of that is a second request.
             if number not in from_terminal:
                 if was_requested:
-                    scope.cancel()  # the journals keep what is open
+                    scope.cancel()  # the unsealed data stays in the journals
                     return
                 was_requested = True
             if not recorder.stop.is_set():
-                console.warn("stopping: sealing what is open")
+                console.warn("stopping: sealing the remaining data")
                 recorder.stop.set()
 
 
@@ -232,13 +237,13 @@ async def _stop_when_disconnected(recorder: Recorder, console: Console) -> None:
 
 
 async def _suspended(recorder: Recorder) -> None:
-    """Ctrl-Z: nothing is captured while the shell has us stopped, and `fg` goes on."""
+    """Handle Ctrl-Z: pause the recording while the process is suspended, and resume it after `fg`."""
     with trio.open_signal_receiver(signal.SIGTSTP) as signals:
         async for _ in signals:
             was_paused = recorder.paused
             recorder.pause("paused at the terminal")
             await recorder.settled()
-            await trio.sleep(0.5)  # the journals have all of it
+            await trio.sleep(0.5)  # let the journals write everything
             os.kill(os.getpid(), signal.SIGSTOP)
             if not was_paused:
                 recorder.resume()
@@ -246,21 +251,21 @@ async def _suspended(recorder: Recorder) -> None:
 
 async def _stop_after(seconds: float, recorder: Recorder, subject: Subject) -> None:
     if subject.can_pause:
-        await recorder.seen.wait()  # so long shall the video be
+        await recorder.seen.wait()  # measure the duration from the first frame
     await trio.sleep(seconds)
     recorder.stop.set()
 
 
-# ------------------------------------------------------------------ pause and resume
+# Pause and resume
 
 
 def run_pause(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node pause`."""
+    """Pause a running recording."""
     return _asked(PAUSE, args, home, console)
 
 
 def run_resume(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node resume`."""
+    """Resume a paused recording."""
     return _asked(RESUME, args, home, console)
 
 
@@ -270,7 +275,7 @@ def _asked(what: str, args: argparse.Namespace, home: Home, console: Console) ->
     name = session.hex()[:12]
     if what == PAUSE:
         console.say(
-            f"Session {name} is paused{'' if changed else ' already'}: nothing is recorded until `lucid-node resume`."
+            f"Session {name} is {'' if changed else 'already '}paused: nothing is recorded until `lucid-node resume`."
         )
     else:
         console.say(f"Session {name} is being recorded{' again' if changed else ', and was not paused'}.")
@@ -282,11 +287,21 @@ def define_record(parser: CommandParser) -> None:
     """Define `lucid-node record`."""
     parser.describe(
         run_record,
-        "Recording continues until you press Ctrl-C, the process receives SIGTERM or the input ends. Ctrl-Z or `lucid-node pause` pauses it; `fg` or `lucid-node resume` resumes it. A pause, a system suspend and a lost screen are recorded as signed gaps.",
-        "X11 sessions can be recorded, and so can Wayland sessions with a wlroots compositor (labwc, sway, wayfire). With GNOME or KDE Plasma, choose the X11 session when you log in.",
-        "The window, monitor and sound device are selected once, when the recording starts. While one is unavailable the recording has a gap, and nothing else is recorded in its place.",
-        "`--window` selects the window with this ID, else with exactly this title, else with this part of a title or this class. Several matches are refused and listed with their IDs. The recording follows the window if its title changes. Minimising the window causes a gap, and after it closes the gap lasts until the recording ends. Windows in front of it, their titles, and its own menus and dialogs are not recorded. Parts that the program has not painted yet appear as stripes.",
-        "`--monitor` follows the selected connector, such as HDMI-1, even if the numbering or the primary monitor changes. `--sound` stays with the device that was the default at the start: to record a headset that you plug in later, start a new recording.",
+        "Recording continues until you press Ctrl-C, the process receives SIGTERM or the input ends. Ctrl-Z or "
+        "`lucid-node pause` pauses it; `fg` or `lucid-node resume` resumes it. A pause, "
+        "a system suspend and a lost screen are recorded as signed gaps.",
+        "X11 sessions can be recorded, and so can Wayland sessions with a wlroots compositor (labwc, sway, wayfire). "
+        "With GNOME or KDE Plasma, choose the X11 session when you log in.",
+        "The window, monitor and sound device are selected once, when the recording starts. "
+        "While one is unavailable the recording has a gap, and nothing else is recorded in its place.",
+        "`--window` selects the window with this ID, else with exactly this title, else with this part of a title or "
+        "this class. Several matches are refused and listed with their IDs. The recording follows the window if its "
+        "title changes. Minimising the window causes a gap, and after it closes the gap lasts until the recording "
+        "ends. Windows in front of it, their titles, and its own menus and dialogs are not recorded. "
+        "Parts that the program has not painted yet appear as stripes.",
+        "`--monitor` follows the selected connector, such as HDMI-1, even if the numbering or the primary monitor "
+        "changes. `--sound` stays with the device that was the default at the start: "
+        "to record a headset that you plug in later, start a new recording.",
         examples=[
             "lucid-node record --duration 10s",
             "lucid-node record --monitor 1 --sound",
@@ -333,12 +348,18 @@ def define_record(parser: CommandParser) -> None:
         "--encoder",
         metavar="NAME",
         action=SingleValue,
-        help="the FFmpeg H.264 encoder; `auto` uses the first that works (default: record.encoder in config.toml, else auto)",
+        help=(
+            "the FFmpeg H.264 encoder; `auto` uses the first that works (default: record.encoder in config.toml, "
+            "else auto)"
+        ),
     )
     parser.add_argument(
         "--audit",
         action=argparse.BooleanOptionalAction,
-        help="record an audit trail of key classes, focus changes and clipboard owners (default: record.audit in config.toml, else on)",
+        help=(
+            "record an audit trail of key classes, focus changes and clipboard owners (default: "
+            "record.audit in config.toml, else on)"
+        ),
     )
     parser.add_argument(
         "--chunk-bytes",
@@ -377,5 +398,8 @@ def add_sound_option(parser: CommandParser) -> None:
         nargs="?",
         const="desktop",
         choices=("desktop", "mic", "off"),
-        help="record the desktop's audio output, or with `mic` the default microphone (default: record.sound in config.toml, else off)",
+        help=(
+            "record the desktop's audio output, or with `mic` the default microphone (default: "
+            "record.sound in config.toml, else off)"
+        ),
     )

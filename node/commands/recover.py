@@ -1,4 +1,4 @@
-"""recover: interrupted sessions closed; and what all commands say that could not write a session."""
+"""The `recover` command, and the error handling shared by commands that write sessions."""
 
 import argparse
 import time
@@ -34,12 +34,12 @@ from pipeline.stores import NoSpaceError
 
 
 def now() -> Millis:
-    """The wall clock in Unix milliseconds."""
+    """Return the wall clock time in Unix milliseconds."""
     return Millis(time.time_ns() // 1_000_000)
 
 
 def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node recover`: exit 1 if the records of some sessions could not be brought back."""
+    """Close interrupted sessions and repair the store. Exit with 1 if some records could not be recovered."""
 
     async def main() -> int:
         home.check()
@@ -48,10 +48,13 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
         aside = await trio.to_thread.run_sync(set_damaged_aside, home.store)
         is_lost = aside is not None and not home.redo.exists()
         if is_lost:
-            console.say(f"The store was damaged, and there is no {home.redo} to rebuild it from. It stays as {aside}.")
+            console.say(
+                f"The store was damaged, and there is no {home.redo} to rebuild it from. "
+                f"The damaged file is kept as {aside}."
+            )
         elif aside is not None:
             console.say(
-                f"The store was damaged: another is made from {home.redo}, and the damaged file stays as {aside}."
+                f"The store was damaged and is being rebuilt from {home.redo}. The damaged file is kept as {aside}."
             )
         async with opened(home, home.config(), secrets) as desk:
             closed = await close_interrupted(desk, now, partial(tell_closed, console))
@@ -63,7 +66,7 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
             if lost:
                 console.say(
                     f"INCOMPLETE: the records of {counted(len(lost), 'session are', 'sessions are')} missing: "
-                    "`lucid-node restore --all` or `lucid-node backup restore DIR` may bring them back."
+                    "`lucid-node restore --all` or `lucid-node backup restore DIR` may restore them."
                 )
             elif not (closed or back or desk.restored or is_lost):
                 console.say("No session was interrupted.")
@@ -82,44 +85,50 @@ def run_recover(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def tell_restored(console: Console, desk: OpenHome, back: Sequence[SessionId], left: Sequence[Stray]) -> None:
-    """Say what was brought back into the records, and what is kept without one."""
+    """Print which records were recovered, and how many files have no record."""
     if desk.restored:
-        sessions, rows = desk.restored.get("sessions", 0), sum(desk.restored.values())
+        sessions = desk.restored.get("sessions", 0)
+        rows = sum(desk.restored.values())
         console.say(
-            f"The store was older than its home: {counted(rows, 'record is', 'records are')} back, {counted(sessions, 'opening')} of sessions among them."
+            f"The store was out of date: recovered {counted(rows, 'record')}, "
+            f"including the start of {counted(sessions, 'session')}."
         )
     if back:
-        console.say(f"Sessions whose records lay sealed among the chunks and are back: {len(back)}.")
+        console.say(f"Sessions recovered from the metadata archives among the chunks: {len(back)}.")
     if left:
         console.say(unknown_kept(len(left), sum(one.size for one in left)))
 
 
 async def keep_retention(console: Console, desk: OpenHome) -> Applied:
-    """Delete what is older than the owner keeps it, and say what is next."""
+    """Delete the sessions that are past the retention period, and announce those that are due next."""
     deletions = Deletions(desk, Annotations(desk.store, desk.chunks, desk.secrets), now)
     await deletions.finish()
     applied = await Retention(deletions, lambda: desk.config.retention_s, now).apply()
     if applied.deleted:
-        console.say(f"{counted(len(applied.deleted), 'session')} older than {desk.config.retention}: deleted.")
+        console.say(f"Deleted {counted(len(applied.deleted), 'session')} older than {desk.config.retention}.")
     if applied.coming:
-        several = f"{counted(len(applied.coming), 'session is', 'sessions are')} older than {desk.config.retention} (store.retention)"
+        several = (
+            f"{counted(len(applied.coming), 'session is', 'sessions are')} older than {desk.config.retention} "
+            "(store.retention)"
+        )
         console.say(
-            f"{several} and will be deleted a day after this was first said; `lucid-node hold SESSION` keeps one."
+            f"{several} and will be deleted one day after the first notice; `lucid-node hold SESSION` keeps one."
         )
     return applied
 
 
 def tell_closed(console: Console, manifest: Manifest) -> None:
-    """Say that an interrupted session was closed, and what was wrong with it."""
+    """Print that an interrupted session was closed, with its incidents."""
     console.say(
-        f"Session {manifest.session.hex()} had been interrupted: closed as incomplete with {counted(manifest.chunk_count, 'chunk')}."
+        f"Session {manifest.session.hex()} had been interrupted: "
+        f"closed as incomplete with {counted(manifest.chunk_count, 'chunk')}."
     )
     for incident in filterfalse(is_of_policy, manifest.incidents):
         console.warn(f"incident: {incident.what}")
 
 
 def guarded(main: Callable[[], Awaitable[int]]) -> int:
-    """Run the command; what ends it for a reason of the world's becomes a sentence and exit code 3."""
+    """Run an asynchronous command, and convert failures of the environment to UnavailableError (exit code 3)."""
     try:
         return trio.run(main)
     except* (
@@ -140,9 +149,9 @@ def guarded(main: Callable[[], Awaitable[int]]) -> int:
         case UsageError() | UnavailableError() | OSError():
             raise failure
         case MalformedError() | CommitConflictError():
-            raise UnavailableError(f"the home's records are damaged ({failure}): {MEND}") from failure
+            raise UnavailableError(f"this node's records are damaged ({failure}): {MEND}") from failure
         case SessionNotClosedError() | NoSpaceError():
-            raise UnavailableError(f"{failure}; free some space, then `lucid-node recover`") from failure
+            raise UnavailableError(f"{failure}; free some space, then run `lucid-node recover`") from failure
         case _:
             raise UnavailableError(str(failure)) from failure
 
@@ -151,6 +160,8 @@ def define_recover(parser: CommandParser) -> None:
     """Define `lucid-node recover`."""
     parser.describe(
         run_recover,
-        "Seals everything that the journals of interrupted sessions contain, and rebuilds a damaged or outdated record store. The next `record` also closes interrupted sessions. Exits with 1 if the records of some sessions could not be recovered.",
+        "Seals everything that the journals of interrupted sessions contain, and rebuilds a damaged or outdated "
+        "record store. The next `record` also closes interrupted sessions. "
+        "Exits with 1 if the records of some sessions could not be recovered.",
         examples=["lucid-node recover"],
     )

@@ -1,4 +1,4 @@
-"""release: a folder of releases, for those who publish them; each change takes effect once enough of them have signed it."""
+"""The `release` commands for publishers. Each change to the repository takes effect once enough keys have signed it."""
 
 import argparse
 import time
@@ -28,9 +28,10 @@ VAULT_BYTES_MAX: Final = 1 << 20
 
 
 def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release begin`: the keys, and a folder that is signed by them."""
-    folder, keys = ReleaseFolder(Path(args.folder)), Path(args.keys)
-    phrase = new_passphrase(args.passphrase_file, "the keys of the releases")
+    """Generate the signing keys, and create a repository signed by them."""
+    folder = ReleaseFolder(Path(args.folder))
+    keys = Path(args.keys)
+    phrase = new_passphrase(args.passphrase_file, "the release keys")
     names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
     made = {name: Secrets.generate() for name in names}
     folder.begin(
@@ -44,42 +45,45 @@ def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
     except OSError as error:
         raise UnavailableError(f"{error.filename} cannot be written: {reason(error)}") from error
     folder.sign([signer(one.identity_seed) for one in made.values()])
-    console.say(f"{folder.path} is ready for releases, and {keys} has the {len(made)} keys that sign them.")
+    console.say(f"{folder.path} is ready for releases. Its {len(made)} signing keys are in {keys}.")
     console.say(
-        "Hand the keys out now: one root key and one targets key to each of three people; online.key stays here."
+        "Distribute the keys now: one root key and one targets key to each of three people. Keep online.key here."
     )
-    console.say(f"Each node is given {folder.path}/metadata/1.root.json once, in a way that its owner trusts.")
+    console.say(f"Give {folder.path}/metadata/1.root.json to each node once, through a channel that its owner trusts.")
     return _tell(folder, console)
 
 
 def key(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release key`."""
+    """Generate a signing key and print its public key."""
     phrase = new_passphrase(args.passphrase_file, f"the key {args.file}")
     secrets = Secrets.generate()
     try:
         durable.create(Path(args.file), close(secrets, phrase))
     except OSError as error:
         raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
-    console.say(f"{args.file} is a new key. Its public half, for `lucid-node release replace-key DIR OLD NEW`:")
+    console.say(f"Wrote a new key to {args.file}. Its public key, for `lucid-node release replace-key DIR OLD NEW`:")
     console.say(f"  {secrets.identity.public.hex()}")
     console.result({"file": args.file, "public": secrets.identity.public})
     return DONE
 
 
 def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release publish`: the release that this checkout is."""
-    checkout, folder = Path(consensus.__file__ or "").parent.parent, ReleaseFolder(Path(args.folder))
+    """Build a release from this checkout and add it to the repository."""
+    checkout = Path(consensus.__file__ or "").parent.parent
+    folder = ReleaseFolder(Path(args.folder))
     version = build.version_of(checkout)
     before = folder.releases()
     if any(one.version == version for one in before) or folder.had(version):
         raise UsageError(
-            f"{folder.path} has or had {version}, which nodes may run: give pyproject.toml a higher version"
+            f"version {version} was already published in {folder.path}, and nodes may be running it: "
+            "raise the version in pyproject.toml"
         )
     signers = _signers(args)
     kept = checkout / ".run" / "wheels"
     kept.mkdir(parents=True, exist_ok=True)
     own = build.own_wheel(checkout, kept)
-    houses, packages = dict[str, list[Path]](), list[Path]()
+    houses = dict[str, list[Path]]()
+    packages = list[Path]()
     for python in args.python or ["3.11"]:
         for machine in args.platform or ["x86_64", "aarch64"]:
             where = platform_of(python, machine)
@@ -101,7 +105,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
                 console.say(f"Wrote {packages[-1]}.")
     stages = tuple(RolloutStage(hours, percent) for hours, percent in args.stages or STAGES)
     now = Millis(time.time_ns() // 1_000_000)
-    number = max(now, *(1 + one.number for one in before), 0)  # higher than those that were withdrawn, too
+    number = max(now, *(1 + one.number for one in before), 0)  # also higher than the numbers of withdrawn releases
     made = Release(version, number, now, stages, build.listed(houses))
     folder.list_releases(lambda known: (made, *known), {file for files in houses.values() for file in files})
     folder.sign(signers)
@@ -109,7 +113,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def sign(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release sign`."""
+    """Sign the repository's pending changes."""
     folder = ReleaseFolder(Path(args.folder))
     if not args.key:
         raise UsageError("name the key to sign with: --key FILE")
@@ -118,12 +122,12 @@ def sign(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def show(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release show`."""
+    """Print the state of the repository."""
     return _tell(ReleaseFolder(Path(args.folder)), console)
 
 
 def renew(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release renew`."""
+    """Extend the expiry dates of the repository's metadata."""
     folder = ReleaseFolder(Path(args.folder))
     folder.renew()
     folder.sign(_signers(args))
@@ -131,7 +135,7 @@ def renew(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def withdraw(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release withdraw`."""
+    """Remove a release from the repository's list."""
     folder = ReleaseFolder(Path(args.folder))
     if all(one.version != args.version for one in folder.releases()):
         raise UsageError(f"{folder.path} has no release {args.version}: `lucid-node release show DIR` lists them")
@@ -141,7 +145,7 @@ def withdraw(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 
 def replace_key(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node release replace-key`."""
+    """Replace a signing key in the repository's root metadata."""
     folder = ReleaseFolder(Path(args.folder))
     try:
         new = bytes.fromhex(read_key(args.new))
@@ -149,36 +153,40 @@ def replace_key(args: argparse.Namespace, _home: Home, console: Console) -> int:
         raise UsageError(str(error)) from error
     roles = folder.replace_key(args.old.strip().lower(), public(new))
     folder.sign(_signers(args))
-    console.say(f"The key signs {', '.join(roles)} once enough of the others have agreed.")
+    console.say(f"The new key can sign {', '.join(roles)} once enough of the other keys have signed this change.")
     return _tell(folder, console)
 
 
 def _signers(args: argparse.Namespace) -> list[Any]:
-    """What signs with the keys that were named."""
+    """Return the signers for the keys given with --key."""
     opened = [open_data(contents(name, VAULT_BYTES_MAX, "key"), args.passphrase_file, name) for name in args.key]
     return [signer(one.identity_seed) for one in opened]
 
 
 def _tell(folder: ReleaseFolder, console: Console, **more: Sequence[str]) -> int:
-    """How the folder is now."""
-    releases, lacks, until, root = folder.releases(), folder.lacks(), folder.expires(), folder.root
+    """Print the repository's releases, keys and missing signatures."""
+    releases = folder.releases()
+    lacks = folder.lacks()
+    until = folder.expires()
+    root = folder.root
     for one in releases:
         spread = ", ".join(f"{stage.percent}% after {stage.hours}h" for stage in one.stages)
         console.say(
-            f"{one.version:<12} {moment(one.published)}  {spread}; {', '.join(each.platform for each in one.wheelhouses)}"
+            f"{one.version:<12} {moment(one.published)}  {spread}; "
+            f"{', '.join(each.platform for each in one.wheelhouses)}"
         )
     for role, held in root.roles.items():
         ids = ", ".join(each[:12] for each in held.keyids)
         console.say(
-            f"{role:<12} {held.threshold} of the keys {ids}, good until {until[role]:%Y-%m-%d}"
+            f"{role:<12} {held.threshold} of the keys {ids}, valid until {until[role]:%Y-%m-%d}"
             if role in until
             else f"{role:<12} {ids}"
         )
     for role, count in lacks.items():
-        what = "the online key has to sign" if role == "timestamp" else f"{count} more of the {role} keys have to sign"
-        console.say(f"WAITS        {what}: `lucid-node release sign {shell_word(folder.path)} --key FILE`")
+        what = "the online key must sign" if role == "timestamp" else f"{count} more of the {role} keys must sign"
+        console.say(f"PENDING      {what}: `lucid-node release sign {shell_word(folder.path)} --key FILE`")
     if not lacks:
-        console.say("Nodes see all of it.")
+        console.say("All changes are signed and visible to nodes.")
     facts = {
         "releases": [{"version": one.version, "number": one.number, "published": one.published} for one in releases],
         "lacks": lacks,
@@ -203,7 +211,8 @@ def define_release(parser: CommandParser) -> None:
     """Define `lucid-node release`."""
     parser.describe(
         None,
-        "Releases are published in a TUF repository. A change takes effect once enough of the publishers have signed it.",
+        "Releases are published in a TUF repository. A change takes effect once enough of the publishers have signed "
+        "it.",
     )
     parser.add_command(
         "init", "create a release repository and its seven signing keys", _define_init, aliases=["begin"]
@@ -252,7 +261,10 @@ def _define_publish(parser: CommandParser) -> None:
         "--stages",
         metavar="STAGES",
         type=value_parsers.stages,
-        help='the staged rollout: the share of nodes that update after each delay (default: "5%% 0h, 25%% 24h, 100%% 72h")',
+        help=(
+            'the staged rollout: the share of nodes that update after each delay (default: "5%% 0h, 25%% 24h, '
+            '100%% 72h")'
+        ),
     )
     parser.add_argument(
         "--debian", metavar="OUT", help="also write Debian packages with the same content to this directory"

@@ -1,4 +1,4 @@
-"""report: what the node did in the last days, in words."""
+"""The `report` command: a summary of the node's recent activity."""
 
 import argparse
 import time
@@ -15,10 +15,10 @@ from node.health.report_data import week_of
 
 
 def report(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node report`."""
+    """Print the report for the requested number of days."""
     home.check()
     text = written(week_of(home, Millis(time.time_ns() // 1_000_000), args.days))
-    console.say(text or f"Nothing was recorded, kept or told in the last {counted(args.days, 'day')}.")
+    console.say(text or f"No recordings, stored replicas or alerts in the last {counted(args.days, 'day')}.")
     console.result({"report": text})
     return DONE
 

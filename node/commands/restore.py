@@ -1,4 +1,4 @@
-"""restore: fetch the owner's sessions from the network onto this disk, through the running daemon."""
+"""The `restore` command: fetch the owner's sessions from the network through the running daemon."""
 
 import argparse
 from collections.abc import Iterator, Mapping
@@ -11,7 +11,7 @@ from node.control.client import ask
 from node.exits import DONE, NO, UNAVAILABLE
 from node.sessions.missing_keys import KEYS_MISSING
 
-_BACKUP: Final = "`lucid-node backup restore DIR` brings back what your last backup has"
+_BACKUP: Final = "`lucid-node backup restore DIR` restores the contents of your last backup"
 _RESULT: Final = (
     *("sessions", "missing", "chunks", "deleted", "known", "chunks_missing", "incomplete"),
     *("pages_missing", "pages_lost", "unreadable", "unindexed_chunks", "holders_unreached", "holders_outdated"),
@@ -19,13 +19,13 @@ _RESULT: Final = (
 
 
 def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node restore`: exit 0 only if everything that was asked for is on this disk."""
+    """Fetch sessions from the network. Exit with 0 only if everything requested is on this disk."""
     home.check()
     found = _ask(home, console, {"session": args.session} if args.session else {"all": args.all})
     if found["sessions"]:
         console.say(f"Restored the records of {counted(found['sessions'], 'session')}.")
     if found["chunks"]:
-        console.say(f"Fetched {counted(found['chunks'], 'chunk')} from their holders.")
+        console.say(f"Fetched {counted(found['chunks'], 'chunk')} from storage nodes.")
     if found["deleted"]:
         which = f": {found['session'][:12]}" if args.session else ""
         console.say(f"Skipped {counted(found['deleted'], 'deleted session')}{which}.")
@@ -41,10 +41,10 @@ def restore(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def bring(wanted: str, home: Home, console: Console) -> None:
-    """Have a session's records and chunks on this disk, from their holders if need be."""
+    """Ensure that a session's records and chunks are on this disk, fetching them from storage nodes if necessary."""
     home.check()
     if chunks := _ask(home, console, {"session": wanted})["chunks"]:
-        console.say(f"Fetched {counted(chunks, 'chunk')} from their holders.")
+        console.say(f"Fetched {counted(chunks, 'chunk')} from storage nodes.")
 
 
 def _ask(home: Home, console: Console, arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -57,7 +57,10 @@ def _ask(home: Home, console: Console, arguments: Mapping[str, Any]) -> dict[str
 
 def _progress(facts: Mapping[str, Any]) -> str:
     if facts["checked"]:
-        return f"chunks: {counted(facts['checked'], 'session')} checked, {facts['chunks']:,} fetched ({size(facts['fetched_bytes'])})"
+        return (
+            f"chunks: {counted(facts['checked'], 'session')} checked, "
+            f"{facts['chunks']:,} fetched ({size(facts['fetched_bytes'])})"
+        )
     if facts["sessions"] or facts["missing"]:
         return f"records: {counted(facts['sessions'], 'session')} restored, {facts['missing']:,} to go"
     return f"looking for your recordings: {counted(facts['holders_asked'], 'node')} asked"
@@ -67,37 +70,47 @@ def _summary(found: Mapping[str, Any], *, with_chunks: bool) -> str:
     if not found["known"]:
         return "No node in this network holds a recording for these keys."
     rest = "with all their chunks" if with_chunks else "and `lucid-node restore --all` fetches their chunks"
-    return f"This home has {counted(found['known'], 'session')}, {rest}."
+    return f"This node has {counted(found['known'], 'session')}, {rest}."
 
 
 def _problems(found: Mapping[str, Any]) -> Iterator[tuple[int, str]]:
     """Yield each reason why the restore is not complete, with its exit code."""
     later = "Run this command again when more of the network is online."
     if not found["connected"]:
-        yield UNAVAILABLE, "This node has reached no other node: `lucid-node doctor` says why."
+        yield UNAVAILABLE, "This node has not reached any other node: `lucid-node doctor` shows why."
     lost = found.get("pages_lost", 0)
     if unfetched := found["pages_missing"] - lost:
         yield UNAVAILABLE, f"Could not fetch {counted(unfetched, 'page')} of your session index. {later}"
     if lost:
         pages = counted(lost, "page")
-        yield NO, f"The holders of {pages} of your session index no longer have it. If sessions are missing, {_BACKUP}."
+        yield NO, f"The storage nodes no longer have {pages} of your session index. If sessions are missing, {_BACKUP}."
     if found["missing"]:
         yield UNAVAILABLE, f"Could not fetch the records of {counted(found['missing'], 'session')}. {later}"
     if found["incomplete"]:
-        chunks, sessions = counted(found["chunks_missing"], "chunk"), counted(found["incomplete"], "session")
+        chunks = counted(found["chunks_missing"], "chunk")
+        sessions = counted(found["incomplete"], "session")
         yield UNAVAILABLE, f"Could not fetch {chunks} of {sessions}: {found['reason']}."
     if found["unreadable"]:
         yield NO, f"{KEYS_MISSING[0].upper()}{KEYS_MISSING[1:]}."
     if found["unindexed_chunks"]:
         chunks = counted(found["unindexed_chunks"], "chunk")
-        cause = f"A session was not yet replicated when the disk was lost, or the holders of the index are offline: {_BACKUP}."
-        yield NO, f"Holders keep {chunks} of yours that no session in your index names. {cause}"
+        cause = (
+            "A session was not yet replicated when the disk was lost, or the nodes that store the index are offline: "
+            f"{_BACKUP}."
+        )
+        yield NO, f"Storage nodes have {chunks} of yours that no session in your index refers to. {cause}"
     unasked = found["holders_unreached"] + found["holders_outdated"]
     if not found["known"] and not found["missing"] and unasked:
-        why = f"{found['holders_unreached']} did not answer, {found['holders_outdated']} run a version that cannot list what it holds"
+        why = (
+            f"{found['holders_unreached']} did not respond, {found['holders_outdated']} run a version that cannot list "
+            "its replicas"
+        )
         yield (
             UNAVAILABLE,
-            f"Found no session, but {unasked} of {counted(found['holders'], 'holder')} could not be asked ({why}).",
+            (
+                f"Found no session, but {unasked} of {counted(found['holders'], 'storage node')} could not be queried "
+                f"({why})."
+            ),
         )
 
 
@@ -105,7 +118,8 @@ def define_restore(parser: CommandParser) -> None:
     """Define `lucid-node restore`."""
     parser.describe(
         restore,
-        "The node must be running. Exits with 0 only if nothing is missing afterwards. To restore from a backup instead, use `lucid-node backup restore DIR`.",
+        "The node must be running. Exits with 0 only if nothing is missing afterwards. "
+        "To restore from a backup instead, use `lucid-node backup restore DIR`.",
         examples=["lucid-node restore --all"],
     )
     parser.add_argument(

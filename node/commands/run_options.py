@@ -9,7 +9,8 @@ def define_run(parser: CommandParser) -> None:
     """Define `lucid-node run`."""
     parser.describe(
         run,
-        "Starts the daemon and takes part in the network that this node has joined. Ctrl-C or SIGTERM saves its state and stops it within seconds.",
+        "Starts the daemon and takes part in the network that this node has joined. "
+        "Ctrl-C or SIGTERM saves its state and stops it within seconds.",
         examples=["lucid-node run", "lucid-node run --log-level debug"],
     )
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""sandbox: a TRON of this machine alone, which wallets and programs can use as one, until Ctrl-C."""
+"""The `sandbox` command: a local TRON simulator for wallets and programs."""
 
 import argparse
 import signal
@@ -18,7 +18,7 @@ from node.tron.addresses import written
 
 
 def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node sandbox`."""
+    """Run the simulator until it is interrupted."""
     with TemporaryDirectory(prefix="sandbox-") as removed:
         folder = Path(args.dir or removed).absolute()
         try:
@@ -29,11 +29,17 @@ def run(args: argparse.Namespace, _home: Home, console: Console) -> int:
 
 async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
     async with served(folder, args.port, round(args.block * 1000)) as told:
-        console.say("This is a sandbox, and no testnet: one process decides all, and nothing in it is worth anything.")
-        console.say(f"  for clients of TRON   {told['url']}")
-        console.say(f"  the faucet, all TRX   {written(FAUCET_ADDRESS)}")
-        console.say(f"  its key               {told['faucet']}")
-        console.say("Ctrl-C ends it." if args.dir else "Ctrl-C ends it, and nothing of it is kept; --dir DIR keeps it.")
+        console.say(
+            "This is a local simulator, not a testnet: one process controls everything, and its funds have no value."
+        )
+        console.say(f"  TRON API URL          {told['url']}")
+        console.say(f"  faucet (has all TRX)  {written(FAUCET_ADDRESS)}")
+        console.say(f"  faucet private key    {told['faucet']}")
+        console.say(
+            "Press Ctrl-C to stop."
+            if args.dir
+            else "Press Ctrl-C to stop. All data is then discarded; use --dir DIR to keep it."
+        )
         console.result({**told, "faucet_address": written(FAUCET_ADDRESS)})
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             await anext(signals)
@@ -44,7 +50,8 @@ def define_sandbox(parser: CommandParser) -> None:
     """Define `lucid-node sandbox`."""
     parser.describe(
         run,
-        "Wallets and programs can use the simulator like a TRON node. It prints its URL and the key of an account that holds all TRX, and runs until you press Ctrl-C.",
+        "Wallets and programs can use the simulator like a TRON node. "
+        "It prints its URL and the key of an account that holds all TRX, and runs until you press Ctrl-C.",
         examples=["lucid-node sandbox --dir tron-blocks"],
     )
     parser.add_argument(

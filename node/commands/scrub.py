@@ -1,4 +1,4 @@
-"""scrub: every sealed chunk read and compared with its name, and none missing."""
+"""The `scrub` command: check that every sealed chunk exists and matches its hash."""
 
 import argparse
 
@@ -17,19 +17,21 @@ from node.store.integrity import MEND
 
 
 def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node scrub`: exit 1 when a chunk is at fault, and 3 when not all of them could be checked."""
-    files, progress = chunks_of(home), console.progress("scrubbed")
+    """Check all chunks. Exit with 1 if one is damaged or missing, and with 3 if some could not be checked."""
+    files = chunks_of(home)
+    progress = console.progress("scrubbed")
     with reading(home) as reader:
 
         def is_known(digest: Digest) -> bool:
             return reader.get("files", (digest,)) is not None
 
-        damages, count = list(files.scrub(lambda done, _total: progress.update(done))), 0
+        damages = list(files.scrub(lambda done, _total: progress.update(done)))
+        count = 0
         for key, _ in reader.scan("files"):
             count, digest = count + 1, Digest(bytes(key[0]))  # type: ignore[arg-type]
-            if not files.has(digest) and is_known(digest):  # else its session was deleted just now
+            if not files.has(digest) and is_known(digest):  # otherwise its session has just been deleted
                 damages.append(Damage(files.path(digest), digest, "missing"))
-        owners = dict.fromkeys((damage.digest for damage in damages), "of no session")
+        owners = dict.fromkeys((damage.digest for damage in damages), "unknown session")
         for session in sessions(reader):
             for chunk in records_of(reader, session).chunks:
                 if chunk.file in owners:
@@ -41,17 +43,17 @@ def scrub(_args: argparse.Namespace, home: Home, console: Console) -> int:
     for found in faults:
         console.say(f"  {found['chunk']}: {found['reason']} ({found['file']})")
     is_complete = not files.unreached and not is_behind
-    verdict = f"{len(faults)} at fault" if faults else "all intact" if is_complete else "not all were checked"
+    verdict = f"{len(faults)} damaged or missing" if faults else "all intact" if is_complete else "not all were checked"
     console.say(f"{counted(count, 'chunk')}, {size(files.usage())}: {verdict}.")
     if faults:
-        from_replicas = "with the node running, `lucid-node restore --all` fetches good copies from their holders"
+        from_replicas = "with the node running, `lucid-node restore --all` fetches good copies from storage nodes"
         console.say(f"To repair: {from_replicas if home.network.exists() else FROM_BACKUP}.")
     if files.unreached:
         console.say(
             f"{counted(files.unreached, 'chunk')} could not be read, because store.chunks_to cannot be reached now."
         )
     if is_behind:
-        console.say(f"{home.store} lacks the newest records, so their chunks were not looked for: {MEND}.")
+        console.say(f"{home.store} is missing the newest records, so their chunks were not checked: {MEND}.")
     if unknown:
         console.say(unknown_kept(len(unknown), sum(unknown)))
     facts = {"chunks": count, "bytes": files.usage(), "faults": faults, "valid": is_complete and not faults}
@@ -64,6 +66,7 @@ def define_scrub(parser: CommandParser) -> None:
     """Define `lucid-node scrub`."""
     parser.describe(
         scrub,
-        "Reads every sealed chunk and compares it with its hash. Exits with 1 if a chunk is damaged or missing, and with 3 if some chunks could not be checked.",
+        "Reads every sealed chunk and compares it with its hash. Exits with 1 if a chunk is damaged or missing, "
+        "and with 3 if some chunks could not be checked.",
         examples=["lucid-node scrub"],
     )

@@ -1,4 +1,4 @@
-"""service install, status and uninstall: the node started on boot."""
+"""The `service` commands: run the node as a systemd service."""
 
 import argparse
 
@@ -17,7 +17,7 @@ from node.wallet.vault import needs_passphrase, open_vault
 
 
 def install(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node service install`: a hardened unit that starts the node on boot, or with --print its text alone."""
+    """Install and start a hardened systemd unit, or with --print only print it."""
     if args.print:
         made = service.described(home, args.user, closed=_is_closed(home))
         text = unit(made)
@@ -27,28 +27,28 @@ def install(args: argparse.Namespace, home: Home, console: Console) -> int:
     service.require_systemd()
     home.check()
     if joined(home) is None:
-        raise UsageError(f"{home.path} has joined no network: `lucid-node network join FILE` comes first")
+        raise UsageError(f"{home.path} has not joined a network: run `lucid-node network join FILE` first")
     data = vault_bytes(home)
     phrase = passphrase_of(data, args.passphrase_file, str(home.vault), home.tpm)
     if phrase is not None:
-        open_vault(data, phrase)  # a wrong one shall be told now and not at the next boot
+        open_vault(data, phrase)  # report a wrong passphrase now instead of at the next boot
     made = service.described(home, args.user, closed=phrase is not None)
     unbound = firewall.install(made, home.config().tor_bridges)
     service.install(made, phrase)
-    console.say(f"Wrote {service.UNIT}: the node of {made.home} runs as {made.user}, now and after each boot.")
+    console.say(f"Wrote {service.UNIT}: the node in {made.home} runs as {made.user}, now and after each boot.")
     if phrase is not None:
-        console.say(f"The vault's passphrase is in {service.SEALED}, which this machine alone can read.")
-    console.say(unbound or "Its firewall lets nothing of that user out but by tor.")
+        console.say(f"The vault's passphrase is in {service.SEALED}, which only this machine can decrypt.")
+    console.say(unbound or "The firewall blocks all of that user's outgoing traffic except through tor.")
     completion.install(args.full_parser())
-    console.say("  lucid-node service status             how the service does")
-    console.say(f"  journalctl -u {NAME.removesuffix('.service')} -f            what it says")
+    console.say("  lucid-node service status             show the service's state")
+    console.say(f"  journalctl -u {NAME.removesuffix('.service')} -f           follow its log")
     facts = {"unit": str(service.UNIT), "user": made.user, "reach": made.reach.value, "home": str(made.home)}
     console.result(facts | {"firewall": not unbound})
     return DONE
 
 
 def _is_closed(home: Home) -> bool:
-    """Whether the vault needs a passphrase; one that is not there yet, or is not ours to read, will."""
+    """Return whether the vault needs a passphrase. A missing or unreadable vault is assumed to need one."""
     try:
         return needs_passphrase(vault_bytes(home))
     except UnavailableError:
@@ -56,9 +56,10 @@ def _is_closed(home: Home) -> bool:
 
 
 def status(_args: argparse.Namespace, _home: Home, console: Console) -> int:
-    """`lucid-node service status`: exit 1 unless it runs."""
+    """Print the state of the service. Exit with 1 unless it is running."""
     said = service.state()
-    installed, active = said.get("LoadState") == "loaded", said.get("ActiveState") == "active"
+    installed = said.get("LoadState") == "loaded"
+    active = said.get("ActiveState") == "active"
     facts = {
         "installed": installed,
         "enabled": said.get("UnitFileState") == "enabled",
@@ -68,27 +69,28 @@ def status(_args: argparse.Namespace, _home: Home, console: Console) -> int:
         "result": said.get("Result", ""),
     }
     if not installed:
-        console.say("There is no service of lucid-node: `lucid-node service install` makes one.")
+        console.say("The lucid-node service is not installed: run `lucid-node service install`.")
     else:
         console.say(f"service    {facts['state']}, {'starts' if facts['enabled'] else 'does not start'} on boot")
-        console.say(f"restarts   {facts['restarts']}, the last end was: {facts['result'] or 'none'}")
+        console.say(f"restarts   {facts['restarts']}, last result: {facts['result'] or 'none'}")
         if not active:
-            console.say(f"`journalctl -u {NAME.removesuffix('.service')} -e` shows what it said.")
+            console.say(f"`journalctl -u {NAME.removesuffix('.service')} -e` shows its log.")
     console.result(facts)
     return DONE if active else NO
 
 
 def uninstall(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node service uninstall`: stopped and gone; the home stays."""
+    """Stop and remove the service, and keep the data directory."""
     service.require_systemd()
     kept = service.served_home() or home.path
     there = service.uninstall()
     firewall.uninstall()
     systemd_units.uninstall()
-    console.say(f"The service is gone; {kept} was not touched." if there else "There was no service.")
+    console.say(f"The service was removed; {kept} was not changed." if there else "The service was not installed.")
     if (versions := Versions.ours()).running:
         console.say(
-            f"The versions that it followed stay in {versions.path}: remove that folder if you want none any more."
+            f"The versions installed by automatic updates remain in {versions.path}: "
+            "remove that directory if you no longer need them."
         )
     console.result({"removed": there, "home": str(kept)})
     return DONE
@@ -121,6 +123,7 @@ def _define_status(parser: CommandParser) -> None:
 def _define_uninstall(parser: CommandParser) -> None:
     parser.describe(
         uninstall,
-        "The data directory is kept. To remove a program that was installed from a checkout, run `./lucid uninstall` there.",
+        "The data directory is kept. To remove a program that was installed from a checkout, "
+        "run `./lucid uninstall` there.",
         examples=["lucid-node service uninstall"],
     )

@@ -1,7 +1,7 @@
-"""sessions: what was recorded here, with what the owner's devices say of it, and what they say of sessions elsewhere.
+"""The `sessions` command: list local sessions and those of paired devices, with their annotations.
 
-What was said is sealed on the disk. A running daemon tells it; without one it is read with the vault's passphrase where that
-is at hand, and never asked for: who lists sessions needs no keys. Whether a session is on hold stands in the clear.
+Annotations are encrypted on disk. A running daemon supplies them; otherwise they are decrypted if a passphrase file is
+available. The command never prompts, because listing sessions needs no keys. The legal hold flag is not encrypted.
 """
 
 import argparse
@@ -27,13 +27,13 @@ from node.store.reading import Reader, has_store
 STATES: typing.Final = ("open", "sealed", "incomplete", "replicated", "deleted", "elsewhere")
 
 PAGE: typing.Final = 20
-"""Sessions on a terminal, unless more are asked for."""
+"""The default number of sessions shown on a terminal."""
 ASKED_MAX: typing.Final = 500
-"""Sessions that a daemon is asked about by name; of more, it tells all."""
+"""The most sessions to request from the daemon by ID. For more, all sessions are requested."""
 
 
 def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node sessions`."""
+    """List the sessions that match the filters."""
     home.check()
     if args.chain:
         return _list_chain(args, home, console)
@@ -49,22 +49,22 @@ def list_sessions(args: argparse.Namespace, home: Home, console: Console) -> int
             console.say(line)
     if not rows:
         console.say(
-            "No sessions yet: `lucid-node record` makes one."
+            "No sessions yet: `lucid-node record` creates one."
             if is_empty
-            else "No session is like that: `lucid-node sessions` lists all."
+            else "No session matches: `lucid-node sessions` lists all."
         )
     if more:
-        console.say(f"These are the youngest {len(rows)}: --all shows the others, --since, --label and more choose.")
+        console.say(f"Showing the newest {len(rows)}. Use --all for the rest, or filters such as --since and --label.")
     if not annotated:
-        console.say("Labels and notes are sealed: --passphrase-file FILE shows them, and so does a running node.")
+        console.say("Labels and notes are encrypted: use --passphrase-file FILE or start the node to show them.")
     console.result({"sessions": rows, "more": more, "annotations_shown": annotated})
     return DONE
 
 
 def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
-    """By the options of `sessions`; whoever reads a terminal gets a page. Raises Usage."""
+    """Build the selection from the options, limited to one page on a terminal. Raise UsageError if they conflict."""
     if args.last is not None and args.all:
-        raise UsageError("--all and --last N are opposites: give one of them")
+        raise UsageError("--all and --last N cannot be combined: use one of them")
     spans = [span for span in (args.on, (args.since, args.until)) if span is not None]
     ends = [end for _, end in spans if end is not None]
     return Selection(
@@ -82,7 +82,7 @@ def _selection(args: argparse.Namespace, *, is_live: bool) -> Selection:
 
 @contextlib.contextmanager
 def _reading(home: Home) -> Iterator[Reader | None]:
-    """The records of a home, None where nothing was recorded yet."""
+    """Open the record store for reading. Yield None if nothing has been recorded yet."""
     if not has_store(home.store) and not home.redo.exists():
         yield None
         return
@@ -93,14 +93,17 @@ def _reading(home: Home) -> Iterator[Reader | None]:
 def _said(
     args: argparse.Namespace, home: Home, reader: Reader | None, wanted: Selection, sessions: Sequence[str] | None
 ) -> dict[str, typing.Any] | None:
-    """What the owner's devices say of some sessions or all; None where it cannot be read. Raises Unavailable if it has to be."""
+    """Return the annotations of the given sessions or of all, or None if they cannot be decrypted.
+
+    Raise UnavailableError instead if a filter needs them.
+    """
     try:
         return annotations_of(home, sessions)
     except (NoDaemonError, DaemonUnresponsiveError):
         said = _read_index(args, home, reader, sessions)
     if said is None and wanted.reads_words:
         raise UnavailableError(
-            "labels and notes are sealed: --passphrase-file FILE opens them, and so does a running node"
+            "labels and notes are encrypted: use --passphrase-file FILE or start the node to search them"
         )
     return said
 
@@ -130,17 +133,17 @@ def _read_index(
 
 
 def _anchors(home: Home, rows: Sequence[Mapping[str, typing.Any]]) -> Mapping[str, typing.Any]:
-    """How far sessions are on the chain, as the running daemon knows; nothing without one."""
+    """Return the sessions' state on the chain from the running daemon, or nothing if it is unavailable."""
     some = {"sessions": [row["session"] for row in rows]} if len(rows) <= ASKED_MAX else {}
     try:
         found: Mapping[str, typing.Any] = ask(home.path, "anchors", some, patience_s=PATIENCE_S / 2)["sessions"]
-    except (NoDaemonError, CommandError, TimeoutError):  # or one of an earlier release
+    except (NoDaemonError, CommandError, TimeoutError):  # includes a daemon of an earlier release
         return {}
     return found
 
 
 def _on_chain(chain: Mapping[str, typing.Any] | None) -> str:
-    """A session's state on the chain, and its blocks."""
+    """Format a session's state on the chain and its block numbers."""
     if chain is None:
         return ""
     blocks = [chain["opened"]["block"], chain["last_head_block"], (chain["closed"] or {}).get("block")]
@@ -148,11 +151,11 @@ def _on_chain(chain: Mapping[str, typing.Any] | None) -> str:
 
 
 def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node sessions --chain`: what anybody opened on the network's chain."""
+    """List the sessions that any node opened on the chain."""
     try:
         answer = ask(home.path, "chain_sessions", {"hours": args.hours})
     except NoDaemonError as error:
-        raise UnavailableError(f"{error}: the chain is asked of a running node") from error
+        raise UnavailableError(f"{error}: --chain requires a running node") from error
     rows = answer["sessions"]
     if rows:
         console.say(f"{'session':<14}{'owner':<14}{'state':<11}{'opened':<34}{'last seen':<34}closed")
@@ -167,16 +170,16 @@ def _list_chain(args: argparse.Namespace, home: Home, console: Console) -> int:
         if row["storage"] is not None:
             console.say(f"  {_stored(row['storage'])}")
     if not rows:
-        console.say(f"No session was opened on the chain in the last {args.hours} HOURs.")
+        console.say(f"No session was opened on the chain in the last {args.hours} epochs (hours on mainnet).")
     console.result(answer)
     return DONE
 
 
 def _stored(storage: Mapping[str, typing.Any]) -> str:
-    """What the chain has of a session's storage."""
+    """Format the chain's storage record of a session."""
     said = [
-        f"{storage['held']} of {counted(storage['chunks'], 'chunk')} held by three",
-        "shown to a holder" if storage["shown"] else "not shown to anybody yet",
+        f"{storage['held']} of {counted(storage['chunks'], 'chunk')} on three storage nodes",
+        "shown to a storage node" if storage["shown"] else "not shown to any storage node yet",
     ]
     if storage["paid_slot"] is not None:
         said.append(f"slot {storage['paid_slot']} pays for it")
@@ -184,19 +187,22 @@ def _stored(storage: Mapping[str, typing.Any]) -> str:
 
 
 def _lines(row: Mapping[str, typing.Any]) -> Iterator[str]:
-    """A session as a person reads it: its figures, then what is said of it."""
+    """Yield a session's table row, followed by its annotations."""
     started = "" if row["started"] is None else moment(row["started"])
     figures = ""
     if row["chunks"] is not None:
         figures = f"{row['chunks']:>7}{row['copies']:>5}/{row['copies_wanted']}{size(row['bytes_out']):>12}"
-    yield f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{figures:<26}  {_on_chain(row['chain'])}".rstrip()
+    yield (
+        f"{row['session'][:12]:<14}{started:<25}{row.get('recorder') or row['state']:<11}{figures:<26}  "
+        f"{_on_chain(row['chain'])}"
+    ).rstrip()
     if (gone := row["deletion"]) is not None:
         why = f": {gone['reason']}" if gone["reason"] else ""
         yield f"  deleted at {moment(gone['at'])} by its {gone['cause']}{why}"
     if row["missing"]:
         yield f"  {row['missing']} of {counted(row['chunks'], 'chunk')} not on this disk"
     if row["owed"] and row["copies"]:
-        yield f"  {counted(row['owed'], 'replica waits', 'replicas wait')} for holders"
+        yield f"  {counted(row['owed'], 'replica is', 'replicas are')} waiting for storage nodes"
     if row["label"]:
         yield f"  label {row['label']}"
     reasons = [hold["reason"] for hold in row["holds"] or () if hold["reason"]]
@@ -210,7 +216,9 @@ def define_sessions(parser: CommandParser) -> None:
     """Define `lucid-node sessions`."""
     parser.describe(
         list_sessions,
-        "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest 20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. Dates are in UTC.",
+        "Shows each session's state, its number of replicas and its state on the chain. A terminal shows the newest "
+        "20 sessions; a pipe and `--json` get all of them. A session must match every filter that you give. "
+        "Dates are in UTC.",
         examples=[
             "lucid-node sessions",
             "lucid-node sessions --since yesterday --longer-than 5m",

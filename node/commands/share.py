@@ -1,4 +1,4 @@
-"""share: this desktop recorded, and shown to guests as it is recorded; what they may do is said at the terminal."""
+"""The `share` command: record a desktop and stream it to guests. The owner grants permissions at the terminal."""
 
 import argparse
 from base64 import b64encode
@@ -55,11 +55,11 @@ from pipeline.sources.desktop import virtual_display, virtual_speaker
 
 FRESH_SIZE: Final = (1280, 720)
 FPS: Final = 25
-"""Where neither an option nor a setting has another number: a film that a guest sees is as smooth as it was made."""
+"""The frame rate if neither --fps nor record.fps is set. It is high enough for guests to see smooth video."""
 
 
 def share(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node share`."""
+    """Record and share a desktop until the session ends."""
     home.check()
     config = home.config()
     args.fps = args.fps or (FPS if home.leaves_open("fps") else config.fps)
@@ -67,7 +67,7 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     args.policy = chosen(args, console)
     _check_options(args)
     if not answers(home.path):
-        raise UnavailableError(f"guests come by way of this home's node, and it does not run: {start_hint(home)}")
+        raise UnavailableError(f"guests connect through your node, which is not running: {start_hint(home)}")
     if args.fresh is not None or args.rdp:
         return guarded(partial(_share_fresh, args, home, console))
     args.display = args.display or display()
@@ -77,10 +77,10 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _check_options(args: argparse.Namespace) -> None:
-    """Refuse options and settings that cannot all be obeyed."""
+    """Raise UsageError if the options, the policy and the settings conflict."""
     policy = args.policy or FREE
     if args.rdp and args.display:
-        raise UsageError("RDP clients come to a desktop of their own: leave --display out")
+        raise UsageError("--rdp always shares a new virtual desktop: leave --display out")
     if args.rdp and args.fresh:
         raise UsageError(
             "the RDP client sets the desktop's size: leave the size out, and give xfreerdp /size:WIDTHxHEIGHT"
@@ -88,9 +88,7 @@ def _check_options(args: argparse.Namespace) -> None:
     if args.rdp and args.monitor:
         raise UsageError("an RDP client sees the whole desktop: leave --monitor out")
     if args.rdp and (policy.covered or policy.applications or policy.zones):
-        raise UsageError(
-            "an RDP client gets a picture of its own, in which nothing is covered: take [screen] out of the policy"
-        )
+        raise UsageError("windows and zones cannot be hidden from an RDP client: remove [screen] from the policy")
     if args.files and not {UPLOAD, DOWNLOAD} & {*policy.rights}:
         raise UsageError("the policy allows no file transfers: leave --files out")
     if policy.ends and not args.audit:
@@ -107,7 +105,7 @@ async def _share_fresh(args: argparse.Namespace, home: Home, console: Console) -
         if (args.sound or home.config().sound) == "desktop":
             await stack.enter_async_context(virtual_speaker())
         await stack.enter_async_context(fresh_desktop(args.display, home.path, console.warn))
-        console.say("Guests get a desktop of their own. Programs run there as you, with your files.")
+        console.say("Guests get a separate virtual desktop. Programs on it run as you and can access your files.")
         return await record_with(args, home, console, partial(_host, args, home, console, rdp=rdp))
 
 
@@ -120,11 +118,15 @@ def _shared(
     clipboard: Clipboard,
     told: Callable[..., None],
 ) -> tuple[SharedDesktop, SharedFiles]:
-    """The desktop and its folder for files, both under the policy."""
-    policy, signed, now = args.policy or FREE, spelled_policy(recorder.notes) or b"", recorder.now
+    """Create the shared desktop and its file transfer directory, both restricted by the policy."""
+    policy = args.policy or FREE
+    signed = spelled_policy(recorder.notes) or b""
+    now = recorder.now
     under = policy, signed, recorder.breach
     desk = SharedDesktop(opening, recorder.steering, hands, clipboard, fps, now, told, recorder.participants, *under)
-    recorder.show, recorder.hear, recorder.notice = desk.show, desk.sound, desk.notice
+    recorder.show = desk.show
+    recorder.hear = desk.sound
+    recorder.notice = desk.notice
     recorder.on_state = lambda: desk.recording(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
     recorder.on_state()
 
@@ -151,7 +153,7 @@ async def _host(
     folder: Path,
     rdp: RdpServer | None = None,
 ) -> None:
-    """Everything about guests, until cancelled."""
+    """Serve guests and the owner's controls until cancelled."""
     hands = await trio.to_thread.run_sync(hands_of, args.display, recorder.monitor)
     clipboard = await trio.to_thread.run_sync(clipboard_of, args.display)
     told = partial(_told, recorder, console)
@@ -167,9 +169,12 @@ async def _host(
         return Invitation(opening.identity, addresses, opening.session, secret, expires)
 
     def invite(role: Role = Role.CLIENT) -> str:
-        text, watches = invitation(role).text(), role is Role.OBSERVER
+        text = invitation(role).text()
+        watches = role is Role.OBSERVER
         console.draw(partial(drawn, text.upper()))
-        console.say(f"For one guest{' who only looks' if watches else ''}, within {clock(args.invitation_lasts)}:\n")
+        console.say(
+            f"Invitation for one {'view-only ' if watches else ''}guest, valid for {clock(args.invitation_lasts)}:\n"
+        )
         console.say(f"  lucid-node connect {text}\n")
         console.result({"session": opening.session, "invitation": text, "watches": watches})
         return text
@@ -192,7 +197,7 @@ async def _host(
             nursery.start_soon(desk.keep_time)
             nursery.start_soon(_close, desk, recorder)
             for older in stay(home, folder, args.display, alone=args.alone):
-                console.say(f"Session {older.hex()[:12]}, which you shared before, ends and is kept.")
+                console.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
             if owners_display := display() if args.fresh is not None or rdp else args.display:
                 await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
             invite()
@@ -207,12 +212,12 @@ async def _host(
 
 
 async def _attend(orders: DeskOrders, recorder: Recorder, console: Console, web_address: str) -> None:
-    """Say what guests may do, and serve the owner's terminal until cancelled."""
+    """Print the guests' permissions, and serve the owner's terminal until cancelled."""
     grants = orders.desk.grants
     rights = f"may use: {grants.in_words()}" if grants.allowed else "may do nothing until you `allow` it here"
     console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
     if web_address.startswith("http"):
-        console.say(f"Your node's page does the same: {web_address}remote")
+        console.say(f"You can also manage guests in the web UI: {web_address}remote")
     terminal = OwnerTerminal(orders, console, partial(line_of, recorder, has_pictures=True), recorder.now)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(orders.confirmations.expire, console.say)
@@ -227,15 +232,17 @@ def _told(recorder: Recorder, console: Console, kind: str, **fields: Any) -> Non
 
 
 async def _signed(home: Home, agreement: GuestAgreement) -> bytes:
-    """The signature of this node under an agreement with a guest."""
+    """Ask the daemon to sign a reconnect grant with this node's identity."""
     facts = await trio.to_thread.run_sync(ask, home.path, "agree", {"agreement": pack(agreement).hex()})
     return bytes.fromhex(facts["signature"])
 
 
 async def _be_found(home: Home, opening: Opening) -> None:
-    """Have the daemon say in the DHT where this session is met, also once it has moved or begun anew."""
+    """Periodically ask the daemon to publish this session's address in the DHT, which covers restarts and address
+    changes.
+    """
     while True:
-        with suppress(CommandError):  # there is none at the moment, and the recording goes on
+        with suppress(CommandError):  # the daemon is down at the moment; the recording continues
             await trio.to_thread.run_sync(
                 ask, home.path, "meet", {"session": opening.session.hex()}, abandon_on_cancel=True
             )
@@ -250,7 +257,7 @@ async def _close(desk: SharedDesktop, recorder: Recorder) -> None:
 async def _listen(
     come: Callable[[NodeId, trio.SocketStream], Awaitable[None]], place: Path, *, task_status: trio.TaskStatus[None]
 ) -> None:
-    """Take whom the daemon brings; it says first who it is."""
+    """Accept the guest connections that the daemon forwards. Each starts with the guest's 32-byte node ID."""
 
     async def serve(stream: trio.SocketStream) -> None:
         node = bytearray()
@@ -264,7 +271,7 @@ async def _listen(
             await listener.bind(path)
         listener.listen(GUESTS_MAX)
         try:
-            serving = Serving(EventLog(), 2 * GUESTS_MAX)  # whatever a guest sends ends his own stream alone
+            serving = Serving(EventLog(), 2 * GUESTS_MAX)  # invalid input from a guest ends only that guest's stream
             await serving.run(trio.SocketListener(listener), serve, task_status=task_status)
         finally:
             place.unlink(missing_ok=True)
@@ -273,7 +280,7 @@ async def _listen(
 async def _answer(
     args: argparse.Namespace, home: Home, orders: DeskOrders, place: Path, *, task_status: trio.TaskStatus[None]
 ) -> None:
-    """Let the owner do the same from his node's page, by way of the daemon."""
+    """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
 
     async def tell(_request: Request) -> Mapping[str, Any]:
         return orders.facts() | {"display": args.display}
@@ -296,7 +303,9 @@ def define_share(parser: CommandParser) -> None:
     """Define `lucid-node share`."""
     parser.describe(
         share,
-        "Prints an invitation, which your guest passes to `lucid-node connect`. Guests can only watch until you allow more, and you can withdraw a permission at any time. Type `help` while sharing to list the commands. The node must be running.",
+        "Prints an invitation, which your guest passes to `lucid-node connect`. Guests can only watch until you allow "
+        "more, and you can withdraw a permission at any time. Type `help` while sharing to list the commands. "
+        "The node must be running.",
         examples=[
             "lucid-node share",
             "lucid-node share --fresh 1920x1080 --duration 1h",
@@ -348,7 +357,10 @@ def define_share(parser: CommandParser) -> None:
         "--files",
         metavar="DIR",
         type=value_parsers.file_name,
-        help="the directory for guests' uploads and downloads (default: a directory for this session in your downloads directory)",
+        help=(
+            "the directory for guests' uploads and downloads (default: "
+            "a directory for this session in your downloads directory)"
+        ),
     )
     parser.add_argument(
         "--invitation-lasts",

@@ -1,4 +1,4 @@
-"""store …: where the records of a home are, and how they get elsewhere."""
+"""The `store` commands: show where the records are stored, and move them to or from MongoDB."""
 
 import argparse
 import shlex
@@ -23,22 +23,27 @@ _URL_HELP = "a replica set or a mongos, such as mongodb://127.0.0.1:27017/DATABA
 
 
 def status(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node store status`: exit 1 while a move is unfinished, or the cluster does not answer or lacks this home's records."""
+    """Print where the records are. Exit with 1 if a move is unfinished, or the cluster is unreachable or incomplete."""
     del args
     home.check()
-    config, move = home.config(), store_location.begun(home)
-    rows, is_outdated, elsewhere = 0, False, sum(1 for _ in chunks_of(home).noted())
+    config = home.config()
+    move = store_location.begun(home)
+    rows = 0
+    is_outdated = False
+    elsewhere = sum(1 for _ in chunks_of(home).noted())
     if has_store(home.store) or home.redo.exists():
         with reading(home) as reader:
             rows = reader.rows()
-            is_outdated = is_behind(reader.get, home.redo) and not answers(home.path)  # a node may be in a commit
+            # a running node may be in the middle of a commit
+            is_outdated = is_behind(reader.get, home.redo) and not answers(home.path)
     console.say(
         f"{counted(rows, 'record is', 'records are')} in {home.store}"
         + (f", and in {config.store_at}" if config.store_at else "")
     )
     if elsewhere:
         console.say(
-            f"{counted(elsewhere, 'chunk')} of recordings at {config.store_chunks_to or 'a place that store.chunks_to named'}."
+            f"{counted(elsewhere, 'chunk')} of recordings at "
+            f"{config.store_chunks_to or 'an earlier store.chunks_to location'}."
         )
     if undeleted := sum(1 for _ in chunks_of(home).awaiting_removal()):
         console.say(
@@ -53,9 +58,9 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
             console.say(f"Problem: {trouble}.")
     except OSError as error:
         trouble = error.strerror or str(error)
-        console.say(f"{trouble}. What was recorded can be read meanwhile, and new records wait.")
+        console.say(f"{trouble}. Existing recordings can still be read, and new records are queued.")
     if move is not None:
-        console.say(f"A move {'from' if move.is_back else 'to'} {move.url} is not over: {store_location.ENDS}.")
+        console.say(f"A move {'from' if move.is_back else 'to'} {move.url} is unfinished: {store_location.ENDS}.")
     moving = None if move is None else {"url": move.url, "back": move.is_back}
     console.result(
         {
@@ -71,15 +76,15 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def move(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node store move`."""
+    """Move the records to MongoDB or back, or resume an interrupted move."""
     home.check()
     begun = store_location.begun(home)
     is_back = args.back or (not args.to and begun is not None and begun.is_back)
     url = args.to or (begun.url if begun is not None else home.config().store_at)
     if not is_back and not url:
-        raise UsageError("where to? --to names a cluster, --back brings the records into this home")
+        raise UsageError("no destination was given: use --to URL for a cluster, or --back for the data directory")
     if args.from_copy and not is_back:
-        raise UsageError("--from-copy goes with --back")
+        raise UsageError("--from-copy requires --back")
     password_file = args.password_file or (
         begun.password_file if begun is not None else home.config().store_password_file
     )
@@ -89,19 +94,20 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
         if is_back:
             was = await store_location.move_back(home, partial(_show, progress), from_copy=args.from_copy)
             progress.end()
-            console.say(f"The records are in {home.path} alone.")
+            console.say(f"The records are now stored only in {home.path}.")
             if args.from_copy:
-                console.say("They were not compared with those in MongoDB, which stay as they are.")
+                console.say("They were not compared with those in MongoDB, which are unchanged.")
             else:
-                console.say(f"Those in MongoDB stay until `lucid-node store drop {shlex.quote(was)}`.")
+                console.say(f"The copy in MongoDB remains until you run `lucid-node store drop {shlex.quote(was)}`.")
             console.result({"at": "", "was": was})
             return DONE
         brought = await store_location.move_to(home, url, password_file, partial(_show, progress))
         progress.end()
         console.say(
-            f"The records are in MongoDB, all of them compared; {counted(brought, 'row was', 'rows were')} brought now."
+            f"The records are in MongoDB, and all were compared; {counted(brought, 'row was', 'rows were')} copied in "
+            "this run."
         )
-        console.say(f"{home.store} stays as a copy, in which this machine reads.")
+        console.say(f"{home.store} remains as a local copy for reading.")
         console.result({"at": url, "brought": brought})
         return DONE
 
@@ -116,22 +122,23 @@ def _show(progress: Progress, rows: int) -> None:
 
 
 def adopting(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node store adopt`."""
+    """Take over the records that another machine stored in MongoDB."""
     home.check()
     config = home.config()
     url = args.url or config.store_at
     if not url:
-        raise UsageError("which records? Name the cluster, as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME")
+        raise UsageError("no cluster was given: name one, such as mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME")
 
     async def main() -> int:
-        password_file, progress = args.password_file or config.store_password_file, console.progress("compared")
+        password_file = args.password_file or config.store_password_file
+        progress = console.progress("compared")
         try:
             aside = await store_location.adopt(home, url, password_file, partial(_show, progress))
         finally:
             progress.end()
-        console.say(f"This machine goes on with the records at {url}. No other one can write them any more.")
+        console.say(f"This machine now uses the records at {url}. No other machine can write to them.")
         if aside is not None:
-            console.say(f"The records that this home had before are in {aside}.")
+            console.say(f"This node's previous records are in {aside}.")
         console.result({"at": url, "aside": aside and str(aside)})
         return DONE
 
@@ -139,14 +146,14 @@ def adopting(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def dropping(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node store drop`."""
+    """Remove this node's records from MongoDB."""
     home.check()
 
     async def main() -> int:
         await store_location.drop(
             home, args.url, args.password_file or home.config().store_password_file, force=args.force
         )
-        console.say(f"There are no records at {args.url} any more.")
+        console.say(f"Removed the records at {args.url}.")
         console.result({"dropped": args.url})
         return DONE
 
@@ -154,7 +161,7 @@ def dropping(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def cluster(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node store cluster`."""
+    """Print the commands that shard the records, and with --apply run them."""
     del home
     orders = trio.run(partial(store_location.spread, args.url, args.password_file or "", apply=args.apply))
     for order in orders:

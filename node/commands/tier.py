@@ -1,4 +1,4 @@
-"""store claim-chunks: take over the recordings at `store.chunks_to`."""
+"""The `store claim-chunks` command: take over the recordings at `store.chunks_to`."""
 
 import argparse
 
@@ -12,17 +12,19 @@ from node.wallet.passphrases import unlock
 
 
 def claim_chunks(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node store claim-chunks`."""
+    """Register this data directory as the only user of its offloaded recordings."""
     home.check()
     if not (destination := home.config().store_chunks_to):
         raise UsageError(
-            f"this home keeps all recordings on its own disk: set store.chunks_to in {home.settings} first"
+            f"this node keeps all recordings on its own disk: set store.chunks_to in {home.settings} first"
         )
     registration = TierRegistration(home, unlock(home, args.passphrase_file).identity_seed, chunks_of(home))
     replaced = registration.claim(accept_empty=args.empty)
-    console.say(f"This home is now the only one that uses its recordings at {destination}.")
+    console.say(f"This data directory is now the only one that uses its recordings at {destination}.")
     if replaced:
-        console.say(f"The claim of {counted(replaced, 'other copy', 'other copies')} of this home was removed.")
+        console.say(
+            f"The claim of {counted(replaced, 'other copy', 'other copies')} of this data directory was removed."
+        )
     if args.empty:
         console.say("`lucid-node scrub` lists the recordings that are missing there.")
     console.result({"place": destination, "replaced": replaced})
@@ -33,7 +35,8 @@ def define_claim_chunks(parser: CommandParser) -> None:
     """Define `lucid-node store claim-chunks`."""
     parser.describe(
         claim_chunks,
-        "Allows this data directory to delete its recordings at that location, after a restore or a move to another disk.",
+        "Allows this data directory to delete its recordings at that location, "
+        "after a restore or a move to another disk.",
         examples=["lucid-node store claim-chunks"],
     )
     parser.add_argument(

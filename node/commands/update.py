@@ -1,4 +1,4 @@
-"""update: which release this node runs, and how it comes to the next one."""
+"""The `update` commands: show the running release and control automatic updates."""
 
 import argparse
 import os
@@ -32,22 +32,23 @@ if TYPE_CHECKING:
 
 LOOK_S: Final = 1.0
 BEGINS_S: Final = 30.0
-"""So long systemd may take to begin with what the owner wants."""
+"""How long systemd may take to start acting on the owner's request."""
 ROOT_BYTES_MAX: Final = 512_000
 
 
 def status(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update status`."""
+    """Print the running version, the newest release and the update history."""
     _tell(told(_served(home), Versions.ours()), console)
     return DONE
 
 
 def check(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update check`: asks for the releases that there are now."""
-    home, versions = _served(home), _followed()
+    """Refresh the list of releases without installing one."""
+    home = _served(home)
+    versions = _followed()
     if not os.access(versions.path, os.W_OK):
         raise UnavailableError(
-            "the releases are root's to look at: type the same with sudo, or `lucid-node update status`"
+            "only root can check for releases: run the command with sudo, or use `lucid-node update status`"
         )
     with versions.held():
         _updating(home, versions).look(_now())
@@ -56,35 +57,38 @@ def check(_args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def now(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update now`: exit 1 where the newest release does not run in the end."""
+    """Install the newest release now. Exit with 1 if it is not running afterwards."""
     home = _served(home)
     home.check()
     return _wanted(home, console, replace(wished(home), now=_now()))
 
 
 def pin(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update pin`: exit 1 where that version does not run in the end."""
-    home, version = _served(home), args.version or _followed().running
+    """Pin a version. Exit with 1 if it is not running afterwards."""
+    home = _served(home)
+    version = args.version or _followed().running
     return _wanted(home, console, replace(wished(home), pinned=version, now=_now()))
 
 
 def unpin(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update unpin`: the next release is taken when its turn comes."""
+    """Remove the pin, so that the next release is installed when it is due."""
     home = _served(home)
     home.check()
     wish(home, replace(wished(home), pinned=""))
-    console.say("New releases are taken again, each when its turn comes.")
+    console.say(
+        "Automatic updates are enabled again. Each release is installed when its staged rollout reaches this node."
+    )
     console.result(told(home, _followed()))
     return DONE
 
 
 def run(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update run`: for lucid-update.service."""
+    """Install a release that is due, or roll back. lucid-update.service runs this."""
     return _run(home, _followed(), console, args.well)
 
 
 def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node update follow`: the newest release beside this program, the service with it, and what keeps it up to date."""
+    """Install the newest release alongside this program, switch the service to it, and enable automatic updates."""
     from node.updates.tuf_client import checked_source
     from node.updates.updater import Updating
 
@@ -93,14 +97,16 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     source = checked_source(args.source)
     if service.BOOTED.exists() and any(Path(source).is_relative_to(folder) for folder in EMPTIED):
         raise UsageError(
-            f"{source} is emptied from time to time, and a service sees another one there: name another folder"
+            f"{source} is a temporary directory, which is cleaned periodically and is not visible to the service: "
+            "choose another directory"
         )
-    root = contents(args.root, ROOT_BYTES_MAX, "root of releases")
+    root = contents(args.root, ROOT_BYTES_MAX, "root.json")
     versions = Versions(Path(args.into).absolute()) if args.into else Versions.ours()
     before = versions.running
     with versions.held():
         durable.replace(versions.root, root, 0o644)
-        known = versions.state() if versions.has(versions.running) else UpdateState()  # its Python may be gone
+        # the installed version's Python may have been removed
+        known = versions.state() if versions.has(versions.running) else UpdateState()
         versions.keep(replace(known, source=source))
         node = Updating(home, versions, ProgramAlone(versions), _socks(home, source), lambda: _node(home))
         progress = console.progress("wheels")
@@ -113,33 +119,31 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
         systemd_units.install(systemd_units.units(versions, home, _socks(home, source), args.well))
         if service.UNIT.exists():
             made = service.described(home, None, closed=service.SEALED.exists(), versions=versions)
-            if versions.running != before or service.UNIT.read_text() != unit(made):  # the node begins anew by it
+            if versions.running != before or service.UNIT.read_text() != unit(made):  # this restarts the node
                 service.install(made, None)
-            console.say("The service runs it from now on, and each later release when its turn comes.")
+            console.say("The service now runs this release, and installs later releases when they are due.")
         else:
-            console.say(f"`sudo {program} service install --home {home.path}` has the machine start it.")
+            console.say(f"To start it on boot, run `sudo {program} service install --home {home.path}`.")
     typed = shutil.which("lucid-node")
     if typed is not None and os.path.realpath(typed) != os.path.realpath(program):
-        console.say(f"`sudo ln -sfn {program} /usr/local/bin/` has you type the same program that runs.")
+        console.say(f"To make `lucid-node` run the same version, run `sudo ln -sfn {program} /usr/local/bin/`.")
     _tell(told(home, versions), console)
     return DONE
 
 
 def _wanted(home: Home, console: Console, wanted: UpdateWish) -> int:
-    """Say what the owner wants, and see it done: by us where we may, else by root's service."""
+    """Save the owner's request, then carry it out directly if permitted, or else wait for root's update service."""
     versions = _followed()
     wish(home, wanted)
     if os.access(versions.path, os.W_OK):
         return _run(home, versions, console)
     if not (systemd_units.UNITS / f"{systemd_units.NAME}.path").exists():
-        raise UnavailableError("only root may switch versions here: type the same with sudo")
-    console.say("Ctrl-C ends this command alone: the update goes on, and `lucid-node update status` shows it.")
+        raise UnavailableError("only root can switch versions here: run the command with sudo")
+    console.say("Ctrl-C only stops the wait: the update continues, and `lucid-node update status` shows its progress.")
     end = time.monotonic() + BEGINS_S
     while (state := versions.state()).looked < wanted.now:
         if time.monotonic() > end:
-            raise UnavailableError(
-                "lucid-update.service did not begin: `systemctl status lucid-update.path` tells more"
-            )
+            raise UnavailableError("lucid-update.service did not start: see `systemctl status lucid-update.path`")
         time.sleep(LOOK_S)
     while state.trial is not None or not (state.asked >= wanted.now or state.waits or state.trouble):
         time.sleep(LOOK_S)
@@ -158,7 +162,7 @@ def _run(home: Home, versions: Versions, console: Console, well_s: float = WELL_
 
 
 def _told(home: Home, versions: Versions, console: Console) -> int:
-    """How it ended; the answer is no where what was wanted does not run."""
+    """Print the outcome, and return exit code 1 unless the requested version is running."""
     facts = told(home, versions)
     _tell(facts, console)
     return DONE if facts["running"] == (facts["pinned"] or facts["newest"]) else NO
@@ -173,7 +177,7 @@ def _updating(home: Home, versions: Versions, well_s: float = WELL_S) -> "Updati
 
 
 def _served(home: Home) -> Home:
-    """The home that is meant: root has none of his own, as after `sudo`, and means the one of the service."""
+    """Return the data directory to use: the service's, if root has none of its own, as is usual with sudo."""
     served = service.served_home() if os.geteuid() == 0 and not home.version.exists() else None
     return home if served is None else Home(served)
 
@@ -182,8 +186,8 @@ def _followed() -> Versions:
     versions = Versions.ours()
     if not versions.running:
         raise UsageError(
-            "this machine follows no releases: `sudo lucid-node update follow SOURCE --root FILE` begins with it; what came "
-            "by apt or from a checkout is updated there"
+            "automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`, "
+            "or update through apt or the checkout that you installed from"
         )
     return versions
 
@@ -205,20 +209,18 @@ def _now() -> Millis:
 
 def _tell(facts: dict[str, Any], console: Console) -> None:
     if facts["follows"] is None:
-        console.say(
-            "This machine follows no releases: `sudo lucid-node update follow SOURCE --root FILE` begins with it."
-        )
+        console.say("Automatic updates are not enabled: run `sudo lucid-node update follow SOURCE --root FILE`.")
     else:
-        console.say(f"runs       {facts['running'] or 'no release yet'}{', pinned' if facts['pinned'] else ''}")
-        turn = "" if facts["is_newest"] or not facts["turn"] else f", for this node from {moment(facts['turn'])} on"
+        console.say(f"running    {facts['running'] or 'no release yet'}{', pinned' if facts['pinned'] else ''}")
+        turn = "" if facts["is_newest"] or not facts["turn"] else f", due on this node at {moment(facts['turn'])}"
         console.say(f"newest     {facts['newest'] or 'unknown'}{turn}")
-        seen = f", seen {moment(facts['looked'])}" if facts["looked"] else ""
+        seen = f", last checked {moment(facts['looked'])}" if facts["looked"] else ""
         console.say(f"releases   {facts['follows']}{seen}")
-    for name in ("under_way", "waits", "trouble"):
+    for name, label in (("under_way", "installing"), ("waits", "waiting"), ("trouble", "error")):
         if facts[name]:
-            console.say(f"{name.replace('_', ' '):<10} {facts[name]}")
+            console.say(f"{label:<10} {facts[name]}")
     for one in facts["history"][:10]:
-        failed = f"; {', '.join(one['failed'])} did not do well: {one['why']}" if one["why"] else ""
+        failed = f"; {', '.join(one['failed'])} failed the health check: {one['why']}" if one["why"] else ""
         console.say(f"{moment(one['at'])}  {one['before'] or 'nothing'} → {one['after']}{failed}")
     console.result(facts)
 

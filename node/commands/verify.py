@@ -1,4 +1,4 @@
-"""verify: whether a session of this home, or a proof bundle, is what it says, and since when; offline, without a secret."""
+"""The `verify` command: check a session or a proof bundle and its anchors, offline and without keys."""
 
 import argparse
 import contextlib
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 
 def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node verify`: exit 0 when intact and what was required holds, else 1."""
-    # A wrong file is told also where there is nothing to check with it.
+    """Verify a session or a bundle. Exit with 0 if it is intact and meets --require, else with 1."""
+    # Report a bad --network or --checkpoint file even if there are no anchors to check with it.
     network = load(Path(args.network))[1] if args.network else None
     if args.checkpoint:
         with opened(args.checkpoint, "checkpoint"):
@@ -70,16 +70,16 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _seen(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[NodeId, Sight]":
-    """What guests signed for, compared with what was recorded; that takes the recording itself."""
-    from node.commands.play import open_recording  # with the keys, which all else here does without
+    """Compare the guests' view receipts with the recording, which must be decrypted for this."""
+    from node.commands.play import open_recording  # loads the key handling, which only --seen needs
 
     with contextlib.ExitStack() as stack:
         found = guests_sights(open_recording(args.what, home, args.passphrase_file, stack))
     for node, sight in found.items():
         same = (
-            "and they are those of the recording"
+            "and they match the recording"
             if sight.same == sight.signed
-            else f"BUT ONLY {sight.same} ARE THOSE OF THE RECORDING"
+            else f"BUT ONLY {sight.same} MATCH THE RECORDING"
         )
         console.say(f"  seen     {node.hex()} signed for {sight.signed} frames that its viewer displayed, {same}")
     if not found:
@@ -88,13 +88,13 @@ def _seen(args: argparse.Namespace, home: Home, console: Console) -> "Mapping[No
 
 
 def _session(args: argparse.Namespace, home: Home, console: Console) -> SessionId:
-    """The session that is meant, once it was seen that it is no file."""
+    """Resolve an argument that is not a regular file to a session ID."""
     if Path(args.what).is_dir():
-        raise UsageError(f"{args.what} is a folder: name a session or a bundle file")
+        raise UsageError(f"{args.what} is a directory: name a session or a bundle file")
     if Path(args.what).exists():
-        raise UnavailableError(f"{args.what} is a pipe or a device: put the bundle into a file first")
+        raise UnavailableError(f"{args.what} is a pipe or a device: save the bundle to a file first")
     if "/" in args.what or "." in args.what:
-        raise UnavailableError(f"{args.what} is not there: name a bundle file, or a session of this home")
+        raise UnavailableError(f"{args.what} does not exist: name a bundle file or a local session")
     if args.from_network:
         bring(args.what, home, console)
     with reading(home) as reader:
@@ -106,21 +106,23 @@ def _unmet(found: Verified) -> str:
         case "signer":
             return "Required: a trusted signer. The signer is not the one that --signer names."
         case "chunks":
-            where = "This bundle does not hold them" if found.verdict.deletion is None else "They were deleted"
+            where = "This bundle does not contain them" if found.verdict.deletion is None else "They were deleted"
             return f"Required: the sealed chunks. {where}."
         case level:
-            why = found.anchored.why or "its anchors are not good"
+            why = found.anchored.why or "its anchors are invalid"
             return f"Required: anchored as {level}. It is not: {why}."
 
 
 def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
-    verdict, opening, manifest = found.verdict, found.verdict.opening, found.verdict.manifest
+    verdict = found.verdict
+    opening = found.verdict.opening
+    manifest = found.verdict.manifest
     if not verdict.valid:
         console.say(f"NOT VALID: {counted(len(verdict.faults), 'fault')}")
         for fault in verdict.faults[:50]:
             console.say(f"  {fault.chunk or fault.part}: {fault.reason}")
         return
-    who = "by the signer you trust" if found.is_trusted else "but the signer is unknown to you"
+    who = "and signed by the key that you trust" if found.is_trusted else "but the signer is unknown to you"
     console.say(f"Intact, {who}.")
     if opening and manifest:
         console.say(f"  session  {opening.session.hex()}")
@@ -131,7 +133,7 @@ def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
         if (gone := verdict.deletion) is not None:
             why = f": {gone.reason}" if gone.reason else ""
             console.say(
-                f"  DELETED  at {moment(gone.at)} by its {gone.cause.name.lower()}{why}; what was signed is left"
+                f"  DELETED  at {moment(gone.at)} by its {gone.cause.name.lower()}{why}; the signed records remain"
             )
         if not manifest.complete:
             console.say(f"  ended early: {manifest.reason}")
@@ -143,7 +145,7 @@ def _say(found: Verified, console: Console, *, names_signer: bool) -> None:
             if not incident.damaging and incident.what != manifest.reason and not is_of_policy(incident):
                 console.say(f"  noted: {incident.what}")
     if verdict.policy is not None:
-        console.say("  policy   signed by its owner before the first guest came:")
+        console.say("  policy   signed by the owner before the first guest connected:")
         for sentence in in_words(verdict.policy):
             console.say(f"           {sentence}")
     if verdict.handover is not None:
@@ -168,8 +170,11 @@ def _say_anchored(found: Anchored, console: Console) -> None:
     if at.heads:
         console.say(f"  heads    {len(at.heads)} anchored, the last in {_where(list(at.heads.values())[-1])}")
     console.say(f"  closed   in {_where(at.closed)}" if at.closed else f"  closed   not anchored: {found.why}")
-    console.say(f"  longest stretch without a witness: {at.stretch_s} s")
-    console.say(f"  trust    {at.trust}, from HOUR {at.trust_hour} on")
+    console.say(f"  longest time between anchors: {at.stretch_s} s")
+    console.say(
+        f"  trust    {at.trust}, starting at "
+        f"{f'the checkpoint of epoch {at.trust_hour}' if at.trust_hour else 'the genesis'}"
+    )
 
 
 def _where(at: "AnchoredAt") -> str:
@@ -181,7 +186,9 @@ def define_verify(parser: CommandParser) -> None:
     parser.describe(
         run_verify,
         "Works offline and needs no keys. Exits with 1 if anything is damaged or a requirement is not met.",
-        "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, still offline.",
+        "A forger can sign a whole recording with another key, so compare the signer with `--signer`. The owner gets "
+        "that key from `lucid-node keys show`. With `--network`, the anchors on the chain are checked too, "
+        "still offline.",
         examples=["lucid-node verify last", "lucid-node verify proof.tar --network club.network --require final"],
     )
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""wallet, its stakes, and withdraw: this node's account on TRON; what it costs is told before anything is sent."""
+"""The `wallet` and `withdraw` commands for this node's TRON account. The fee is shown before anything is sent."""
 
 import argparse
 import os
@@ -18,12 +18,12 @@ from node.value_parsers import withdrawn
 
 MICRO: Final = 1_000_000
 ALONE: Final = (
-    "One node of TRON alone was asked, and nobody contradicts it: name a second one under [tron] in config.toml."
+    "Only one TRON node was queried, so its response is unconfirmed: add a second one under [tron] in config.toml."
 )
 
 
 def wallet(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet`."""
+    """Print the TRON account's balances and current fees."""
     home.check()
     facts = ask(home.path, "tron_account")
     for line in _shown(facts):
@@ -36,65 +36,75 @@ def _shown(facts: Mapping[str, Any]) -> Iterator[str]:
     bandwidth, energy = facts["staked"]
     yield f"This node's account on TRON is {facts['address']}."
     yield f"  USDT       {_plain(facts['usdt'])}"
-    yield f"  TRX        {_plain(facts['sun'])}, and {_plain(energy + bandwidth)} staked, {_plain(sum(facts['lent']))} lent"
+    yield (
+        f"  TRX        {_plain(facts['sun'])}, and {_plain(energy + bandwidth)} staked, "
+        f"{_plain(sum(facts['lent']))} lent"
+    )
     yield f"  energy     {facts['energy']} left now"
     yield f"  bandwidth  {facts['bandwidth'] + facts['free_bandwidth']} bytes left today"
     for sun, at in facts["unfreezing"]:
-        yield f"  {_plain(sun)} TRX can be claimed from {moment(at)} on"
+        yield f"  {_plain(sun)} TRX can be claimed after {moment(at)}"
     for name in facts["waiting"]:
-        yield f"  transaction {name} is on its way"
-    holder, stranger = facts["payment"]["holder"], facts["payment"]["stranger"]
+        yield f"  transaction {name} is pending"
+    holder = facts["payment"]["holder"]
+    stranger = facts["payment"]["stranger"]
     if holder is not None and stranger is not None:
-        yield f"Sending USDT costs {_plain(holder['sun'])} TRX now, and {_plain(stranger['sun'])} to who has none yet."
+        yield (
+            f"Sending USDT costs {_plain(holder['sun'])} TRX now, or {_plain(stranger['sun'])} TRX to an account that "
+            "has no USDT yet."
+        )
     for one in facts["former"]:
         has = f"{_plain(one['usdt'])} USDT, {_plain(one['sun'])} TRX and {_plain(one['staked'])} staked"
-        yield f"The former account {one['address']} still has {has}: `lucid-node withdraw all --from {one['address']} --to ADDRESS`"
+        yield (
+            f"The former account {one['address']} still has {has}: "
+            f"`lucid-node withdraw all --from {one['address']} --to ADDRESS`"
+        )
     if not facts["exists"]:
-        yield "It begins when it first gets TRX: send it some to be able to pay."
+        yield "The account is activated when it first receives TRX: send it some to pay for fees."
     if facts["alone"]:
         yield ALONE
 
 
 def withdraw(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node withdraw`: exit 1 when the answer is no."""
+    """Send USDT or TRX to an address. Exit with 1 if the user declines."""
     to = written(parse(args.to))
     try:
         coin, args.amount = withdrawn(" ".join(args.amount))
     except argparse.ArgumentTypeError as error:
         raise UsageError(str(error)) from None
     does = "send_trx" if coin == "trx" else "withdraw"
-    return _ordered(args, home, console, does, f"{{amount}} {coin.upper()} go to {to}.", to=to)
+    return _ordered(args, home, console, does, f"{{amount}} {coin.upper()} will be sent to {to}.", to=to)
 
 
 def stake(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet stake`."""
-    gives = "{amount} TRX give {energy_a_day} energy a day, which is worth {saves} TRX a day if it is used."
+    """Stake TRX for energy."""
+    gives = "Staking {amount} TRX gives {energy_a_day} energy per day, which saves up to {saves} TRX per day."
     return _ordered(
-        args, home, console, "stake", f"{gives} They can be had back {{unfreeze_days}} days after `wallet unstake`."
+        args, home, console, "stake", f"{gives} The TRX can be claimed {{unfreeze_days}} days after `wallet unstake`."
     )
 
 
 def unstake(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet unstake`."""
-    says = "{amount} TRX give no energy any more, and can be claimed in {unfreeze_days} days."
+    """Unstake TRX."""
+    says = "{amount} TRX will stop giving energy, and can be claimed in {unfreeze_days} days."
     return _ordered(args, home, console, "unstake", says)
 
 
 def claim(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet claim`."""
+    """Claim unstaked TRX."""
     args.amount = None
-    return _ordered(args, home, console, "claim", "{amount} TRX come back.")
+    return _ordered(args, home, console, "claim", "{amount} TRX will return to the balance.")
 
 
 def lend(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet lend`."""
+    """Delegate energy to another account, or end the delegation."""
     to = written(parse(args.to))
-    does, says = ("take_back", "comes back from") if args.back else ("lend", "is lent to")
+    does, says = ("take_back", "will be taken back from") if args.back else ("lend", "will be lent to")
     return _ordered(args, home, console, does, f"The energy of {{amount}} TRX {says} {to}.", to=to)
 
 
 def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, says: str, **more: str) -> int:
-    """Say what something does and costs, ask, have it done, and wait until it is for good."""
+    """Show a transaction's effect and fee, ask for confirmation, send it, and wait until it is final."""
     home.check()
     if args.account is not None:
         more["from"] = written(parse(args.account))
@@ -106,21 +116,23 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
     for line in _cost(told):
         console.say(line)
     for name in told["waiting"]:
-        console.say(f"Mind: transaction {name}, which you asked for before, is still on its way.")
-    if not console.agrees("Do it?", "nothing was sent", yes=args.yes):
+        console.say(f"Warning: your earlier transaction {name} is still pending.")
+    if not console.agrees("Continue?", "nothing was sent", yes=args.yes):
         return NO
     progress = console.progress("waiting for TRON")
 
     def tell(facts: Mapping[str, Any]) -> None:
-        refused = f", which TRON does not take yet ({facts['refused']})" if facts["refused"] else ""
-        progress.tell(f"Waiting until transaction {facts['txid'][:12]}… is in a block that stays{refused}")
+        refused = f"; TRON has not accepted it yet ({facts['refused']})" if facts["refused"] else ""
+        progress.tell(f"Waiting until transaction {facts['txid'][:12]}… is final{refused}")
 
     agreed = {**order, "amount": told["amount"], "name": os.urandom(16).hex(), "most": told["sun"] + told["sun"] // 10}
     try:
         done = ask(home.path, "tron_order", agreed, progress=tell)
     finally:
         progress.end()
-    console.say(f"Done, in block {done['block']}, for {_plain(done['sun'])} TRX. Transaction {done['txid']}")
+    console.say(
+        f"Confirmed in block {done['block']}, for a fee of {_plain(done['sun'])} TRX. Transaction {done['txid']}"
+    )
     console.result(done)
     return DONE
 
@@ -128,7 +140,9 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
 def _cost(told: Mapping[str, Any]) -> Iterator[str]:
     spared = told["full"] - told["sun"]
     covered = (
-        f"; {_plain(spared)} more are covered by what the account has staked or is given each day" if spared else ""
+        f"; another {_plain(spared)} TRX is covered by the account's stake or its free daily allowance"
+        if spared
+        else ""
     )
     yield f"This costs {_plain(told['sun'])} TRX, for {told['energy']} energy and {told['bytes']} bytes{covered}."
     if told["alone"]:
@@ -136,7 +150,7 @@ def _cost(told: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _plain(micro: float) -> str:
-    """Millionths as people write them: 12.5."""
+    """Format millionths as a decimal amount, such as 12.5."""
     whole, rest = divmod(round(micro), MICRO)
     return f"{whole}.{rest:06}".rstrip("0").rstrip(".")
 
@@ -146,7 +160,10 @@ def _add_order_options(parser: CommandParser) -> None:
         "--from",
         metavar="TRON-ACCOUNT",
         dest="account",
-        help="use a former account that `keys rotate --account` replaced, as `wallet` shows it (default: the current account)",
+        help=(
+            "use a former account that `keys rotate --account` replaced, as `wallet` shows it (default: "
+            "the current account)"
+        ),
     )
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
 
@@ -155,7 +172,8 @@ def define_withdraw(parser: CommandParser) -> None:
     """Define `lucid-node withdraw`."""
     parser.describe(
         withdraw,
-        "Shows the fee and asks for confirmation. Fees are paid in TRX; if the account has too little, the command shows how much to send and where.",
+        "Shows the fee and asks for confirmation. Fees are paid in TRX; if the account has too little, "
+        "the command shows how much to send and where.",
         examples=[
             "lucid-node withdraw 12.50 --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8",
             "lucid-node withdraw all trx --to TJRabPrwbZy45sbavfcjinPJC18kjpRTv8",

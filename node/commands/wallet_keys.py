@@ -1,4 +1,4 @@
-"""wallet keys and wallet keys new: who can sign on TRON from this machine, and a key made in a token."""
+"""The `wallet keys` commands: list this machine's TRON signing keys, and generate one in a PKCS#11 token."""
 
 import argparse
 from collections.abc import Iterator
@@ -15,9 +15,10 @@ from node.wallet.signers import DeviceSigner, named, signer
 
 
 def show(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet keys`: each signer by the name that other commands take, with its account on both chains."""
+    """Print each signer's name, as `--by` accepts it, and its account on both chains."""
     home.check()
-    found, absent = list[dict[str, object]](), list[dict[str, str]]()
+    found = list[dict[str, object]]()
+    absent = list[dict[str, str]]()
     for kind in ("vault", "pkcs11", "ledger"):
         try:
             for name, address in _signers(home, kind, args.passphrase_file):
@@ -25,7 +26,7 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
                 console.say(f"{name}\n  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
         except CommandError as error:
             if kind == "vault":
-                raise  # every home has one
+                raise  # every node has a vault
             absent.append({"signer": kind, "why": str(error)})
     for one in absent:
         console.say(f"{one['signer']}: {one['why']}")
@@ -40,7 +41,8 @@ def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tup
         found = pkcs11_token.accounts(home)
         if not found:
             raise UnavailableError(
-                "no token shows a key without its PIN: `lucid-node wallet keys new --in pkcs11:TOKEN` makes one"
+                "no token has a key that is visible without its PIN: "
+                "`lucid-node wallet keys new --in pkcs11:TOKEN` creates one"
             )
         for name, public in found.items():
             yield f"pkcs11:{name}", DeviceSigner(public, bytes).address
@@ -55,18 +57,20 @@ def _signers(home: Home, kind: str, passphrase_file: str | None) -> Iterator[tup
 
 
 def new(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet keys new`: a key that signs in a token and cannot be copied out of it."""
+    """Generate a non-exportable signing key in a PKCS#11 token."""
     from node.wallet import pkcs11_token
 
     home.check()
     kind, name = named(args.place)
     place, _, label = name.partition("/")
     if kind != "pkcs11" or not place:
-        raise UsageError(f"{args.place} names no token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
+        raise UsageError(f"{args.place} does not name a token: write pkcs11:TOKEN or pkcs11:TOKEN/KEY")
     with pkcs11_token.token(home, place, writes=True) as session:
         made = pkcs11_token.make(session, label or pkcs11_token.LABEL)
     address = DeviceSigner(made.public, bytes).address
-    console.say(f"Made the key pkcs11:{place}/{made.label}. It cannot be copied: if the token is lost, so is the key.")
+    console.say(
+        f"Created the key pkcs11:{place}/{made.label}. It cannot be copied: if the token is lost, so is the key."
+    )
     console.say(f"  on this network 0x{address.hex()}\n  on TRON         {written(address)}")
     console.result({"signer": f"pkcs11:{place}/{made.label}", "account": address, "tron": written(address)})
     return DONE

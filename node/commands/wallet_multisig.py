@@ -1,6 +1,6 @@
-"""wallet read, sign, send and signers: transactions of TRON that several people sign, as files from one to the other.
+"""The multisig commands of `wallet`: read, sign and send TRON transactions that signers pass around as files.
 
-A file has the JSON that tronweb makes of a transaction, so that its programs and ours can sign the same one.
+The files use tronweb's JSON format, so programs based on tronweb can sign the same transaction.
 """
 
 import argparse
@@ -14,7 +14,7 @@ from consensus.ids import Address
 from node.commands.keys import put
 from node.commands.options import CommandParser
 from node.config import Home
-from node.console import Console, moment, shell_word
+from node.console import Console, counted, moment, shell_word
 from node.control.client import ask
 from node.exits import DONE, NO, CheckFailedError, UnavailableError, UsageError, reason
 from node.input_files import contents
@@ -29,7 +29,7 @@ from pipeline import durable
 
 
 def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet read`: what a transaction does by its own bytes, whoever sent them and whatever he said."""
+    """Describe a transaction from its raw bytes, ignoring any description that came with it."""
     _, signed = _opened(args.file)
     _tell(home, signed, console)
     found = meaning(signed.raw, _names(home))
@@ -39,47 +39,49 @@ def explain(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet sign`: one more signature in the file, once its owner has read what it is for."""
+    """Show a transaction, and add a signature to its file after confirmation."""
     home.check()
     said, signed = _opened(args.file)
     _tell(home, signed, console)
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
-        raise UsageError(f"it counted until {moment(until)}: have it made anew")
+        raise UsageError(f"the transaction expired at {moment(until)}: ask for a new one")
     if not console.agrees("Sign it?", "nothing was signed", yes=args.yes):
         return NO
     with signer(home, args.by, args.passphrase_file) as key:
         if key.address in {signer_of(signed.raw, one) for one in signed.signatures}:
-            raise CheckFailedError(f"{written(key.address)} has signed it already: hand it to the next signer")
+            raise CheckFailedError(
+                f"{written(key.address)} has already signed this transaction: pass it to the next signer"
+            )
         signatures = [*signed.signatures, key.sign(signed.raw)]
         address = key.address
     try:
         durable.replace(Path(args.file), _json(said | {"signature": [one.hex() for one in signatures]}))
     except OSError as error:
         raise UnavailableError(f"{args.file} cannot be written: {reason(error)}") from error
-    console.say(f"Signed by {written(address)}; {args.file} has {len(signatures)} of its signatures now.")
-    console.say(f"Hand it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
+    console.say(f"Signed by {written(address)}; {args.file} now has {counted(len(signatures), 'signature')}.")
+    console.say(f"Pass it to the next signer, or send it: `lucid-node wallet send {shell_word(args.file)}`")
     console.result({"file": args.file, "txid": txid(signed.raw), "signer": address, "signatures": len(signatures)})
     return DONE
 
 
 def send(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet send`: ends when the transaction counts for good, or never can."""
+    """Broadcast a transaction, and wait until it is final or can no longer succeed."""
     home.check()
     _, signed = _opened(args.file)
     _tell(home, signed, console)
     progress = console.progress("Sending", "")
     asked = {"raw": signed.raw.hex(), "signatures": [one.hex() for one in signed.signatures]}
     found = ask(
-        home.path, "send_signed", asked, progress=lambda _: progress.tell("TRON has it; a minute until it is for good")
+        home.path, "send_signed", asked, progress=lambda _: progress.tell("Accepted by TRON; final in about a minute")
     )
     progress.end()
-    console.say(f"It is done, for good, in block {found['block']}, for {found['fee'] / 10**6:g} TRX.")
+    console.say(f"The transaction is final in block {found['block']}, for a fee of {found['fee'] / 10**6:g} TRX.")
     console.result(found)
     return DONE
 
 
 def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node wallet signers`: who opens the treasury, beside whom the nodes have voted for; exit 1 if they differ."""
+    """Compare the treasury's signers with those that the nodes voted for. Exit with 1 if they differ."""
     home.check()
     found = ask(home.path, "treasury_signers")
     present, voted = ([written(Address(bytes.fromhex(one))) for one in found[name]] for name in ("present", "voted"))
@@ -91,29 +93,30 @@ def signers(args: argparse.Namespace, home: Home, console: Console) -> int:
     if found["raw"] is not None and args.out:
         put(Path(args.out), _json(_made(bytes.fromhex(found["raw"]))))
         console.say(
-            f"Wrote {args.out}. Two of those who sign now bring the change about: `lucid-node wallet sign {shell_word(args.out)}`"
+            f"Wrote {args.out}. Two of the current signers must sign it: "
+            f"`lucid-node wallet sign {shell_word(args.out)}`"
         )
     elif found["raw"] is not None:
-        console.say("With --out FILE this command writes the change, for two of those who sign now.")
+        console.say("Add --out FILE to write the change, which two of the current signers must sign.")
     console.result(found | {"file": args.out})
     return DONE if found["raw"] is None else NO
 
 
 def _tell(home: Home, signed: SignedTransaction, console: Console) -> None:
-    """What a transaction does."""
+    """Print a transaction's effect, its risks and its signers."""
     found = meaning(signed.raw, _names(home))
     console.say(f"{found.does}.")
     for term in found.terms:
         console.say(f"  It {term}.")
     for danger in found.dangers:
-        console.say(f"  Mind: {danger}.")
-    console.say(f"  Its number is {txid(signed.raw).hex()}.")
+        console.say(f"  Warning: {danger}.")
+    console.say(f"  Its transaction ID is {txid(signed.raw).hex()}.")
     for one in signed.signatures:
         console.say(f"  {written(signer_of(signed.raw, one))} has signed it.")
 
 
 def _names(home: Home) -> dict[Address, str]:
-    """What this home's network calls accounts of TRON."""
+    """Return the names of the TRON accounts in this node's network file."""
     terms = joined(home) if home.path.exists() else None
     payouts = None if terms is None else payouts_of(terms)
     if payouts is None:
@@ -123,7 +126,7 @@ def _names(home: Home) -> dict[Address, str]:
 
 
 def _opened(name: str) -> tuple[dict[str, Any], SignedTransaction]:
-    """A file's JSON, and the transaction in it; raises Usage for what is none that is known here."""
+    """Return a file's JSON and its transaction. Raise UsageError if the transaction is invalid or unsupported."""
     data = contents(name, 4 * RAW_BYTES_MAX, "transaction")
     try:
         said = _said(data)
@@ -137,12 +140,12 @@ def _opened(name: str) -> tuple[dict[str, Any], SignedTransaction]:
         for one in plain:
             signer_of(raw, one)
     except (MalformedError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise UsageError(f"{name} holds no transaction that is known here ({error}): do not sign it") from error
+        raise UsageError(f"{name} does not contain a supported transaction ({error}): do not sign it") from error
     return said, SignedTransaction(raw, plain)
 
 
 def _said(data: bytes) -> dict[str, Any]:
-    """The JSON of a transaction that came as such, in hex or in bytes."""
+    """Return the JSON form of a transaction that was given as JSON, hex or raw bytes."""
     try:
         text = decoded(data).strip()
     except ValueError:

@@ -1,4 +1,4 @@
-"""web: who may open this node's page, and what programs may ask its API."""
+"""The `web` commands: sign-in links and accounts for the web UI, and tokens for the HTTP API."""
 
 import argparse
 import sys
@@ -16,53 +16,53 @@ from node.web.accounts import LINK_S, Accounts, Scope, otpauth
 ROLES: Final = ("observer", "auditor", "operator")
 SCOPES: Final = ("read:sessions", "read:proofs", "watch", "operate", "pay")
 
-NOWHERE: Final = 'this node has no page: set listen = "127.0.0.1:8080" under [web] in {}, and start it anew'
+NOWHERE: Final = 'the web UI is disabled: set listen = "127.0.0.1:8080" under [web] in {}, and restart the node'
 
 
 def link(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web link`: signs one browser in."""
+    """Print a link that signs in one browser."""
     home.check()
     config = home.config()
     if not config.web_listen:
         raise UsageError(NOWHERE.format(home.settings))
     served = None
-    with suppress(CommandError):  # a link that is made before the node starts is good, too
+    with suppress(CommandError):  # a link created before the node starts is valid too
         served = ask(home.path, "status").get("web")
     invite(home, served["address"] if served else _address(config.web_listen), console, args.role)
     return DONE
 
 
 def _address(listen: str) -> str:
-    """Where the setting web.listen has the page, as `status` tells it."""
+    """Format the setting web.listen as the address that `status` shows."""
     return listen if listen.startswith("unix:") else f"http://{listen}/"
 
 
 def invite(home: Home, address: str, console: Console, role: str = "operator") -> None:
-    """Show a link that signs one browser in, where the page is met: on this machine, and by its onion."""
+    """Print a link that signs in one browser, for the local address and for the onion service if there is one."""
     from node.web.process import places
 
     secret = Accounts(home.web).link(role)
     urls = [f"{place}link/{secret}" for place in places(home, address)]
-    console.say(f"Open this within {LINK_S // 60} minutes. It signs one browser in, as {role}:")
+    console.say(f"Open this link within {LINK_S // 60} minutes to sign in one browser as {role}:")
     for url in urls:
         console.say(f"  {url}")
-    if len(urls) > 1:  # a phone reaches an onion, and never this machine's loopback
+    if len(urls) > 1:  # a phone can reach the onion address, but not this machine's loopback address
         _draw(console, urls[-1])
     console.result({"role": role, "urls": urls})
 
 
 def add_account(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web account add`: with a passphrase, and codes from an app."""
+    """Add an account with a passphrase and a TOTP secret."""
     known = _accounts(home)
     if args.account_passphrase_file is None and not sys.stdin.isatty():
         raise UsageError(
-            "an account needs a passphrase: put one in a file, and name that with --account-passphrase-file"
+            "an account needs a passphrase: put one in a file and pass that with --account-passphrase-file"
         )
     phrase = new_passphrase(args.account_passphrase_file, f"the account {args.name}", for_others=True)
     secret = known.add(args.name, args.role, phrase)
     url = otpauth(args.name, secret)
-    console.say(f"{args.name} can sign in as {args.role}, by the passphrase and a code.")
-    console.say("Have an app for one-time codes read this now; it is not shown again:")
+    console.say(f"{args.name} can sign in as {args.role} with the passphrase and a TOTP code.")
+    console.say("Add this to an authenticator app now; it is not shown again:")
     console.say(f"  {url}")
     _draw(console, url)
     console.result({"name": args.name, "role": args.role, "otpauth": url})
@@ -70,48 +70,48 @@ def add_account(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def remove_account(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web account remove`: whoever has signed in with it is signed out."""
+    """Remove an account and end its sign-ins."""
     _accounts(home).remove(args.name)
-    console.say(f"{args.name} cannot sign in any more, and is signed out.")
+    console.say(f"Removed the account {args.name} and signed it out.")
     console.result({"name": args.name})
     return DONE
 
 
 def list_accounts(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web account list`."""
+    """List the accounts and their roles."""
     found = _accounts(home).all()
     for one in found:
         console.say(f"{one['name']:<32}  {one['role']}")
     if not found:
-        console.say("There is no account yet: `lucid-node web account add NAME` makes one.")
+        console.say("There are no accounts: `lucid-node web account add NAME` creates one.")
     console.result({"accounts": found})
     return DONE
 
 
 def add_token(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web token add`: for a program."""
+    """Create an API token and print it once."""
     token = _accounts(home).issue_token(args.name, frozenset(map(Scope, args.scope)))
-    console.say(f"The token of {args.name}, for {', '.join(args.scope)}; it is not shown again:")
+    console.say(f"Token {args.name} with the scopes {', '.join(args.scope)}; it is not shown again:")
     console.say(f"  {token}")
     console.result({"name": args.name, "scopes": args.scope, "token": token})
     return DONE
 
 
 def revoke_token(args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web token revoke`: from now on it opens nothing."""
+    """Revoke an API token."""
     _accounts(home).revoke(args.name)
-    console.say(f"The token of {args.name} opens nothing any more.")
+    console.say(f"Revoked the token {args.name}.")
     console.result({"name": args.name})
     return DONE
 
 
 def list_tokens(_args: argparse.Namespace, home: Home, console: Console) -> int:
-    """`lucid-node web token list`."""
+    """List the API tokens and their scopes."""
     found = _accounts(home).tokens()
     for one in found:
         console.say(f"{one['name']:<32}  since {moment(1_000 * one['made'])}  {', '.join(one['scopes'])}")
     if not found:
-        console.say("No program has a token: `lucid-node web token add NAME --scope read:sessions` makes one.")
+        console.say("There are no API tokens: `lucid-node web token add NAME --scope read:sessions` creates one.")
     console.result({"tokens": found})
     return DONE
 

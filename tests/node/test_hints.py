@@ -30,7 +30,6 @@ COMPUTED_VALUES: Final = ("ab" * 32, "ab" * 20, TRON_ACCOUNT, "1")
 NOT_HINTS: Final = {
     ("node/updates/systemd_units.py", "lucid-node update follow"): "says which command wrote a file",
     ("node/testbed/cli_runner.py", f"lucid-node {COMPUTED}"): "quotes a command that failed",
-    ("node/commands/play.py", "lucid-node verify"): "names the command for the session that was just given",
     ("pipeline/video/samples.py", "lucid-node play"): "its options follow in the same sentence",
 }
 PARSER: Final = parser()

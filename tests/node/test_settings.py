@@ -6,7 +6,7 @@ import pytest
 
 from node.config import Home
 from node.exits import UsageError
-from node.settings import TEMPLATE, Config, written
+from node.settings import Config, template, written
 
 WANTED = Config(fps=30, encoder="libx264", audit=False, quota_gb=50, transport="tor", rpc="127.0.0.1:8545")
 PLAIN = """\
@@ -28,7 +28,7 @@ def read(folder: Path, data: bytes | str) -> Config:
 
 
 def test_the_template_is_the_default(tmp_path: Path) -> None:
-    assert read(tmp_path, TEMPLATE) == Config()
+    assert read(tmp_path, template()) == Config()
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_a_chosen_setting_stands_in_its_section_and_changes_no_other(tmp_path: P
     chosen = {"web_listen": "127.0.0.1:8080", "quota_gb": 7}
     wanted = Config(web_listen="127.0.0.1:8080", quota_gb=7)
     for text in (
-        TEMPLATE,
+        template(),
         "",
         "[web]",
         "[web]\n[network]\nstripes = 3\n",

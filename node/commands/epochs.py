@@ -1,0 +1,32 @@
+"""Formatting of consensus epochs as the times at which they start."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from node.config import Home
+from node.console import moment
+from node.exits import CommandError
+from node.network_spec.membership import joined
+from node.network_spec.network_file import NetworkTerms
+from node.network_spec.timeline import calendar_of
+
+EpochFormatter = Callable[[int], str]
+
+
+def epoch_number(epoch: int) -> str:
+    """Format an epoch whose time is unknown."""
+    return f"epoch {epoch}"
+
+
+def epoch_formatter(terms: NetworkTerms) -> EpochFormatter:
+    """Return a function that formats the start time of an epoch of this network."""
+    timeline = calendar_of(terms)
+    return lambda epoch: moment(timeline.starts(epoch))
+
+
+def joined_epoch_formatter(home: Home) -> EpochFormatter:
+    """Return the formatter for this node's network, or `epoch_number` if its network file cannot be read."""
+    with suppress(CommandError):
+        if (terms := joined(home)) is not None:
+            return epoch_formatter(terms)
+    return epoch_number
