@@ -1,13 +1,13 @@
-"""What a home remembers about its destinations, in HOME/backups.
+"""The local cache of backup destinations, in the `backups` subdirectory of the data directory.
 
-    destinations                          the marker's ID at each location that this home has used
-    written-‹machine›                     the names of the snapshots that this home wrote on this machine
-    copies/‹place›/‹series›-copies-‹time› a cached snapshot
-    copies/‹place›/‹note›.json            results that the next run builds on
-    copies/‹place›/chunks                 the cached listing of a large bucket (node/backup/listing)
+    destinations                          the marker ID at each location that this node has used
+    written-‹machine›                     the names of the snapshots that this node wrote on this machine
+    copies/‹dest›/‹series›-copies-‹time›  a cached snapshot
+    copies/‹dest›/‹note›.json             results that the next run builds on
+    copies/‹dest›/chunks                  the cached listing of a large bucket (node/backup/listing)
 
-A backup must also work from a disk that is full or read-only, so failed writes are ignored. Losing any of these files makes a
-later run read more or delete less.
+A backup must also work from a disk that is full or read-only, so failed writes are ignored. Losing any of these files
+makes a later run read more or delete less.
 """
 
 import json
@@ -33,7 +33,7 @@ MACHINE_ID: Final = Path("/etc/machine-id")
 
 
 class KnownCopies:
-    """What one home remembers about one destination."""
+    """The local cache for one destination."""
 
     def __init__(self, home: Home, place: BackupPlace) -> None:
         self._place, self._folder = place, _folder(home, place.title)
@@ -123,7 +123,7 @@ class KnownCopies:
 
 
 def copies_at(home: Home, title: str) -> list[HomeCopy]:
-    """What this home knows of its copies at a place, the newest first, without asking there."""
+    """Return the cached snapshots of a destination, newest first, without contacting it."""
     found = []
     for file in _folder(home, title).glob(COPIES):
         with suppress(OSError, MalformedError):
@@ -136,7 +136,7 @@ def _folder(home: Home, title: str) -> Path:
 
 
 def _location(title: str) -> str:
-    """Return the same string for different spellings of a path or URL."""
+    """Normalise a path or URL, so that equivalent forms compare equal."""
     if url := re.fullmatch(r"(?i)(https?://[^/]*)(.*)", title):
         return url[1].lower() + url[2].rstrip("/")
     return os.path.realpath(title)

@@ -1,9 +1,10 @@
-"""What a home's copy is made of, as rows: records of its store, and its small files; written one after the other, and cut into pieces.
+"""The contents of a snapshot: store records and small files, serialised as rows and split into pieces.
 
-    row     length of the key u16 ‖ length of the value u32 ‖ key ‖ value
-    key     "F" ‖ a file's path in the home, or "S" ‖ a row's key in the store (node/store/rows); see also node/backup/inventory
+    row     key length u16 ‖ value length u32 ‖ key ‖ value
+    key     "F" ‖ a file's path in the data directory, or "S" ‖ a row's key in the store (node/store/rows)
 
-A piece ends after a row whose key says so: one more record changes the piece that it lies in, and no other.
+node/backup/inventory defines further keys. Piece boundaries are chosen by a hash of the row key, so adding a record
+changes only the piece that contains it.
 """
 
 import os
@@ -24,54 +25,60 @@ FILE, RECORD = b"F", b"S"
 PIECE_BYTES_MIN: Final = 128 << 10
 PIECE_BYTES_MAX: Final = 4 << 20
 FILE_BYTES_MAX: Final = 50_000_000
-"""More than any file of a home's own has. A file lies in one piece, and a piece is fetched as a whole."""
+"""The size limit of a file, above that of any file that Lucid writes. A file is stored in one piece, and a piece is
+fetched whole.
+"""
 TABLES: Final = (LOGGED - {"journal", "tron", "replicas", "holdings"}) | {"summaries"}
-"""What peers could not bring back. An older journal of votes or of payments would have a node contradict itself or pay
-twice, so a restored home has none, as after `keys import`; nor does it hold what it kept for others."""
+"""The tables that peers cannot restore. A stale journal of votes or payments could make a node equivocate or pay twice,
+so a restored node has none, as after `keys import`. Replicas stored for other owners are excluded too.
+"""
 
 _LINKABLE: Final = {"agreements", "alerts", "eras", "journals", "moved", "payrolls", "policies", "web"}
-"""A home's own directories, which may be links to another disk. Other links to directories are not followed."""
+"""Subdirectories that may be symbolic links to another disk. Other links to directories are not followed."""
 _ROW: Final = struct.Struct(">HI")
 _ENDS: Final = 1024
-"""One key in so many ends a piece."""
+"""On average, one key in this many ends a piece."""
 
 
 class Pieces:
-    """Collects rows and passes each finished piece to `emit`."""
+    """A collector of rows that passes each finished piece to `emit`."""
 
     def __init__(self, emit: Callable[[bytes], None]) -> None:
         self._emit, self._piece = emit, bytearray()
 
     def add(self, key: bytes, value: bytes) -> None:
-        """Write a row."""
+        """Append a row."""
         self._piece += _ROW.pack(len(key), len(value)) + key + value
         length = len(self._piece)
         if length >= PIECE_BYTES_MAX or (length >= PIECE_BYTES_MIN and crc32(key) % _ENDS == 0):
             self.end()
 
     def end(self) -> None:
-        """End a piece here."""
+        """End the current piece."""
         if self._piece:
             self._emit(bytes(self._piece))
             self._piece.clear()
 
 
 def rows_in(piece: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of a piece; raises Malformed."""
+    """Yield the key and value of each row in a piece. Raises MalformedError."""
     at = 0
     while at < len(piece):
         if at + _ROW.size > len(piece):
-            raise MalformedError("a row is cut off")
+            raise MalformedError("a row is truncated")
         key, value = _ROW.unpack_from(piece, at)
         middle = at + _ROW.size + key
         if not key or middle + value > len(piece):
-            raise MalformedError("a row is cut off")
+            raise MalformedError("a row is truncated")
         yield piece[at + _ROW.size : middle], piece[middle : middle + value]
         at = middle + value
 
 
 def write_files(home: Home, pieces: Pieces, places: Collection[str]) -> list[str]:
-    """The small files of a home: all but what peers, this machine, the store or some places have. Returns why others are left out."""
+    """Write the small files of the data directory, and return a message for each one that had to be skipped.
+
+    The store, machine-specific files, data that peers hold and the paths in `places` are excluded.
+    """
     faults = list[str]()
     left = {
         *map(Path, places),
@@ -87,7 +94,7 @@ def write_files(home: Home, pieces: Pieces, places: Collection[str]) -> list[str
             faults.append(f"{path} cannot be read: {reason(error)}")
             continue
         if data is None:
-            faults.append(f"{path} has over {size(FILE_BYTES_MAX)}: keep it outside the home")
+            faults.append(f"{path} is larger than {size(FILE_BYTES_MAX)}: move it out of the data directory")
         else:
             pieces.add(file_key(home, path), data)
     pieces.end()
@@ -120,10 +127,12 @@ def _files_below(folder: Path, left: Collection[Path], faults: list[str], links:
 
 
 def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of a store, all of one moment, with the network's chain, which other nodes have as well, or without."""
+    """Yield the store's rows from one consistent view. `chain` includes the blockchain, which other nodes also
+    store.
+    """
     tables = TABLES
     if chain:
-        from node.overlay.consensus.agreement import READ_AT_START, READ_LATER  # a third of a second
+        from node.overlay.consensus.agreement import READ_AT_START, READ_LATER  # slow import (0.3 s)
 
         tables |= (READ_AT_START | READ_LATER) - {"journal"}
     for key, value in reader.moment(sorted(tables)):
@@ -131,13 +140,13 @@ def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
 
 
 def file_key(home: Home, path: Path) -> bytes:
-    """The key of a file's row."""
+    """Return the row key of a file."""
     return FILE + os.fsencode(path.relative_to(home.path))
 
 
 def place_of(home: Home, key: bytes) -> Path:
-    """Where a file's row belongs in a home; raises Malformed for a path that leads out of it."""
+    """Return the path for a file's row key. Raises MalformedError if it is outside the data directory."""
     path = PurePosixPath(os.fsdecode(key[len(FILE) :]))
     if path.is_absolute() or ".." in path.parts:
-        raise MalformedError("a file outside the home")
+        raise MalformedError("a file's path is outside the data directory")
     return home.path / path

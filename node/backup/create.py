@@ -1,6 +1,7 @@
-"""A backup run: identify and lock the destination, upload what it lacks, write the snapshot, then prune.
+"""A backup run: identify and lock the destination, upload the missing data, write the snapshot, then prune.
 
-That order makes an interruption harmless: a snapshot that can be listed is complete, and nothing that it refers to is removed.
+That order makes an interruption harmless: a snapshot that can be listed is complete, and nothing that it refers to is
+removed.
 """
 
 import fcntl
@@ -44,7 +45,7 @@ DAMAGED: Final = "damaged"
 
 @dataclass(frozen=True, slots=True)
 class BackupWish:
-    """What a backup shall hold, and how many copies of a day, a week, a month stay."""
+    """Backup options: the data to include, and how many daily, weekly and monthly snapshots to keep."""
 
     chunks: bool = False
     chain: bool = False
@@ -59,20 +60,20 @@ class BackupWish:
 
 @dataclass(frozen=True, slots=True)
 class BackupMade:
-    """What a backup came to."""
+    """The result of a backup."""
 
     copy: HomeCopy
     name: str
     sent: int
-    """Bytes that the place lacked."""
+    """The number of bytes uploaded."""
     left_out: int
-    """Bytes of sealed chunks on this disk that are not among them."""
+    """The size in bytes of the local sealed chunks that were not backed up."""
     removed: int
-    """Objects that were removed there."""
+    """The number of objects removed from the destination."""
     faults: tuple[str, ...]
-    """What the copy lacks though it should have it, a sentence each."""
+    """One message for each item that should be in the snapshot but is missing."""
     warnings: tuple[str, ...]
-    """What you should know although the snapshot is complete."""
+    """Problems that do not make the snapshot incomplete."""
 
 
 class BackupRunningError(UnavailableError):
@@ -81,21 +82,25 @@ class BackupRunningError(UnavailableError):
 
 @contextmanager
 def alone(home: Home) -> Iterator[None]:
-    """One run at a time; raises Unavailable while there is another."""
+    """Hold the data directory's backup lock. Raises BackupRunningError if another process holds it."""
     with suppress(OSError):
         home.backups.mkdir(mode=0o700, exist_ok=True)
-    lock = os.open(home.version, os.O_RDONLY | os.O_CLOEXEC)  # which is there on a disk that takes no new file, too
+    # this file exists already, so the lock also works on a full or read-only disk
+    lock = os.open(home.version, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield
     except BlockingIOError:
-        raise BackupRunningError(f"another backup of {home.path} runs: wait for its end") from None
+        raise BackupRunningError(f"another backup of {home.path} is running: wait for it to finish") from None
     finally:
         os.close(lock)
 
 
 def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
-    """Make a copy of a home, also beside a running node; raises Unavailable, Usage, Refuted, OSError."""
+    """Back up a data directory, whether or not its node is running.
+
+    Raises UnavailableError, UsageError, CheckFailedError, OSError.
+    """
     known = KnownCopies(home, place)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=wish.append_only)
     with alone(home), ExitStack() as stack:
@@ -120,7 +125,7 @@ class _BackupRun:
         self._at = Millis(time.time_ns() // 1_000_000)
         self._faults, self._warnings = list[str](), list[str]()
         self._retired = set(known.note("retired"))
-        """Former series of which nothing is left, and which are not listed again."""
+        """The series of former master keys that have been removed completely and are no longer listed."""
 
     def run(self, reader: Reader | None, stack: ExitStack, tell: Told) -> BackupMade:
         home, series, place, catalog = self._home, self._series, self._place, self._catalog
@@ -149,7 +154,9 @@ class _BackupRun:
         return BackupMade(copy, name, sent, left_out, pruner.removed, faults, warnings)
 
     def _recheck_damaged(self, pieces: dict[str, int], chunks: DigestTable) -> list[str]:
-        """Read the objects that a drill reported, and drop those that are still damaged from the listings. Return those."""
+        """Read the objects that a restore test reported, drop those still damaged from the listings, and return
+        them.
+        """
         damaged = []
         for name in self._known.note(DAMAGED):
             if not name.startswith(f"{self._series.name}/"):
@@ -171,9 +178,12 @@ class _BackupRun:
     def _collect(
         self, reader: Reader | None, uploader: PieceUploader, stored: dict[CopySeries, DigestTable]
     ) -> tuple[SessionInventory, RecordingBackup, int]:
-        """Cut the home into pieces and survey its recordings. The last result is the number of the inventory's pieces."""
+        """Split the data directory into pieces and survey its recordings.
+
+        The last result is the number of pieces in the inventory.
+        """
         home, wish, pieces, inventory = self._home, self._wish, Pieces(uploader.add), SessionInventory()
-        # Journals before the records: a chunk is then in one of them, or in both.
+        # Read journals before records, so that a chunk sealed in between appears in at least one of them.
         self._faults += write_files(home, pieces, (self._place.title, home.config().store_chunks_to))
         if reader is not None:
             if is_outdated(home, reader):
@@ -242,7 +252,8 @@ class _BackupRun:
             self._warnings.append(f"old data stays at {self._place.title} until the next backup, because {error}")
         if count := sum(1 for _ in recordings.of_deleted_sessions()):
             self._warnings.append(
-                f"{counted(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup may delete"
+                f"{counted(count, 'chunk')} of deleted sessions will stay at {self._place.title} until a backup may "
+                "delete"
             )
 
     def _remove(
@@ -263,21 +274,22 @@ class _BackupRun:
                 self._retired.add(former.name)
             elif names <= covered and not names <= written:
                 self._warnings.append(
-                    "the backup under a former master key was kept, because another machine wrote some of its snapshots: "
+                    "the backup under a former master key was kept, because another machine wrote some of its "
+                    "snapshots: "
                     "if that machine is gone, run `lucid-node backup forget --before now`"
                 )
         self._known.keep_note("retired", sorted(self._retired))
 
 
 def wish_of(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupWish:
-    """What the settings want of backups, and somebody besides."""
+    """Return the backup options from the settings; `chunks` and `chain` enable these parts in addition."""
     what = (chunks or config.backup_chunks, chain or config.backup_chain)
     kept = (config.backup_days, config.backup_weeks, config.backup_months)
     return BackupWish(*what, *kept, append_only=config.backup_append_only)
 
 
 def accounted(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
-    """Back a home up, and keep for `status` and `doctor` how it went; raises as `back_up` does."""
+    """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
     account = replace(account_of(home), tried=Millis(time.time_ns() // 1_000_000))
     try:
         made = back_up(home, secrets, place, wish, tell)

@@ -1,4 +1,4 @@
-"""The marker that identifies a destination, so that an empty mount point or an emptied bucket is not taken for it."""
+"""The marker that identifies a destination, so that an empty mount point or emptied bucket is not mistaken for it."""
 
 import os
 from dataclasses import dataclass, field
@@ -18,14 +18,17 @@ _SALT: Final = b"lucid/backup"
 
 @dataclass(frozen=True, slots=True)
 class DestinationKey:
-    """Names and encrypts the marker and the locks. It depends on the identity alone, so it survives `keys rotate`."""
+    """The key that names and encrypts the marker and the locks.
+
+    It depends only on the identity, so it survives `keys rotate`.
+    """
 
     owner: str
     key: RecordKey = field(repr=False)
 
     @classmethod
     def of(cls, secrets: Secrets) -> "DestinationKey":
-        """Derive the key of a home."""
+        """Derive the key from a node's secrets."""
         owner = expand(extract(_SALT, secrets.identity_seed), b"lucid/backup owner/v1", 16).hex()
         return cls(owner, RecordKey.derive(_SALT, secrets.identity_seed, b"lucid/backup destination/v1"))
 

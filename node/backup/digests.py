@@ -10,7 +10,7 @@ _SIZE_MAX: Final = (1 << 32) - 1
 
 
 class DigestTable:
-    """Maps digests to sizes. `entries` is what `dump` returned."""
+    """A mapping from digests to sizes. `entries` is the output of `dump`."""
 
     def __init__(self, entries: bytes | memoryview = b"") -> None:
         self._buckets = dict[int, bytearray]()

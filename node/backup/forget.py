@@ -1,4 +1,4 @@
-"""`backup forget`: removes snapshots on their owner's order."""
+"""`backup forget`: removes snapshots at the owner's request."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -38,8 +38,8 @@ def forget(
 ) -> Forgotten:
     """Remove the snapshots with these IDs, and those from before a time except the newest.
 
-    A date alone removes no snapshot with sessions that the newest one lacks; that takes its ID, or `force`.
-    Raises Usage, Unavailable, and Changed if the newest snapshot is damaged.
+    A date alone removes no snapshot with sessions that are missing from the newest one; that requires its ID, or
+    `force`. Raises UsageError, UnavailableError, and ObjectChangedError if the newest snapshot is damaged.
     """
     known, series = KnownCopies(home, place), CopySeries.all_of(secrets)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known)
@@ -67,8 +67,8 @@ def forget(
                     going.add(snapshot.name)
                 else:
                     kept.append(
-                        f"{snapshot.title} was kept, because it may have sessions that the newest one lacks: "
-                        f"--snapshot {snapshot_id(snapshot.name)} or --force gives them up"
+                        f"{snapshot.title} was kept, because it may have sessions that are missing from the newest "
+                        f"one: --snapshot {snapshot_id(snapshot.name)} or --force removes it anyway"
                     )
             unreadable = {catalog.series_of(name) for name in named & catalog.damaged.keys()}
             affected = [one for one in series if force or catalog.names(one)]

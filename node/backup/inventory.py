@@ -5,8 +5,8 @@ A snapshot starts with its inventory, in pieces of its own:
     "I" ‖ session      the first 8 bytes of its manifest's BLAKE3, or nothing while the session is open
     "J"                the last row: 01 if the recordings were to be backed up as well, else 00
 
-Snapshots of earlier releases have no inventory, so their records are read instead. Sessions are compared and not counted: a home
-that lost ten sessions and recorded ten more has as many as before.
+Snapshots of earlier releases have no inventory, so their records are read instead. Sessions are compared and not
+counted: a home that lost ten sessions and recorded ten more has as many as before.
 """
 
 from collections.abc import Iterator
@@ -34,7 +34,7 @@ class SessionInventory:
         self.sessions = dict[bytes, bytes]()
 
     def observe(self, key: bytes, value: bytes) -> None:
-        """Take note of a row of the snapshot."""
+        """Add the session of a snapshot row, if it has one."""
         if (entry := _entry(key, value)) is not None:
             session, manifest = entry
             self.sessions[session] = manifest or self.sessions.get(session, b"")
@@ -90,12 +90,12 @@ class _PieceResult(NamedTuple):
 
 
 class Coverage:
-    """Compares snapshots with one reference snapshot. Pieces that they share with it are not fetched."""
+    """A comparison of snapshots with one reference snapshot. Pieces that they share with it are not fetched."""
 
     def __init__(
         self, place: BackupPlace, inventory: SessionInventory, series: CopySeries, copy: HomeCopy, end: int
     ) -> None:
-        """`end` is the number of pieces that the reference's inventory takes, 0 if it has none."""
+        """Set the reference. `end` is the number of pieces in its inventory, or 0 if it has none."""
         self._place, self._inventory = place, inventory
         self._results = {
             series.object_of(piece): _PieceResult(True, number == end) for number, piece in enumerate(copy.pieces, 1)

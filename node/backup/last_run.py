@@ -1,4 +1,4 @@
-"""What the last backup and the last try to restore it came to, kept in the home for `status` and `doctor`."""
+"""The outcome of the last backup and the last restore test, stored for `status` and `doctor`."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,22 +18,22 @@ LATE_MS: Final = 2 * DAY_MS
 
 @dataclass(frozen=True, slots=True)
 class BackupAccount:
-    """How the backups of a home do; a time is 0 for never."""
+    """The backup status of a node. A time of 0 means never."""
 
     VERSION: ClassVar = 1
     made: Millis = Millis(0)  # noqa: RUF009 - no more than an integer
-    """When the newest copy was made."""
+    """The time of the newest snapshot."""
     tried: Millis = Millis(0)  # noqa: RUF009
     place: Annotated[str, Most(4096)] = ""
-    """Where that copy is."""
+    """The destination of the newest snapshot."""
     trouble: Annotated[str, Most(2000)] = ""
-    """Why the last run did not end well, or what its copy lacks; empty where all is well."""
+    """The reason why the last run failed or its snapshot is incomplete; empty after a clean run."""
     drilled: Millis = Millis(0)  # noqa: RUF009
-    """Of which time the copy was that was last restored on trial, and found whole."""
+    """The time of the last snapshot that passed a restore test."""
 
 
 def account_of(home: Home) -> BackupAccount:
-    """What is kept of a home's backups."""
+    """Return the stored backup status, or an empty one if it cannot be read."""
     try:
         return unpack(BackupAccount, _file(home).read_bytes())
     except (OSError, MalformedError):
@@ -41,27 +41,32 @@ def account_of(home: Home) -> BackupAccount:
 
 
 def keep_account(home: Home, account: BackupAccount) -> None:
-    """Keep it, if the disk takes it: a backup of one that does not is a backup all the same."""
+    """Store the backup status. Write errors are ignored, because a backup of a full or read-only disk is still
+    valid.
+    """
     with suppress(OSError):
         home.backups.mkdir(mode=0o700, exist_ok=True)
         durable.replace(_file(home), pack(account))
 
 
 def late(account: BackupAccount, now: Millis) -> str | None:
-    """What is wrong with the backups of a home that has a place for them; None: nothing."""
+    """Return a warning if the last backup is missing, overdue or incomplete, or else None.
+
+    Call this only for a node with a configured destination.
+    """
     why = f" ({account.trouble})" if account.trouble else ""
     if not account.made:
-        return f"this home was never backed up{why}: `lucid-node backup` does it now"
+        return f"this node was never backed up{why}: run `lucid-node backup`"
     if now - account.made > LATE_MS:
         days = (now - account.made) // DAY_MS
-        return f"the last backup is {counted(days, 'day')} old{why}: `lucid-node backup` makes one now"
+        return f"the last backup is {counted(days, 'day')} old{why}: run `lucid-node backup`"
     return incomplete(account)
 
 
 def incomplete(account: BackupAccount) -> str | None:
-    """Describe what the newest snapshot lacks; None if it is complete."""
+    """Return a warning if the newest snapshot is incomplete, or else None."""
     if account.trouble and account.tried == account.made:
-        return f"the last backup is not whole: {account.trouble}"
+        return f"the last backup is incomplete: {account.trouble}"
     return None
 
 

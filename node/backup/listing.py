@@ -28,7 +28,7 @@ _SHARD_OBJECTS: Final = 40
 
 
 def list_chunks(series: CopySeries, place: BackupPlace) -> DigestTable:
-    """Return the size of every chunk object of a series, by `CopySeries.chunk_id`."""
+    """Return the size of every chunk object of a series, keyed by chunk ID."""
     table = DigestTable()
     for objects in _listings(series, place):
         for name, size in objects.items():
@@ -55,7 +55,8 @@ def cached_chunks(
 ) -> tuple[Millis, DigestTable]:
     """Return the chunks of a series, and when they were listed.
 
-    The cache is used for a week, as long as no other machine has changed the snapshots and a random shard still matches it.
+    The cache is used for a week, as long as no other machine has changed the snapshots and a random shard still matches
+    it.
     """
     data = memoryview(known.take_listing())
     check, body = data[:32], data[32:]

@@ -4,11 +4,11 @@
     locks/‹owner›/‹id›-read-‹n›       held by `backup restore` and `backup drill`; a writer deletes nothing meanwhile
     locks/‹owner›/‹id›-released       ends a lock where deleting is not allowed
 
-A process stores its lock and then lists the others, so of two that start together at least one sees the other. No object is
-overwritten: a renewal stores number n + 1.
+A process stores its lock and then lists the others, so of two that start together at least one sees the other. No
+object is overwritten: a renewal stores number n + 1.
 
-Whether a lock is stale is a guess, since clocks can be wrong and laptops sleep. Safety does not depend on that guess: the holder
-checks that its lock is still there before it writes a snapshot and while it deletes, and stops if it is not.
+Whether a lock is stale is a guess, since clocks can be wrong and laptops sleep. Safety does not depend on that guess:
+the holder checks that its lock is still there before it writes a snapshot and while it deletes, and stops if it is not.
 """
 
 import json
@@ -68,7 +68,7 @@ class StoredLock:
 
 
 class DestinationLocks:
-    """The locks of one owner at one destination. A restore has no home, and so no `known`."""
+    """The locks of one owner at one destination. `known` is None for a restore, which has no local cache."""
 
     def __init__(
         self, place: BackupPlace, key: DestinationKey, known: KnownCopies | None, *, append_only: bool = False
@@ -81,7 +81,7 @@ class DestinationLocks:
 
     @contextmanager
     def writing(self) -> Iterator[None]:
-        """Hold the write lock; the caller holds the home's own lock. Raises LockedError."""
+        """Hold the write lock. The caller holds the data directory's backup lock. Raises LockedError."""
         for attempt in range(1, ATTEMPTS + 1):
             self._refuse_if_locked()
             with self._held("write"):
@@ -93,7 +93,7 @@ class DestinationLocks:
 
     @contextmanager
     def reading(self) -> Iterator[None]:
-        """Hold a read lock if the destination takes one: a restore must also work with read-only access."""
+        """Hold a read lock if the destination accepts one: a restore must also work with read-only access."""
         if self._key.marker_id(self._place) is None:
             yield
             return
@@ -107,7 +107,8 @@ class DestinationLocks:
             ours = [lock for lock in locks if lock.lock_id == self._id and not lock.is_released]
             if not ours or self._name(self._number) not in ours[0].objects:
                 raise LockLostError(
-                    f"this backup lost its lock on {self._place.title}, so it stopped: the disk was unplugged, or another "
+                    f"this backup lost its lock on {self._place.title}, so it stopped: the disk was unplugged, "
+                    "or another "
                     "machine took over while this one was asleep. Run the command again"
                 )
             self._has_readers = any(not lock.is_write and not lock.is_released for lock in locks)
@@ -119,7 +120,7 @@ class DestinationLocks:
             if any(abs(now - then) > TRUSTED_S for now, then in zip(_clocks(), self._confirmed, strict=True)):
                 self.confirm()
             if self._has_readers:
-                raise LockedError("a restore or a drill is reading it")
+                raise LockedError("a restore or a restore test is reading it")
 
     def unlock(self, *, everything: bool) -> tuple[int, list[str]]:
         """Remove the stale locks, or all. Return how many were removed, and a description of each that stays."""
@@ -140,13 +141,14 @@ class DestinationLocks:
             elif lock.is_write:
                 raise LockedError(
                     f"{self._place.title} is locked by {described}: wait for that backup to end. If it is not running, "
-                    f"the lock expires after {STALE_MS // 60_000} minutes; `lucid-node backup unlock --all` removes it now"
+                    f"the lock expires after {STALE_MS // 60_000} minutes; "
+                    "`lucid-node backup unlock --all` removes it now"
                 )
 
     def _describe_live(self, lock: StoredLock) -> str | None:
-        """Return who holds a lock, or None if the lock is stale."""
+        """Return a description of a lock's holder, or None if the lock is stale."""
         if self._known is not None and lock.lock_id in self._known.note("lock"):
-            return None  # an earlier run in this home, whose own lock we hold now
+            return None  # left by an earlier run in this data directory, whose backup lock we hold now
         try:
             holder = LockHolder(**json.loads(self._key.get(self._place, lock.objects[-1])))
         except ObjectNotFoundError:  # renewed or released just now
@@ -252,7 +254,7 @@ def _now() -> int:
 
 
 def _clocks() -> tuple[float, float]:
-    """The boot-time clock counts a suspend; a paused virtual machine shows only in the wall clock."""
+    """Return the boot-time clock, which counts a suspend, and the wall clock, which shows a paused virtual machine."""
     return time.clock_gettime(time.CLOCK_BOOTTIME), _now() / 1000
 
 

@@ -1,4 +1,5 @@
-"""Every deletion of backed-up data, each with the proof that it requires. The caller holds the destination's write lock.
+"""Every deletion of backed-up data, each with the proof that it requires. The caller holds the destination's write
+lock.
 
 Snapshots are deleted before their pieces, so an interrupted run leaves no snapshot that cannot be restored.
 """
@@ -19,9 +20,9 @@ from pipeline.proofs.manifest import Chunk
 
 
 class Pruner:
-    """Deletes from one destination. `coverage` compares with a snapshot that stays.
+    """Deletion of data at one destination. `coverage` compares with a snapshot that is retained.
 
-    Its methods raise DeleteRefusedError, LockedError, LockLostError and Unavailable.
+    The methods raise DeleteRefusedError, LockedError, LockLostError and UnavailableError.
     """
 
     def __init__(self, catalog: SnapshotCatalog, coverage: Coverage, locks: DestinationLocks) -> None:
@@ -52,21 +53,23 @@ class Pruner:
     def sweep(self, series: CopySeries, pieces: Mapping[str, int], *, force: bool = False) -> bool:
         """Remove the pieces that no snapshot refers to, and damaged snapshots. Return whether that was safe.
 
-        Pieces of unknown origin are read first, unless `force` is set. Most are leftovers of an interrupted run, but they may
-        belong to a snapshot that is damaged, or that a file synchroniser has not delivered yet.
+        Pieces of unknown origin are read first, unless `force` is set. Most are leftovers of an interrupted run, but
+        they may belong to a snapshot that is damaged, or that a file synchroniser has not delivered yet.
         """
         unreferenced = self._catalog.unreferenced(series, pieces)
         damaged = [name for name in self._catalog.names(series) if name in self._catalog.damaged]
         unknown = [] if force else sorted(unreferenced - self._released)
         if not all(self._is_redundant(series, name, pieces[name]) for name in unknown):
             self.warnings.append(
-                f"{self._place.title} has records that no intact snapshot refers to and that may hold other sessions, so "
+                f"{self._place.title} has records that no intact snapshot refers to and that may hold other sessions, "
+                "so "
                 "they were kept: `lucid-node backup forget --force` removes them"
             )
             return False
         if doubtful := [name for name in damaged if not self._is_damaged(series, name, self._catalog.damaged[name])]:
             self.warnings.append(
-                f"snapshot {snapshot_id(doubtful[0])} at {self._place.title} could not be read, so no records were removed: "
+                f"snapshot {snapshot_id(doubtful[0])} at {self._place.title} could not be read, "
+                "so no records were removed: "
                 f"if this persists, run `lucid-node backup forget --snapshot {snapshot_id(doubtful[0])}`"
             )
             return False
@@ -100,13 +103,13 @@ class Pruner:
     def retire(self, former: CopySeries, recordings: RecordingBackup, *, with_vault: bool) -> bool:
         """Remove the backup under a former master key, whose readable snapshots the caller has proved to be covered.
 
-        Each of its chunks is first read back from the current series. Chunks that this home has no record of stay, since the
-        records may return. Return whether nothing of the series is left.
+        Each of its chunks is first read back from the current series. Chunks that this home has no record of stay,
+        since the records may return. Return whether nothing of the series is left.
         """
         if not all(map(recordings.is_current, recordings.stored_under(former))):
             self.warnings.append(
-                "the backup under a former master key was kept, because it has recordings that the current one lacks: "
-                "a complete `lucid-node backup --chunks` replaces it"
+                "the backup under a former master key was kept, because it has recordings that are missing from the "
+                "current one: a complete `lucid-node backup --chunks` replaces it"
             )
             return False
         failed = [name for name in as_finished(self._read_back, recordings.stored_under(former)) if name]
@@ -146,7 +149,8 @@ def compare_all(
 ) -> tuple[set[str], list[str], list[str]]:
     """Compare all snapshots with a new one. Return the names of those that it covers, faults and warnings.
 
-    `proven` is what the previous run returned, with that run's snapshot as the first name. Whatever covers that one covers all.
+    `proven` is the previous run's result, with that run's snapshot as the first name. A snapshot that covers the first
+    one covers them all.
     """
     covered, faults, warnings = set[str](), list[str](), list[str]()
     previous = next(iter(proven), "")
@@ -159,9 +163,9 @@ def compare_all(
             covered |= {name, *(proven if name == previous else ())}
         elif result.extra:
             faults.append(
-                f"{counted(result.extra, 'session')} of {snapshot.title}, which this home has lost or another machine "
+                f"{counted(result.extra, 'session')} of {snapshot.title}, which this node has lost or another machine "
                 f"recorded. That snapshot was kept: `lucid-node backup restore DIR --snapshot {snapshot_id(name)}` "
-                f"restores it, and {forget} gives it up"
+                f"restores it, and {forget} removes it"
             )
         elif not result.is_readable:
             warnings.append(f"{snapshot.title} is damaged and was kept: {forget} removes it")

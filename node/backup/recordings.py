@@ -1,4 +1,4 @@
-"""The sealed chunks of a home compared with a destination: which are there, which to upload, and which are lost."""
+"""A comparison of local sealed chunks with a destination: which are stored, which to upload, and which are lost."""
 
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
@@ -31,7 +31,7 @@ FAULTS_MAX: Final = 100
 
 
 class FaultReport:
-    """Messages about what is missing or damaged. Beyond FAULTS_MAX they are only counted."""
+    """Messages about missing or damaged data. Beyond FAULTS_MAX they are only counted."""
 
     def __init__(self) -> None:
         self._messages, self.count = list[str](), 0
@@ -53,7 +53,9 @@ class UnreadableError(LucidError):
 
 
 class RecordingBackup:
-    """The recordings of one backup run. `stored` lists the chunk objects of each series, starting with the current one."""
+    """The recordings of one backup run. `stored` lists the chunk objects of each series, starting with the current
+    one.
+    """
 
     def __init__(
         self, home: Home, reader: Reader | None, place: BackupPlace, stored: dict[CopySeries, DigestTable]
@@ -89,7 +91,9 @@ class RecordingBackup:
                     yield key[0], None
 
     def survey(self, sessions: Container[bytes], *, wanted: bool) -> None:
-        """Compare the chunks of the snapshot's sessions with the destination. With `wanted`, a lost chunk is a fault."""
+        """Compare the chunks of the snapshot's sessions with the destination. With `wanted`, a lost chunk is a
+        fault.
+        """
         for session, chunk in self._chunks():
             if chunk is None:
                 self.faults.add(
@@ -109,7 +113,11 @@ class RecordingBackup:
                 if self._pending[-1:] != [session]:
                     self._pending.append(session)
             elif wanted and not is_there:
-                self._lost(session, chunk, "is missing from this home: `lucid-node restore --all` asks its holders")
+                self._lost(
+                    session,
+                    chunk,
+                    "is missing from this node: `lucid-node restore --all` fetches it from storage nodes",
+                )
 
     def _is_stored(self, series: CopySeries, chunk: Chunk) -> bool:
         return self.stored[series].get(series.chunk_id(chunk.file)) == chunk.size + OVERHEAD
@@ -120,7 +128,9 @@ class RecordingBackup:
             self.faults.add(f"{chunk.name} of session {session.hex()} {why}")
 
     def write_dossiers(self, pieces: Pieces) -> None:
-        """Add the sealed files that are not chunks. Without its dossiers a restored home could not repair their replicas."""
+        """Add the sealed files that are not chunks, so that a restored node can repair its metadata archives'
+        replicas.
+        """
         files = ChunkFiles(self._home.chunks)
         for key, _ in () if self._reader is None else self._reader.scan("files"):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
@@ -128,11 +138,11 @@ class RecordingBackup:
                 try:
                     pieces.add(file_key(self._home, files.path(file)), _intact(file, [partial(files.read, file)]))
                 except UnreadableError as error:
-                    self.faults.add(f"a dossier {error}")
+                    self.faults.add(f"a metadata archive {error}")
         pieces.end()
 
     def upload(self) -> Iterator[tuple[int, bool]]:
-        """Upload the chunks that the current series lacks. Yield each one's size, and whether it was stored."""
+        """Upload the chunks missing from the current series. Yield each one's size, and whether it was stored."""
         todo = (
             (session, chunk)
             for session, chunk in self._chunks(self._pending)
@@ -148,7 +158,11 @@ class RecordingBackup:
                 yield chunk.size + OVERHEAD, not failure
 
     def _upload(self, item: tuple[bytes, Chunk]) -> tuple[bytes, Chunk, bool, str | None]:
-        """The last two results: whether no former series has the chunk, and why it failed (None: `survey` reported it)."""
+        """Upload one chunk.
+
+        The last two results are whether no former series has the chunk, and the failure message (None if `survey`
+        reported it already).
+        """
         session, chunk = item
         former = [series for series in self._former if self._is_stored(series, chunk)]
         sources = [partial(self._files.read, chunk.file)] if self._files.has(chunk.file) else []
@@ -162,7 +176,7 @@ class RecordingBackup:
         return session, chunk, not former, ""
 
     def storage_faults(self) -> list[str]:
-        """Report a disk of recordings that is not mounted, and recordings that have no record to be backed up by."""
+        """Report an unmounted recordings disk, and chunks that cannot be backed up because they have no record."""
         folder = self._home.chunks
         if (point := mounts.unmounted(folder)) is not None:
             return [f"the recordings in {folder} are on a disk that is not mounted at {point}: mount it"]
@@ -174,13 +188,13 @@ class RecordingBackup:
             return [f"the recordings in {folder} cannot be listed: {reason(error)}"]
         if not count:
             return []
-        fix = "`lucid-node recover` takes them in, and `lucid-node delete --unknown` gives up the rest"
+        fix = "`lucid-node recover` imports them, and `lucid-node delete --unknown` removes the rest"
         return [f"{counted(count, 'sealed chunk')} in {folder} without a record: {fix}"]
 
     def _is_unrecorded_chunk(self, file: Digest) -> bool:
         if file in self._chunk_files or (self._reader and self._reader.get("files", (file,)) is not None):
             return False
-        from node.sessions.open_home import is_recording  # both load trio, which most backups do without
+        from node.sessions.open_home import is_recording  # both import trio, which most backups do not need
         from node.sessions.orphans import describe
 
         stray = describe(self._files, file)

@@ -1,9 +1,10 @@
-"""One home's copies at one place: what they are called there, how they are sealed, and which of them stay.
+"""The snapshots of one node at one destination: object names, encryption and retention.
 
-    series key = RecordKey(identity's seed ‖ newest master key)     name of a piece = BLAKE3 keyed by the name key, of its content
+    series key    RecordKey(identity seed ‖ newest master key)
+    piece name    BLAKE3 of the content, keyed with the name key
 
-Whoever keeps the copies sees how many objects there are, how large and when they came. After `keys rotate` another series
-begins: who has the former keys reads nothing that comes later.
+The storage provider sees the number of objects, their sizes and their upload times. `keys rotate` starts a new series,
+so the former keys cannot read later backups.
 """
 
 import re
@@ -32,7 +33,7 @@ _Plain = TypeVar("_Plain")
 
 
 class ObjectChangedError(CheckFailedError):
-    """An object is not what was put there, or is gone."""
+    """An object is missing or differs from the one that was stored."""
 
     def __init__(self, name: str, place: str, what: str = "was changed or damaged") -> None:
         super().__init__(f"{name} at {place} {what}")
@@ -41,21 +42,21 @@ class ObjectChangedError(CheckFailedError):
 
 @dataclass(frozen=True, slots=True)
 class HomeCopy:
-    """What a home was at one moment."""
+    """A snapshot of a data directory."""
 
     VERSION: ClassVar = 1
     at: Millis
     sessions: int
     chunks: int
-    """Sealed chunks that were at the place by then."""
+    """The number of sealed chunks at the destination when the snapshot was taken."""
     size: int
-    """Bytes of its records and files."""
+    """The size in bytes of its records and files."""
     pieces: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(1 << 20)]
 
 
 @dataclass(frozen=True, slots=True)
 class CopySeries:
-    """The copies of one home under one master key."""
+    """The snapshots of one node under one master key."""
 
     name: str
     key: RecordKey = field(repr=False)
@@ -63,7 +64,7 @@ class CopySeries:
 
     @classmethod
     def of(cls, secrets: Secrets, generation: int = -1) -> "CopySeries":
-        """That of a home, by a generation of its master keys: the newest, if none is named."""
+        """Derive the series for a generation of the master key (default: the newest)."""
         secret = secrets.identity_seed + secrets.masters[generation]
         names = expand(extract(_SALT, secret), b"lucid/backup names/v1", 48)
         return cls(names[:16].hex(), RecordKey.derive(_SALT, secret, b"lucid/backup/v1"), names[16:])
@@ -80,19 +81,19 @@ class CopySeries:
 
     @property
     def vault(self) -> str:
-        """The object with the home's vault."""
+        """The name of the object that holds the vault."""
         return f"keys/{self.name}"
 
     def folder(self, kind: str) -> str:
-        """The prefix of its `copies`, `pieces` or `chunks`."""
+        """Return the name prefix of the series' `copies`, `pieces` or `chunks`."""
         return f"{self.name}/{kind}/"
 
     def piece(self, content: bytes) -> Digest:
-        """The name of a piece."""
+        """Return the keyed digest that names a piece."""
         return Digest(blake3(content, key=self.name_key).digest())
 
     def object_of(self, piece: Digest) -> str:
-        """Where a piece lies."""
+        """Return the object name of a piece."""
         return f"{self.folder('pieces')}{piece.hex()[:2]}/{piece.hex()}"
 
     def chunk_id(self, file: Digest) -> bytes:
@@ -100,27 +101,29 @@ class CopySeries:
         return blake3(b"chunk" + file, key=self.name_key).digest()
 
     def chunk(self, file: Digest) -> str:
-        """Where a sealed chunk lies, by its file's BLAKE3."""
+        """Return the object name of a sealed chunk, given the BLAKE3 of its file."""
         name = self.chunk_id(file).hex()
         return f"{self.folder('chunks')}{name[:2]}/{name}"
 
     def objects(self, place: BackupPlace, kind: str, shard: str = "") -> dict[str, int]:
-        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes them."""
+        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes
+        them.
+        """
         found = place.names(self.folder(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
 
     def put(self, place: BackupPlace, name: str, plain: bytes) -> int:
-        """Seal an object and have it there; its size."""
+        """Encrypt and upload an object, and return its stored size."""
         sealed = self.key.seal(plain, name.encode())
         place.put(name, sealed)
         return len(sealed)
 
     def get(self, place: BackupPlace, name: str) -> bytes:
-        """An object's plain bytes; raises Absent, Changed, Unavailable."""
+        """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
         return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
 
     def get_into(self, place: BackupPlace, name: str, room: memoryview) -> memoryview:
-        """As `get`, into the beginning of a buffer; one that does not fit was never put there."""
+        """Fetch and decrypt an object into the start of a buffer. An object that does not fit counts as damaged."""
 
         def decrypt(sealed: bytes) -> memoryview:
             if len(sealed) > OVERHEAD + len(room):
@@ -130,11 +133,11 @@ class CopySeries:
         return read_sealed(place, name, decrypt)
 
     def copies(self, place: BackupPlace) -> list[str]:
-        """The names of the copies, the oldest first."""
+        """Return the names of the snapshots, oldest first."""
         return sorted(self.objects(place, "copies"))
 
     def read(self, place: BackupPlace, name: str) -> HomeCopy:
-        """A copy by its name; raises Changed, Unavailable."""
+        """Fetch a snapshot by name. Raises ObjectChangedError, UnavailableError."""
         try:
             return unpack(HomeCopy, self.get(place, name))
         except ObjectNotFoundError:
@@ -145,7 +148,10 @@ class CopySeries:
             ) from error
 
     def write(self, place: BackupPlace, copy: HomeCopy, last: str = "") -> str:
-        """Keep a copy all of whose pieces are there; its name, which comes behind that of the `last` one, whatever the clock said then."""
+        """Store a snapshot whose pieces have all been uploaded, and return its name.
+
+        The name sorts after `last` even if the clock has gone backwards.
+        """
         name = f"{self.folder('copies')}{max(copy.at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
         self.put(place, name, pack(copy))
         if self.read(place, name) != copy:  # older snapshots are deleted on the strength of this one
@@ -164,7 +170,10 @@ def read_sealed(place: BackupPlace, name: str, decrypt: Callable[[bytes], _Plain
 
 
 def staying(copies: Mapping[str, HomeCopy], days: int, weeks: int, months: int) -> set[str]:
-    """The copies that stay: the newest of each of so many days, weeks and months that have one, and the newest of all."""
+    """Return the snapshots to keep: the newest, and the newest of each of the last `days`, `weeks` and `months`.
+
+    Only periods that have a snapshot are counted.
+    """
     newest = sorted(copies, reverse=True)
     kept = set(newest[:1])
     for count, form in ((days, "%Y-%j"), (weeks, "%G-%V"), (months, "%Y-%m")):

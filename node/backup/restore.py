@@ -1,7 +1,7 @@
-"""A home made from a copy; and the same on trial, which is what tells that a backup is one.
+"""Restoring a data directory from a snapshot. The restore test uses the same code.
 
-Until its last file is there, which is the vault, the folder is no home, and a marker in it names the copy: whoever restores into
-it again goes on with that.
+The vault and the version file are written last, so the directory is not a valid data directory until the restore is
+complete. Until then a marker file names the snapshot, and restoring into the same directory again resumes.
 """
 
 import os
@@ -54,11 +54,11 @@ SEALED_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """What a restore came to."""
+    """The result of a restore."""
 
     sessions: int
     chunks: int
-    """Sealed chunks that are in the home now."""
+    """The number of sealed chunks that are now in the data directory."""
     absent: int
     """Chunks that the destination does not have: other nodes may have them."""
     faults: tuple[str, ...]
@@ -76,7 +76,7 @@ class RestoredRecords:
 
 
 class ChunkLocator:
-    """Finds chunks at a destination under any of a home's master keys. A series is listed when it is first needed."""
+    """A lookup of chunks at a destination under any master key. A series is listed when it is first needed."""
 
     def __init__(self, place: BackupPlace, secrets: Secrets) -> None:
         self._series = CopySeries.all_of(secrets)
@@ -103,9 +103,10 @@ def restore(
     chunks: bool = True,
     all_here: bool = False,
 ) -> Restored:
-    """Make a home of a copy, or go on with it; raises Usage, Unavailable, and Changed for a copy that is damaged.
+    """Restore a snapshot into a data directory, or resume an interrupted restore.
 
-    With `all_here` also the chunks that the home had moved elsewhere come onto its disk.
+    With `all_here`, chunks that had been offloaded are also restored to the local disk. Raises UsageError,
+    UnavailableError, and ObjectChangedError if the snapshot is damaged.
     """
     try:
         records = restore_records(home, found.secrets, place, copy)
@@ -120,7 +121,7 @@ def restore(
             DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
         )
         _sync_small_files(home)
-        if home.eras.exists():  # its keys may have signed since: it listens before it votes
+        if home.eras.exists():  # the era keys may have signed since the snapshot, so the node listens before it votes
             eras = era_keys(home, found.secrets.identity).secrets
             write(home.eras, found.secrets.identity, replace(eras, has_signed=True))
         durable.replace(home.vault, found.vault)
@@ -134,7 +135,9 @@ def restore(
 
 
 def restore_records(home: Home, secrets: Secrets, place: BackupPlace, name: str) -> RestoredRecords:
-    """Write the records and small files of a snapshot into an empty directory. Raises as `restore` does, and OSError."""
+    """Write the records and small files of a snapshot into an empty directory. Raises as `restore` does, and
+    OSError.
+    """
     series = next(series for series in CopySeries.all_of(secrets) if name.startswith(f"{series.name}/"))
     _begin(home, name)
     copy = series.read(place, name)
@@ -142,13 +145,16 @@ def restore_records(home: Home, secrets: Secrets, place: BackupPlace, name: str)
 
 
 def _begin(home: Home, copy: str) -> None:
-    """An empty folder, or one with what came of this copy before."""
-    # With a vault and a version the directory is a home, and may have been used since the marker was left behind.
+    """Prepare the target directory, which must be empty or hold a partial restore of this snapshot."""
+    # With a vault and a version file it is a data directory, and may have been used since the marker was left behind.
     if home.restoring.exists() and not (home.vault.exists() and home.version.exists()):
         if (begun := home.restoring.read_text()) != copy:
-            raise UsageError(f"{home.path} has half of another copy, {begun}: remove the folder, or name another one")
+            raise UsageError(
+                f"{home.path} holds a partial restore of another snapshot, {begun}: remove the directory, "
+                "or choose another one"
+            )
     elif home.path.exists() and any(home.path.iterdir()):
-        raise UsageError(f"{home.path} is not empty: name a new folder; nothing was changed")
+        raise UsageError(f"{home.path} is not empty: choose a new directory; nothing was changed")
     home.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     durable.replace(home.restoring, copy.encode())
     shutil.rmtree(home.store, ignore_errors=True)
@@ -185,7 +191,9 @@ def _fill(home: Home, series: CopySeries, place: BackupPlace, pieces: Iterable[D
     try:
         trio.run(commit)
     except (MalformedError, ValueError) as error:
-        raise UnavailableError(f"this copy was written by a newer lucid-node ({error}): update this program") from error
+        raise UnavailableError(
+            f"this snapshot was written by a newer lucid-node ({error}): update this program"
+        ) from error
     return version, with_recordings
 
 
@@ -220,9 +228,9 @@ def _fetch_chunks(
     *,
     all_here: bool,
 ) -> Restored:
-    """Fetch the sealed chunks that are not here yet."""
+    """Fetch the sealed chunks that are not stored locally yet."""
     locator, files, faults = ChunkLocator(place, secrets), chunks_of(home), FaultReport()
-    idle = list[mmap]()  # buffers that begin at a page, from which the disk takes chunks without another copy
+    idle = list[mmap]()  # page-aligned buffers, from which chunks are written to disk without another copy
 
     def is_here(file: Digest) -> bool:
         return files.path(file).exists() if all_here else files.has(file)
@@ -256,13 +264,13 @@ def _fetch_chunks(
 
 
 def vanished(records: RestoredRecords, stored: int, absent: int) -> list[str]:
-    """Report chunks that the destination lacks although the snapshot was to include them."""
+    """Report chunks that the snapshot should include but that are missing at the destination."""
     missing = absent if records.with_recordings else min(absent, records.copy.chunks - stored)
     return [f"{counted(missing, 'chunk')} of this snapshot missing at the destination"] if missing > 0 else []
 
 
 def chunks_in(reader: Reader) -> Iterator[tuple[Digest, str]]:
-    """The files of the chunks of sessions that were not deleted, each with what people call it."""
+    """Yield the file digest and display name of each chunk whose session is not deleted."""
     deleted = {key[0] for key, _ in reader.scan(DELETIONS)}
     for key, value in reader.scan("chunks"):
         if key[0] not in deleted:

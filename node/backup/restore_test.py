@@ -1,6 +1,7 @@
 """A restore test: the newest snapshot is restored into a scratch directory, opened, and compared record by record.
 
-A drill deletes nothing at the destination. It notes damaged objects, and the next backup checks and uploads them again.
+The test deletes nothing at the destination. It notes damaged objects, and the next backup checks and uploads them
+again.
 """
 
 import shutil
@@ -37,22 +38,22 @@ FIXED: Final = ("sessions", "chunks", "heads", "manifests")
 
 @dataclass(frozen=True, slots=True)
 class BackupDrill:
-    """What a drill found."""
+    """The result of a restore test."""
 
     at: Millis
-    """When the copy was made: since then it could be restored."""
+    """The time of the tested snapshot."""
     sessions: int
     since: int
-    """Sessions that were opened after it."""
+    """The number of sessions that were opened after the snapshot."""
     chunks: int
-    """Sealed chunks that were fetched and opened."""
+    """The number of sealed chunks that were fetched and decrypted."""
     absent: int
-    """Chunks that are not at the place."""
+    """The number of chunks that are not at the destination."""
     faults: tuple[str, ...]
 
 
 class BackupTrial:
-    """One drill of a home's copies at a place; `held` are the keys in use."""
+    """One restore test of a destination. `held` contains the keys that are in use."""
 
     def __init__(
         self, home: Home, held: Secrets, found: OpenedSeries, place: BackupPlace, *, append_only: bool = False
@@ -63,13 +64,15 @@ class BackupTrial:
         self._faults, self._damaged = FaultReport(), set[str]()
 
     def run(self, *, whole: bool, tell: Told) -> BackupDrill:
-        """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises Unavailable, Usage."""
+        """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises Unavailable,
+        Usage.
+        """
         known, made = KnownCopies(self._home, self._place), BackupDrill(Millis(0), 0, 0, 0, 0, ())
         with alone(self._home), self._locks.reading():
             known.take_listing()
             catalog, written = SnapshotCatalog(self._place, CopySeries.all_of(self._found.secrets)), known.written()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
-                raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` makes one")
+                raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
             self._check_choice(catalog)
             scratch = Home(self._home.backups / "drill")
@@ -95,10 +98,12 @@ class BackupTrial:
     def _check_keys(self) -> None:
         vault = self._home.vault.read_bytes()
         if needs_passphrase(vault) and not has_vault(CopySeries.of(self._held), self._place, vault):
-            self._faults.add("the destination lacks this home's current key vault, which a restore by passphrase needs")
+            self._faults.add(
+                "this node's current key vault is missing from the destination, and a restore by passphrase needs it"
+            )
 
     def _check_choice(self, catalog: SnapshotCatalog) -> None:
-        """Report what a restore would report about the destination, such as the sessions of a second home."""
+        """Report the faults that a restore would report, such as sessions of a second machine."""
         if catalog.readable:
             with suppress(ObjectChangedError):  # restoring this machine's snapshot reports the damage that concerns it
                 for fault in choose(catalog).faults:
@@ -130,7 +135,7 @@ class BackupTrial:
             with reading(self._home) as ours:
                 since = max(0, ours.count("sessions") - count)
                 if any(ours.get(table, key) != value for table in FIXED for key, value in copied.scan(table)):
-                    self._faults.add("the snapshot's records of sessions are not those of this home")
+                    self._faults.add("the snapshot's session records differ from those of this node")
         return BackupDrill(at, count, since, opened, absent, ())
 
     def _read(self, file: Digest, title: str, *, is_reported: bool = True) -> bytes | None:

@@ -1,7 +1,9 @@
-"""A backup each day by a running node, or when its owner wants it, in a process of its own: sealing takes a core for a while, and a
-server may hang.
+"""Daily and on-demand backups of a running node.
 
-python -P -m node.backup.scheduler HOME FD backup|drill        the home's keys come by the pipe FD, as a vault in the clear
+Each runs in a child process, because encryption occupies a core for a while and a server may hang. The child reads the
+keys from the pipe FD, as an unencrypted vault:
+
+    python -P -m node.backup.scheduler HOME FD backup|drill
 """
 
 import os
@@ -35,18 +37,18 @@ from pipeline.child import child
 LOOK_S: Final = 600.0
 STDERR: Final = 2
 AGAIN_MS: Final = 3_600_000
-"""After one that failed."""
+"""The delay before retrying a failed backup."""
 
 
 class BackupWork(StrEnum):
-    """What there is to do with backups."""
+    """The kind of backup job."""
 
     BACKUP = "backup"
     DRILL = "drill"
 
 
 class DailyBackup:
-    """Has a home backed up when a day has passed, and does what its owner wants besides, for as long as it runs."""
+    """The scheduler that runs a backup once a day, and jobs that the owner requests."""
 
     def __init__(self, home: Home, secrets: Secrets, log: EventLog, now: Callable[[], Millis]) -> None:
         self._home, self._secrets, self._log, self._now = home, secrets, log, now
@@ -54,16 +56,17 @@ class DailyBackup:
         self.doing: BackupWork | None = None
 
     def want(self, work: BackupWork) -> None:
-        """Have it done next, once."""
+        """Queue a job, unless it is queued or running already."""
         if work not in {self.doing, *self._wanted}:
             self._wanted.append(work)
             self._woken.set()
 
     async def run(self) -> None:
-        """Look now and then, until cancelled."""
+        """Run due and queued jobs until cancelled."""
         while True:
             account, now = account_of(self._home), self._now()
-            # Either way: a clock that was years ahead for one backup would otherwise put off the next one as long.
+            # Use the absolute difference: a clock that was years ahead during one backup must not delay the next by
+            # years.
             if abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= AGAIN_MS):
                 self.want(BackupWork.BACKUP)
             while self._wanted:
@@ -80,7 +83,7 @@ class DailyBackup:
         readable, writable = os.pipe()
         try:
             with open(writable, "wb") as pipe:
-                pipe.write(close(replace(self._secrets, eras=None), None))  # less than a pipe holds
+                pipe.write(close(replace(self._secrets, eras=None), None))  # fits in the pipe buffer
             command = [sys.executable, "-P", "-m", "node.backup.scheduler", str(self._home.path), str(readable), work]
             with open(os.memfd_create("warnings"), "w+") as output:  # in memory, since the disk may be full
                 async with child(command, pass_fds=(readable,), stdout=output.fileno(), stderr=STDERR) as running:
@@ -96,13 +99,13 @@ class DailyBackup:
         elif status == 0:
             self._log.info("backup.made" if work is BackupWork.BACKUP else "backup.tried", place=account.place)
         elif account.trouble:
-            self._log.warning("backup.failed", reason=account.trouble, next="it is tried again in an hour")
+            self._log.warning("backup.failed", reason=account.trouble, next="it will be retried in an hour")
         else:
-            raise UnavailableError(f"the process that makes backups ended (status {status})")
+            raise UnavailableError(f"the backup process exited with status {status}")
 
 
 def main(folder: str, fd: str, work: str) -> int:
-    """Make one backup by the settings, or try the newest copy; the exit code."""
+    """Run one backup or restore test with the configured settings, and return the exit code."""
     forbid_leaks()
     with open(int(fd), "rb") as pipe:
         secrets = open_vault(pipe.read(), None)
@@ -122,14 +125,14 @@ def main(folder: str, fd: str, work: str) -> int:
             else:
                 _try(home, secrets, place)
     except (CommandError, OSError) as error:
-        if account_of(home) == before:  # of a place that could not even be named
+        if account_of(home) == before:  # not recorded yet, for example because the destination is invalid
             keep_account(home, replace(before, tried=_now(), trouble=str(error)[:2000]))
         return 1
     return 0
 
 
 def _try(home: Home, secrets: Secrets, place: BackupPlace) -> None:
-    """Restore the newest copy on trial; raises Refuted where it would not bring everything back."""
+    """Test a restore of the newest snapshot. Raises CheckFailedError if it would be incomplete."""
     found = OpenedSeries(CopySeries.of(secrets), secrets, close(secrets, None))
     trial = BackupTrial(home, secrets, found, place, append_only=home.config().backup_append_only)
     drill = trial.run(whole=False, tell=lambda _done, _total: None)

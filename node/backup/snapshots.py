@@ -15,8 +15,9 @@ from node.exits import UnavailableError, UsageError
 from node.objectstore.backends import BackupPlace
 
 COMPARED_MAX: Final = 100
-"""A restore compares this many of the newest snapshots session by session, and an older one only if it has more sessions than
-its successor. An append-only destination can hold thousands."""
+"""A restore compares this many of the newest snapshots session by session, and an older one only if it has more
+sessions than its successor. An append-only destination can hold thousands.
+"""
 
 
 def snapshot_id(name: str) -> str:
@@ -34,7 +35,7 @@ class StoredSnapshot:
 
     @property
     def title(self) -> str:
-        """How messages refer to it."""
+        """The description of the snapshot in messages."""
         return f"snapshot {snapshot_id(self.name)} of {moment(self.copy.at)}"
 
     def pieces(self) -> set[str]:
@@ -93,7 +94,7 @@ class RestoreChoice:
 
     snapshot: StoredSnapshot
     faults: list[str] = field(default_factory=list)
-    """What the destination holds, or held, that a restore of this snapshot lacks."""
+    """Data that the destination holds or held, but that a restore of this snapshot omits."""
     warnings: list[str] = field(default_factory=list)
 
 
@@ -113,7 +114,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
                 fuller = others[0][0]
                 its_coverage, beyond = _uncovered(catalog, fuller)
                 if not beyond:
-                    warning = f"restoring {fuller.title}, because the newer ones lack some of its sessions"
+                    warning = f"restoring {fuller.title}, because some of its sessions are missing from the newer ones"
                     choice, coverage, others = RestoreChoice(fuller, warnings=[warning]), its_coverage, []
         choice.faults.extend(
             f"{other.title} has {counted(count, 'more session')}: restore it into another directory with "
@@ -123,7 +124,7 @@ def choose(catalog: SnapshotCatalog) -> RestoreChoice:
         choice.faults.extend(_lost_with_damaged(catalog, coverage))
     if place.names(catalog.series[0].rotated):
         choice.faults.append(
-            "the backups continue under a newer master key than these keys hold: restore with the home's passphrase, "
+            "the backups continue under a newer master key than these keys hold: restore with the vault's passphrase, "
             "or with keys that were exported after the last `keys rotate`"
         )
     return choice
@@ -149,7 +150,7 @@ def _uncovered(catalog: SnapshotCatalog, chosen: StoredSnapshot) -> tuple[Covera
 
 
 def _lost_with_damaged(catalog: SnapshotCatalog, coverage: Coverage) -> list[str]:
-    """Report damaged snapshots whose pieces show sessions that the chosen snapshot lacks."""
+    """Report damaged snapshots whose pieces contain sessions that are missing from the chosen snapshot."""
     for series in dict.fromkeys(map(catalog.series_of, catalog.damaged)):
         for piece in sorted(catalog.unreferenced(series, series.objects(catalog.place, "pieces"))):
             with suppress(ObjectChangedError):

@@ -1,4 +1,4 @@
-"""Uploads the pieces of a snapshot that the destination lacks."""
+"""Upload of the snapshot pieces that are missing at the destination."""
 
 import os
 from collections.abc import Iterator
@@ -20,8 +20,8 @@ SPOOL_FREE_BYTES: Final = 256 << 20
 class PieceUploader:
     """Collects a snapshot's pieces. `stored` lists the intact pieces at the destination.
 
-    New pieces wait in a temporary file, because the store grows for as long as its read transaction is open. If the home's disk
-    is full or read-only they are uploaded at once: they contain keys, so they go to no other disk.
+    New pieces wait in a temporary file, because the store grows for as long as its read transaction is open. If the
+    home's disk is full or read-only they are uploaded at once: they contain keys, so they go to no other disk.
     """
 
     def __init__(

@@ -3,7 +3,8 @@
     keys/‹series›            the first vault that was stored under this master key
     keys/‹series›-‹hash›     each different vault since: after `keys rotate --account`, or with another passphrase
 
-No vault replaces another. The new one may be damaged, or come from a machine that lacks an account key of the stored one.
+No vault replaces another: the new one may be damaged, or come from a machine that does not have all account keys of the
+stored one.
 """
 
 import re
@@ -25,12 +26,12 @@ _NAME: Final = re.compile(r"keys/[0-9a-f]{32}(?:-[0-9a-f]{16})?")
 
 @dataclass(frozen=True, slots=True)
 class OpenedSeries:
-    """The keys that open the backups of one home; `series` is that of the newest master key."""
+    """The keys that open the backups of one node; `series` is that of the newest master key."""
 
     series: CopySeries
     secrets: Secrets
     vault: bytes
-    """What becomes the vault of a home: the passphrase that opened the copies opens it, too."""
+    """The vault file for the restored data directory, protected by the passphrase that opened the backup."""
 
 
 def vault_names(place: BackupPlace, prefix: str = "") -> list[str]:
@@ -48,7 +49,7 @@ def has_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
 
 
 def store_vault(series: CopySeries, place: BackupPlace, vault: bytes) -> bool:
-    """Store a vault and read it back. Return False for one without a passphrase, which never leaves its home."""
+    """Store a vault and read it back. Return False for a vault without a passphrase, which is never uploaded."""
     if not needs_passphrase(vault):
         return False
     if not has_vault(series, place, vault):
@@ -65,9 +66,9 @@ def _variant(series: CopySeries, vault: bytes) -> str:
 def opened(
     place: BackupPlace, exported: tuple[str, bytes] | None, option: str | None, wanted: str = ""
 ) -> OpenedSeries:
-    """Open the backups with exported keys, or else with a passphrase alone. Raises Usage, Unavailable.
+    """Open the backups with exported keys, or else with a passphrase alone. Raises UsageError, UnavailableError.
 
-    `wanted` is the start of a series' name, for a destination with several homes.
+    `wanted` is a prefix of the series name, for a destination that several nodes share.
     """
     if exported is not None:
         name, data = exported
@@ -79,7 +80,7 @@ def opened(
     if len({one.series.name for one in newest}) > 1:
         names = ", ".join(sorted({one.series.name[:8] for one in newest}))
         raise UsageError(
-            f"{place.title} has backups of several homes that this passphrase opens: name one with --of, {names}"
+            f"{place.title} has backups of several nodes that this passphrase opens: name one with --of, {names}"
         )
     return max(newest, key=lambda one: len(one.secrets.former))
 
@@ -88,7 +89,8 @@ def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[O
     """Yield at least one vault that the passphrase opens."""
     phrase: bytes | None = None
     failure: Exception = UsageError(
-        f"{place.title} has no backup that a passphrase opens: check that its disk is mounted, or name exported keys with --keys"
+        f"{place.title} has no backup that a passphrase opens: check that its disk is mounted, "
+        "or name exported keys with --keys"
     )
     for name in vault_names(place, wanted):
         if (data := _fetch(place, name)) is None:
@@ -98,7 +100,7 @@ def _open_all(place: BackupPlace, option: str | None, wanted: str) -> Iterator[O
                 )
             continue
         try:
-            # Once a passphrase has opened one vault, nobody is asked again.
+            # Once a passphrase has opened one vault, do not prompt again.
             phrase = phrase or passphrase_of(data, option, f"the backup {name.removeprefix('keys/')[:8]}")
             secrets = open_vault(data, phrase)
         except WrongPassphraseError as error:
@@ -119,7 +121,7 @@ def _fetch(place: BackupPlace, name: str) -> bytes | None:
 
 
 def _supersedes(newer: Secrets, older: Secrets) -> bool:
-    """Return whether `newer` is the same home after at least one `keys rotate`."""
+    """Return whether `newer` belongs to the same node after at least one `keys rotate`."""
     count = len(older.masters)
     is_same_home = newer.identity_seed == older.identity_seed and newer.masters[:count] == older.masters
     return is_same_home and len(newer.masters) > count

@@ -1,1 +1,1 @@
-"""What a network prescribes: its file, what joined it, and the rules that follow."""
+"""The network specification: the signed network file, a node's membership, and the derived consensus rules."""

@@ -1,6 +1,7 @@
-"""What a network's genesis means for its consensus: parameters, law and first state.
+"""The consensus parameters, validity rules and initial state that follow from a network's genesis.
 
-What the genesis does not name follows from its mode. Source: docs/protocol.md §1; node/network_spec/network_file.
+Values that the genesis does not specify follow from its mode. See docs/protocol.md §1 and
+node/network_spec/network_file.
 """
 
 from dataclasses import replace
@@ -16,11 +17,11 @@ from node.chain.execution.genesis import ChainLaw
 from node.network_spec.network_file import Genesis, Mode, NetworkTerms
 
 HOURS_A_DAY: Final = 24
-"""HOURs: leaderWindowDays counts days of the network's own HOURs."""
+"""Epochs per day: leaderWindowDays counts days of 24 epochs, whatever the length of an epoch."""
 
 
 def params_of(genesis: Genesis) -> Params:
-    """The consensus parameters of a network."""
+    """Return the consensus parameters of a network."""
     timing = genesis.timing
     usual = DEVNET if genesis.mode is Mode.DEVNET else MAINNET
     return replace(
@@ -37,24 +38,27 @@ def params_of(genesis: Genesis) -> Params:
 
 
 def obstacle(genesis: Genesis) -> str | None:
-    """Why a network can have no chain; None when it has one."""
+    """Return the reason why a network's parameters cannot run a chain, or None if they can."""
     return "; ".join(complaints(params_of(genesis))) or None
 
 
 def law_of(terms: NetworkTerms) -> Constitution:
-    """The law of a network: what decides the validity of its blocks."""
+    """Return the constants that determine the validity of a network's blocks."""
     genesis = terms.genesis
     difficulty = 1 << genesis.admission_bits
     return Constitution(terms.network, params_of(genesis), genesis.founders, difficulty)
 
 
 def chain_law_of(terms: NetworkTerms) -> ChainLaw:
-    """What the network's genesis means for its execution layer; the chain id follows from the network's, below 2³¹ for all clients."""
+    """Return the execution layer's parameters.
+
+    The chain ID is derived from the network ID, and is below 2³¹ so that all clients accept it.
+    """
     genesis = terms.genesis
     chain_id = int.from_bytes(terms.network[:4], "big") >> 1 | 1 << 30
     return ChainLaw(chain_id, genesis.created // 1_000, (), genesis.timing.slot_s)
 
 
 def rules_of(law: Constitution) -> tuple[Rules, State]:
-    """The law with libsodium's checks, and the state of the genesis."""
+    """Return the consensus rules, with libsodium's signature verification, and the genesis state."""
     return Rules(law, verify_as_is), genesis_state(law, founding(law.founders, {}))

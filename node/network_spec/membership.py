@@ -1,4 +1,4 @@
-"""The network that a home has joined: its file, checked whenever it is read."""
+"""The network file of the network that a node has joined. It is verified whenever it is read."""
 
 from pathlib import Path
 
@@ -16,53 +16,63 @@ from pipeline.proofs.manifest import Signed
 
 
 def load(file: Path) -> tuple[Signed, NetworkTerms]:
-    """A network file, its signature and bounds checked; raises Unavailable, or Usage for what is none."""
+    """Read a network file and verify its signature and bounds.
+
+    Raises UnavailableError, or UsageError if the file is invalid.
+    """
     return loaded(contents(file, 4 * FILE_CHARACTERS_MAX, "network file"), str(file))
 
 
 def loaded(data: bytes, file: str) -> tuple[Signed, NetworkTerms]:
-    """The same of a file's bytes."""
+    """Parse and verify the contents of a network file. Raises UsageError."""
     try:
         signed = read_file(decoded(data))
         return signed, open_terms(signed)
     except (MalformedError, ValueError) as error:
         raise UsageError(
-            f"{file} is no network file that can be trusted ({error}): get it again from who made it"
+            f"{file} is not a valid network file ({error}): get a new copy from the network's author"
         ) from error
 
 
 def joined(home: Home) -> NetworkTerms | None:
-    """The terms of the network that the home has joined, None for a home without one; raises Unavailable, Usage."""
+    """Return the specification of the joined network, or None if there is none. Raises UnavailableError, UsageError."""
     return load(home.network)[1] if home.network.exists() else None
 
 
 def network_of(home: Home) -> Network:
-    """The id under which this home signs and seals."""
+    """Return the network ID under which this node signs and seals."""
     terms = joined(home)
     return NO_NETWORK if terms is None else terms.network
 
 
 def ledger_of(home: Home) -> LedgerMode:
-    """What payouts to this home are worth."""
+    """Return whether the joined network pays real USDT, test tokens or nothing."""
     terms = joined(home)
     return ledger_mode(None if terms is None else payouts_of(terms))
 
 
 def carrier_of(home: Home, terms: NetworkTerms) -> Carrier:
-    """What carries this node's bytes; raises Usage for a setting that the network does not allow, Unavailable for the disk."""
+    """Return the transport that this node uses.
+
+    Raises UsageError if the network does not allow the configured transport, and UnavailableError if the disk is
+    unsuitable for sockets.
+    """
     home.check_sockets()
     wanted = home.config().transport
     carrier = terms.genesis.carrier
     if wanted not in {AUTO, carrier.name.lower()}:
         raise UsageError(
             f"network.transport is {wanted} and the network {terms.genesis.name} uses {carrier.name.lower()}: "
-            f"take the line out of {home.settings}"
+            f"remove that line from {home.settings}"
         )
     return carrier
 
 
 def keep(home: Home, text: str, *, first: bool) -> None:
-    """Put the home's network file in place, whole and durable; raises Usage where the first is not, Unavailable."""
+    """Write the network file atomically and durably.
+
+    Raises UsageError if `first` is set and the file exists, and UnavailableError if it cannot be written.
+    """
     try:
         if first:
             durable.create(home.network, text.encode(), 0o644)

@@ -1,16 +1,17 @@
-"""A network in one signed file: what never changes (the genesis) and where to meet its first nodes.
+"""The signed network file: the immutable genesis, and the addresses of the bootstrap nodes.
 
-    network id = H("genesis" ‖ genesis)         signed: NetworkTerms { genesis, sequence, issued, bootstrap } by genesis.author
+    network ID    H("genesis" ‖ genesis)
+    signed body   NetworkTerms { genesis, sequence, issued, bootstrap }, signed by genesis.author
 
-The id is a hash over the genesis alone, so the author can sign new bootstrap addresses under a higher sequence and the
-network stays the one it is. The file is text, to be read, mailed and shown as a QR code:
+The ID covers only the genesis, so the author can sign new bootstrap addresses under a higher sequence number without
+creating a different network. The file is text, so that it can be read, emailed and shown as a QR code:
 
     lucid-network 1
-    # lines for people, made anew from the rest whenever the file is written; never read
-    base32 (RFC 4648, capitals, no padding) of Signed { body, signature }, 64 characters a line
+    # comments, regenerated whenever the file is written and ignored when it is read
+    base32 (RFC 4648, upper case, no padding) of Signed { body, signature }, 64 characters per line
 
-Values by mode are those of docs/protocol.md §1; whoever reads a file checks its bounds, so that nobody joins a network whose slots
-no Tor circuit can meet.
+The defaults of each mode are those of docs/protocol.md §1. Readers check the bounds, so that no node joins a network
+whose slots are too short for Tor.
 """
 
 import hashlib
@@ -32,7 +33,7 @@ from pipeline.proofs.manifest import Signed
 HEADER: Final = "lucid-network 1"
 _LETTERS: Final = re.compile("[A-Z2-7]+")
 QR_PREFIX: Final = "LUCID-NETWORK:1:"
-"""Before the base32 in a QR code, whose alphanumeric mode has capitals, digits, colon and hyphen."""
+"""The prefix of the base32 text in a QR code, whose alphanumeric mode has capitals, digits, colon and hyphen."""
 
 FILE_CHARACTERS_MAX: Final = 65_536
 SIGNED_DOMAIN: Final = "network"
@@ -42,7 +43,7 @@ _LOOPBACK: Final = re.compile(r"/ip4/127\.0\.0\.1/tcp/([1-9][0-9]{0,4})")
 
 
 class Mode(IntEnum):
-    """What a network is for."""
+    """The purpose of a network."""
 
     MAINNET = 1
     SANDBOX = 2
@@ -50,55 +51,57 @@ class Mode(IntEnum):
 
 
 class Carrier(IntEnum):
-    """What carries bytes between the nodes."""
+    """The transport between nodes."""
 
     TOR = 1
     LOOPBACK = 2
-    """Plain TCP on 127.0.0.1: devnets on one machine only, since it hides nothing."""
+    """Plain TCP on 127.0.0.1. It provides no anonymity, so it is only for devnets on one machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The network's clockwork (docs/protocol.md §1) and its credit window."""
+    """The network's time constants (docs/protocol.md §1) and its credit window."""
 
     VERSION: ClassVar = 1
     slot_s: Annotated[int, Between(1, 3600)]
     hour_slots: Annotated[int, Between(3, 3600)]
-    """Slots in an HOUR."""
+    """Slots per epoch."""
     era_hours: Annotated[int, Between(1, 10_000)]
-    """HOURs in an ERA."""
+    """Epochs per era."""
     month_hours: Annotated[int, Between(1, 100_000)]
-    """HOURs in a MONTH."""
+    """Epochs per payout period."""
     rank_ms: Annotated[int, Between(100, 10_000)]
-    """T: rank r may propose from r·T into the slot."""
+    """The rank delay T: rank r may propose from r·T after the start of the slot."""
     vote_ms: Annotated[int, Between(1, 3_600_000)]
-    """When in its slot a voter votes."""
+    """The time after the start of a slot at which voters vote."""
     window_days: Annotated[int, Between(1, 365)]
-    """leaderWindowDays: how long work counts."""
+    """leaderWindowDays: the number of days for which work counts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Genesis:
-    """What a network is, for ever."""
+    """The immutable definition of a network."""
 
     VERSION: ClassVar = 1
     name: Annotated[str, Most(32)]
     mode: Mode
     author: Annotated[NodeId, Size(32)]
-    """Who signs this file and its later versions."""
+    """The node that signs this file and its later versions."""
     created: Millis
     timing: Timing
     leader_rule: LeaderRule
     founders: Annotated[tuple[Annotated[NodeId, Size(32)], ...], Most(64)]
-    """The first voters; the first of them is the Server."""
+    """The initial voters. The first is the fallback proposer."""
     admission_bits: Annotated[int, Between(0, 32)]
-    """Admission takes 2^bits Argon2id hashes of 64 MiB on average, until the first retarget (docs/protocol.md §3)."""
+    """The initial admission difficulty: 2^bits Argon2id hashes of 64 MiB on average, until the first retarget
+    (docs/protocol.md §3).
+    """
     carrier: Carrier
 
 
 @dataclass(frozen=True, slots=True)
 class BootstrapNode:
-    """A node that newcomers ask first, and where it listens."""
+    """A node that new nodes contact first, and its addresses."""
 
     VERSION: ClassVar = 1
     node: Annotated[NodeId, Size(32)]
@@ -107,24 +110,24 @@ class BootstrapNode:
 
 @dataclass(frozen=True, slots=True)
 class NetworkTerms:
-    """What the author signs."""
+    """The network specification that the author signs."""
 
     VERSION: ClassVar = 1
     genesis: Genesis
     sequence: int
-    """Of two files of one network the one with the higher sequence is the newer."""
+    """The version number: of two files for one network, the one with the higher sequence is newer."""
     issued: Millis
     bootstrap: Annotated[tuple[BootstrapNode, ...], Most(32)]
 
     @property
     def network(self) -> Network:
-        """The network's id."""
+        """The network ID."""
         return network_id(self.genesis)
 
 
 @dataclass(frozen=True, slots=True)
 class PayingTerms(NetworkTerms):
-    """What the author signs once the network has an income to share."""
+    """The specification of a network that has payouts."""
 
     VERSION: ClassVar = 2
     payouts: Payouts
@@ -132,22 +135,22 @@ class PayingTerms(NetworkTerms):
 
 _USUAL: Final = Timing(120, 30, 168, 720, 5_000, 45_000, 30)
 TIMINGS: Final = {Mode.MAINNET: _USUAL, Mode.SANDBOX: _USUAL, Mode.DEVNET: Timing(5, 4, 3, 12, 300, 3_000, 30)}
-"""The values of each mode (docs/protocol.md §1)."""
+"""The default timing of each mode (docs/protocol.md §1)."""
 
 ADMISSION_BITS: Final = {Mode.MAINNET: 10, Mode.SANDBOX: 6, Mode.DEVNET: 0}
-"""Starting values: minutes, seconds, nothing."""
+"""The initial difficulty of each mode. Admission takes minutes, seconds and no work respectively."""
 
 RANK_MS_MIN: Final = 3_000
-"""Below it ranks overlap at Tor's latency (docs/protocol.md §1); a devnet may."""
+"""The minimum rank delay outside devnets. Below it, ranks overlap at Tor's latency (docs/protocol.md §1)."""
 
 
 def network_id(genesis: Genesis) -> Network:
-    """BLAKE3 of the genesis in its domain, 32 bytes: prefixed to everything that is signed on the network."""
+    """Return the 32-byte domain-separated BLAKE3 of the genesis, which prefixes everything signed on the network."""
     return Network(digest("genesis", NO_NETWORK, pack(genesis)))
 
 
 def seal_terms(terms: NetworkTerms, author: KeyPair) -> Signed:
-    """The terms with their author's signature; raises Malformed for terms that `open_terms` would refuse."""
+    """Sign a network specification. Raises MalformedError for one that `open_terms` would reject."""
     check_terms(terms)
     if author.public != terms.genesis.author:
         raise MalformedError("only the author named in the genesis can sign this network's file")
@@ -156,7 +159,10 @@ def seal_terms(terms: NetworkTerms, author: KeyPair) -> Signed:
 
 
 def open_terms(signed: Signed) -> NetworkTerms:
-    """The terms of a network whose author signed them; raises Malformed for all others, and for parameters out of bounds."""
+    """Verify and decode a signed network specification.
+
+    Raises MalformedError if the author did not sign it or a parameter is out of bounds.
+    """
     terms = _read(signed.body)
     check_terms(terms)
     if not verify(terms.genesis.author, signed.signature, SIGNED_DOMAIN, terms.network, signed.body):
@@ -171,17 +177,17 @@ def _read(body: bytes) -> NetworkTerms:
 
 
 def payouts_of(terms: NetworkTerms) -> Payouts | None:
-    """What the terms say of payouts; None for a network that has none."""
+    """Return the payout configuration, or None if the network has none."""
     return terms.payouts if isinstance(terms, PayingTerms) else None
 
 
 def newer(terms: NetworkTerms, than: NetworkTerms) -> bool:
-    """Whether terms may replace others: the same network, and a higher sequence."""
+    """Return whether `terms` may replace `than`: it is for the same network and has a higher sequence number."""
     return terms.network == than.network and terms.sequence > than.sequence
 
 
 def check_terms(terms: NetworkTerms) -> None:
-    """Raises Malformed, naming the first rule that these terms break."""
+    """Raise MalformedError with the first rule that a network specification violates."""
     genesis = terms.genesis
     check_genesis(genesis)
     nodes = [one.node for one in terms.bootstrap]
@@ -197,18 +203,24 @@ def check_terms(terms: NetworkTerms) -> None:
 
 
 def check_genesis(genesis: Genesis) -> None:
-    """Raises Malformed, naming the first rule that a genesis breaks (docs/protocol.md §1, §5)."""
+    """Raise MalformedError with the first rule that a genesis violates (docs/protocol.md §1, §5)."""
     timing, devnet = genesis.timing, genesis.mode is Mode.DEVNET
     slot_ms = 1_000 * timing.slot_s
     rules = (
-        (_NAME.fullmatch(genesis.name), "a network's name is 1 to 32 of a–z, 0–9 and hyphens, the first no hyphen"),
-        (genesis.founders, "a network needs a founder: the first one is the Server"),
+        (
+            _NAME.fullmatch(genesis.name),
+            "a network's name must be 1 to 32 characters from a–z, 0–9 and hyphen, and must not start with a hyphen",
+        ),
+        (genesis.founders, "a network needs a founder: the first one is the fallback proposer"),
         (len(set(genesis.founders)) == len(genesis.founders), "a founder is listed twice"),
-        (genesis.carrier is Carrier.TOR or devnet, "only a devnet may use loopback: it hides nobody's address"),
-        (timing.rank_ms >= RANK_MS_MIN or devnet, f"T (rank_ms) is {RANK_MS_MIN} ms or more on a network over Tor"),
-        (6 * timing.rank_ms < timing.vote_ms, "six times T (rank_ms) has to be below vote_ms"),
-        (3 * timing.vote_ms < 2 * slot_ms, "vote_ms has to be below two thirds of a slot"),
-        (timing.era_hours <= timing.month_hours, "an ERA is no longer than a MONTH"),
+        (genesis.carrier is Carrier.TOR or devnet, "only a devnet may use loopback: it provides no anonymity"),
+        (
+            timing.rank_ms >= RANK_MS_MIN or devnet,
+            f"T (rank_ms) must be {RANK_MS_MIN} ms or more on a network over Tor",
+        ),
+        (6 * timing.rank_ms < timing.vote_ms, "six times T (rank_ms) must be below vote_ms"),
+        (3 * timing.vote_ms < 2 * slot_ms, "vote_ms must be below two thirds of a slot"),
+        (timing.era_hours <= timing.month_hours, "an era must not be longer than a payout period"),
     )
     for holds, rule in rules:
         if not holds:
@@ -216,40 +228,42 @@ def check_genesis(genesis: Genesis) -> None:
 
 
 def check_address(address: str, carrier: Carrier) -> None:
-    """Raises Malformed for an address that is not one of this carrier: others would lead around Tor."""
+    """Raise MalformedError if an address does not belong to the transport, since it could bypass Tor."""
     if carrier is Carrier.LOOPBACK:
         found = _LOOPBACK.fullmatch(address)
         if found is None or int(found[1]) > 65_535:
-            raise MalformedError(f"{address} is no loopback address: write it as /ip4/127.0.0.1/tcp/4001")
+            raise MalformedError(f"{address} is not a loopback address: write it as /ip4/127.0.0.1/tcp/4001")
         return
     found = _ONION.fullmatch(address)
     if found is None or int(found[2]) > 65_535:
-        raise MalformedError(f"{address} is no onion address: write it as /onion3/ADDRESS:PORT, ADDRESS without .onion")
+        raise MalformedError(
+            f"{address} is not an onion address: write it as /onion3/ADDRESS:PORT, ADDRESS without .onion"
+        )
     if not is_onion(found[1]):
         raise MalformedError(f"the onion address {found[1]} is mistyped: its checksum does not match")
 
 
 def is_onion(name: str) -> bool:
-    """Whether 56 base32 characters are a v3 onion address by its own checksum (rend-spec-v3 §6)."""
+    """Return whether 56 base32 characters are a v3 onion address with a valid checksum (rend-spec-v3 §6)."""
     raw = b32decode(name.upper())
     key, checksum, version = raw[:32], raw[32:34], raw[34:]
     return version == b"\x03" and hashlib.sha3_256(b".onion checksum" + key + version).digest()[:2] == checksum
 
 
 def write_file(signed: Signed, comments: Sequence[str]) -> str:
-    """The text of a network file; comments are lines for people."""
+    """Return the text of a network file, with the given comment lines."""
     body = b32encode(pack(signed)).decode().rstrip("=")
     lines = [body[at : at + 64] for at in range(0, len(body), 64)]
     return "\n".join([HEADER, *(f"# {line}" for line in comments), *lines, ""])
 
 
 def read_file(text: str) -> Signed:
-    """What a network file or its QR code holds, signature unchecked; raises Malformed."""
+    """Parse the text of a network file or its QR code, without verifying the signature. Raises MalformedError."""
     if len(text) > FILE_CHARACTERS_MAX:
         raise MalformedError(f"a network file has {FILE_CHARACTERS_MAX} characters at most")
     if text.strip().upper().startswith(QR_PREFIX):
         return unpack(Signed, _from_base32("".join(text.upper().split()).removeprefix(QR_PREFIX)))
-    # As it comes out of a mail: quoted, with words around it, and with comments that were broken into two lines.
+    # Accept text copied from an email: quoted, surrounded by other text, and with comments wrapped over two lines.
     rows = [row.strip("> \t\u00a0") for row in text.splitlines()]
     if HEADER not in rows:
         raise MalformedError(f"its first line is not “{HEADER}”")
@@ -263,7 +277,7 @@ def read_file(text: str) -> Signed:
 
 
 def qr_text(signed: Signed) -> str:
-    """What the file's QR code says."""
+    """Return the text of the network file's QR code."""
     return QR_PREFIX + b32encode(pack(signed)).decode().rstrip("=")
 
 
@@ -271,7 +285,7 @@ def _from_base32(text: str) -> bytes:
     try:
         data = b32decode(text.encode("ascii") + b"=" * (-len(text) % 8))
     except ValueError as error:
-        raise MalformedError("its body is not base32: it was damaged on the way") from error
+        raise MalformedError("its body is not base32: it was damaged in transit") from error
     if b32encode(data).decode().rstrip("=") != text:
-        raise MalformedError("its body is not base32 in its one spelling: it was damaged on the way")
+        raise MalformedError("its body is not canonical base32: it was damaged in transit")
     return data

@@ -1,7 +1,7 @@
-"""What a network's file says of payouts: which TRON, whose account takes the income in, and which contracts pay it out.
+"""The payout section of a network file: the TRON chain, the treasury account and the payout contracts.
 
-It is the author's to sign like all else in the file, and the nodes' to go by: whoever changed an address here would have every
-other node name the difference. Source: docs/protocol.md §8.
+The network's author signs it with the rest of the file, and every node follows it, so the other nodes report the
+difference if one node uses another address. See docs/protocol.md §8.
 """
 
 from dataclasses import dataclass
@@ -15,46 +15,46 @@ from consensus.records import Most, Size
 
 @dataclass(frozen=True, slots=True)
 class Payouts:
-    """Where a network's income in USDT comes in and goes out. Accounts of TRON are written as 20 bytes, as ours are."""
+    """The accounts that receive and distribute a network's USDT income. TRON addresses are 20 bytes, like Lucid's."""
 
     VERSION: ClassVar = 1
     tron: Annotated[Digest, Size(32)]
-    """The id of the first block: which TRON it is."""
+    """The ID of the genesis block, which identifies the TRON chain."""
     usdt: Annotated[Address, Size(20)]
-    """The token's contract."""
+    """The token contract."""
     treasury: Annotated[Address, Size(20)]
-    """The account that two of the three signers open."""
+    """The 2-of-3 multisig account that receives the income."""
     router: Annotated[Address, Size(20)]
-    """PayoutRouterV0: pays everybody else."""
+    """PayoutRouterV0, which pays all recipients other than node operators."""
     kyc_router: Annotated[Address, Size(20)]
-    """PayoutRouterKYC: pays those whose nodes work."""
+    """PayoutRouterKYC, which pays node operators."""
     compliance: Annotated[Address, Size(20)]
-    """The key without whose word the other one pays nobody."""
+    """The compliance key. PayoutRouterKYC pays only recipients that it has attested."""
     signers: Annotated[tuple[Annotated[Address, Size(20)], ...], Most(3)]
-    """The three of the beginning, until a vote names others in the chain's SignerRegistry."""
+    """The three initial signers, until a vote replaces them in the chain's SignerRegistry."""
     first_month: int
-    """The MONTH whose income is the first to be shared."""
+    """The first payout period whose income is distributed."""
 
 
 class LedgerMode(StrEnum):
-    """What a network's payouts are worth. It follows from its file, and is the author's choice when he founds them."""
+    """The kind of money that a network pays. It follows from the payout configuration that the author chose."""
 
     NONE = "none"
-    """It pays nothing out."""
+    """No payouts."""
     SANDBOX = "sandbox"
-    """It pays on a TRON for tests, or in a token without value."""
+    """Payouts on a TRON test network, or in a token without value."""
     MAINNET = "mainnet"
-    """It pays in real USDT."""
+    """Payouts in real USDT."""
 
 
 _MAINNET: Final = "00000000000000001ebf88508a03865c71d452e25f4d51194196a1d22b6653dc"
-"""The first block of TRON's mainnet."""
+"""The ID of the genesis block of TRON's mainnet."""
 _TETHER: Final = "a614f803b6fd780986a42c78ec9c7f77e6ded13c"
-"""Tether's contract there, TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t; anybody can make another token called USDT."""
+"""Tether's mainnet contract, TR7NHqjeKQxGTCi8q8ZY4pL8otSzgjLj6t. Anyone can create another token called USDT."""
 
 
 def ledger_mode(payouts: Payouts | None) -> LedgerMode:
-    """What the payouts of a network are worth."""
+    """Return the kind of money that a payout configuration pays."""
     if payouts is None:
         return LedgerMode.NONE
     is_real = (payouts.tron.hex(), payouts.usdt.hex()) == (_MAINNET, _TETHER)
@@ -62,7 +62,7 @@ def ledger_mode(payouts: Payouts | None) -> LedgerMode:
 
 
 def check_payouts(payouts: Payouts) -> None:
-    """Raises Malformed, naming the first rule that these terms break."""
+    """Raise MalformedError with the first rule that a payout configuration violates."""
     places = {
         "usdt": payouts.usdt,
         "treasury": payouts.treasury,
@@ -77,4 +77,4 @@ def check_payouts(payouts: Payouts) -> None:
     if not any(payouts.compliance):
         raise MalformedError("payouts have no compliance key")
     if len(payouts.signers) != 3 or len({*payouts.signers, Address(bytes(20))}) != 4:
-        raise MalformedError("payouts have three signers, each another one")
+        raise MalformedError("payouts need three distinct signers")

@@ -1,4 +1,4 @@
-"""Where copies lie: whole objects by name, in a folder or in a bucket of S3 (node/backup/s3)."""
+"""The object store interface, and its implementation in a directory. node/objectstore/s3 implements it for S3."""
 
 import errno
 import os
@@ -30,29 +30,35 @@ class DeleteRefusedError(UsageError):
 
 
 class BackupPlace(Protocol):
-    """Objects by name, for many threads at once. All of it raises Unavailable, and Usage where trying again changes nothing."""
+    """A thread-safe store of named objects.
+
+    All methods raise UnavailableError, or UsageError if a retry cannot succeed.
+    """
 
     title: str
-    """What people know it by."""
+    """The path or URL that is shown to the user."""
 
     def names(self, prefix: str) -> dict[str, int]:
-        """The objects in a folder's name, or the one of that name, each with its size; a half-written one is none."""
+        """Return the sizes of the objects below a directory prefix, or of the object with that name.
+
+        Partially written objects are not listed.
+        """
 
     def get(self, name: str) -> bytes:
-        """An object's bytes; raises Absent."""
+        """Return an object's contents. Raises ObjectNotFoundError."""
 
     def put(self, name: str, data: bytes) -> None:
-        """Have an object there, whole and durable, whatever was there before."""
+        """Store an object atomically and durably, replacing any existing one."""
 
     def remove(self, name: str) -> None:
-        """Have none there; raises DeleteRefusedError."""
+        """Remove an object if it exists. Raises DeleteRefusedError."""
 
     def close(self) -> None:
-        """Let go of what is open."""
+        """Release open connections and files."""
 
 
 class FolderPlace:
-    """A folder, as on a disk that is plugged in or a share that is mounted."""
+    """An object store in a directory, for example on an external disk or a network share."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.title = root, str(root)
@@ -109,7 +115,7 @@ class FolderPlace:
             except FileExistsError:
                 durable.replace(path, data)
         except OSError as error:
-            raise UnavailableError(f"{self.root} takes no backup: {reason(error)}") from error
+            raise UnavailableError(f"cannot write to {self.root}: {reason(error)}") from error
 
     def remove(self, name: str) -> None:
         try:
@@ -122,11 +128,11 @@ class FolderPlace:
         pass
 
     def _check(self) -> None:
-        """A disk that is not mounted would look like an empty folder."""
+        """Raise UnavailableError if the directory is missing or unmounted, which would look like an empty store."""
         if (point := mounts.unmounted(self.root)) is not None:
             raise UnavailableError(mounts.mend(self.root, point))
         if not self.root.is_dir():
-            raise UnavailableError(f"there is no folder {self.root}: plug its disk in, or make the folder")
+            raise UnavailableError(f"there is no directory {self.root}: connect its disk, or create the directory")
 
 
 def warnings_of(place: BackupPlace) -> list[str]:
@@ -138,15 +144,18 @@ def warnings_of(place: BackupPlace) -> list[str]:
 def place_at(
     named: str, keys_file: str, socks: Callable[[], Endpoint], *, region: str = "", addressing: str = "auto"
 ) -> BackupPlace:
-    """The place of a name: a folder's path, or the URL of a bucket, whose keys lie in a file. Raises Usage, Unavailable."""
+    """Open the object store at a directory path, or at a bucket URL with the credentials in `keys_file`.
+
+    Raises UsageError, UnavailableError.
+    """
     if re.match(r"(?i)https?://", named):
-        from node.objectstore.s3 import bucket_at  # folders do without
+        from node.objectstore.s3 import bucket_at  # not needed for a directory
 
         return bucket_at(named, keys_file, socks, region=region, addressing=addressing)
     if re.match(r"(?i)s3:", named):
         raise UsageError(f"{named} names no server: write https://HOST/BUCKET, such as https://s3.amazonaws.com/BUCKET")
     if not named:
         raise UsageError(
-            "no place for backups is known: name a folder or a bucket with --to, or backup.to in config.toml"
+            "no backup destination is set: name a directory or a bucket with --to, or backup.to in config.toml"
         )
     return FolderPlace(Path(named).absolute())

@@ -41,12 +41,12 @@ __all__ = ["Bucket", "BucketKeys", "bucket_at", "read_keys"]
 
 SILENCE_S: Final = 60.0
 PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0)
-"""Between attempts."""
+"""The delays between attempts."""
 RETRY_AFTER_MAX_S: Final = 30
 """The longest pause that a server can ask for."""
 REDIRECTS_MAX: Final = 5
 ANSWER_BYTES_MAX: Final = 64 << 20
-"""More than any object of ours has."""
+"""The response size limit, above the size of any object that Lucid stores."""
 _TEMPORARY_REDIRECTS: Final = {HTTPStatus.FOUND, HTTPStatus.TEMPORARY_REDIRECT}
 _REDIRECTS: Final = {HTTPStatus.MOVED_PERMANENTLY, HTTPStatus.PERMANENT_REDIRECT, *_TEMPORARY_REDIRECTS}
 
@@ -78,7 +78,7 @@ class Bucket:
         self._client.close()
 
     def names(self, prefix: str) -> dict[str, int]:
-        """As `BackupPlace.names`; the result is complete, or the call raises."""
+        """List the objects below a prefix. The result is complete, or the call raises."""
         start, found, tokens = self._prefix + prefix, dict[str, int](), set[str]()
         folder = f"{start.removesuffix('/')}/" if start else ""
         page = self._list(start)
@@ -95,11 +95,11 @@ class Bucket:
             page = self._list(start, page.token)
 
     def get(self, name: str) -> bytes:
-        """As `BackupPlace.get`; raises Absent only when S3 itself reports NoSuchKey."""
+        """Fetch an object. Raises ObjectNotFoundError only when S3 itself reports NoSuchKey."""
         return self._request("GET", name, parse_object)
 
     def put(self, name: str, data: bytes) -> None:
-        """As `BackupPlace.put`; the object is read back unless the server's ETag confirms it."""
+        """Store an object. It is read back unless the server's ETag confirms it."""
         checksum = md5(data, usedforsecurity=False)
 
         def confirm(response: HttpResponse) -> None:
@@ -121,12 +121,12 @@ class Bucket:
         self._request("PUT", name, confirm, headers=headers, body=data)
 
     def remove(self, name: str) -> None:
-        """As `BackupPlace.remove`; raises DeleteRefusedError."""
+        """Remove an object if it exists. Raises DeleteRefusedError."""
         with suppress(ObjectNotFoundError):
             self._request("DELETE", name, check_empty)
 
     def warnings(self) -> list[str]:
-        """Return what the owner should know about this bucket's configuration."""
+        """Return warnings about this bucket's configuration."""
         if self._is_versioned is None:
             self._is_versioned = False
             with suppress(CommandError):  # many servers lack this call, and many credentials the permission
@@ -143,7 +143,9 @@ class Bucket:
 
     @cached_property
     def _prefix(self) -> str:
-        """The start of all our keys, without empty segments: some servers drop those from keys but not from listings."""
+        """The start of all our keys, without empty segments: some servers drop those from keys but not from
+        listings.
+        """
         clean = "".join(f"{part}/" for part in self._written_prefix.split("/") if part not in {"", "."})
         literal = f"{self._written_prefix}/" if self._written_prefix else ""
         if literal == clean:
@@ -185,7 +187,7 @@ class Bucket:
                     raise UnavailableError(f"{self.title}: {error}") from error
                 cause = str(error)
             except BadResponseError as error:
-                cause = f"it answers, and not as S3 does: {error}"
+                cause = f"its response is not valid S3: {error}"
             else:
                 if not failure.is_transient and not self._renew_keys(failure, keys):
                     raise final_error(failure, response, self.title, method, name)
@@ -228,7 +230,8 @@ class Bucket:
                 return replace(named, region=failure.region or named.region)
             if target == address:
                 raise UnavailableError(
-                    f"{self.title} redirects to {printable(location.partition('?')[0] or failure.endpoint)}, which is not "
+                    f"{self.title} redirects to {printable(location.partition('?')[0] or failure.endpoint)}, "
+                    "which is not "
                     "the same bucket at the same provider, or is not encrypted: if the bucket has moved, change the URL"
                 )
         return target
@@ -248,11 +251,13 @@ def bucket_at(
     address, _ = parse_bucket_url(url, region, addressing)
     if not keys_file:
         raise UsageError(
-            "a bucket opens by its keys: put them into a file, and name that with --keys-file, backup.keys_file "
-            "or store.chunks_keys_file"
+            "a bucket requires credentials: put them in a file, and name it with --keys-file, "
+            "backup.keys_file or store.chunks_keys_file"
         )
     is_here = is_loopback(address.host)
     if not is_here and address.scheme == "http" and not address.host.endswith(".onion"):
-        raise UsageError(f"{url} would be read on its way: outside of Tor and this machine a bucket has https://")
+        raise UsageError(
+            f"{url} is not encrypted: use https:// unless the bucket is an onion service or on this machine"
+        )
     load = partial(read_keys, keys_file)
     return Bucket(url, load(), None if is_here else socks(), region=region, addressing=addressing, reload_keys=load)

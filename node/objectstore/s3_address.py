@@ -1,7 +1,8 @@
-"""Where a bucket's requests go: endpoint, addressing style and signing region, and which redirects may change them.
+"""The address of a bucket: endpoint, addressing style and signing region, and the redirects that may change them.
 
 A redirect is followed only to the same bucket at the same provider, and never from https to http. Any other server
 would receive the access key, the session token and a valid signature.
+
 Source: Amazon S3 User Guide, "Virtual hosting of buckets" and "Request redirection and the REST API".
 """
 
@@ -51,7 +52,9 @@ class BucketAddress:
         return f"{self.scheme}://{host_header(self.scheme, host, self.port)}/{quote(path)}"
 
     def in_region(self, region: str) -> "BucketAddress":
-        """Return the address for another region. At AWS that is another endpoint, elsewhere only the signature changes."""
+        """Return the address for another region. At AWS that is another endpoint, elsewhere only the signature
+        changes.
+        """
         if aws := _AWS.fullmatch(self.host):
             if not re.fullmatch(_AWS_STYLE, region):
                 return self

@@ -51,9 +51,9 @@ def read_keys(file: str) -> BucketKeys:
     try:
         keys = _parse(value_parsers.decoded(contents(file, KEYS_FILE_BYTES_MAX, "file of S3 keys")))
     except (ValueError, csv.Error) as error:
-        raise UsageError(f"{file} holds no keys of a bucket: {error}") from None
+        raise UsageError(f"{file} contains no valid S3 credentials: {error}") from None
     if not keys.access or not keys.secret:
-        raise UsageError(f"{file} holds no keys of a bucket: {_FORMAT_HINT}")
+        raise UsageError(f"{file} contains no valid S3 credentials: {_FORMAT_HINT}")
     if not _HEADER_VALUE.fullmatch(keys.access + keys.token):
         raise UsageError(
             f"{file}: the access key or session token contains a space or a non-ASCII character; copy it again"

@@ -1,4 +1,4 @@
-"""What an S3 response means. A status alone proves nothing: S3 sends errors inside a 200, and proxies send their own pages.
+"""Parsing of S3 responses. A status alone proves nothing: S3 sends errors with status 200, and proxies send pages.
 
 Source: Amazon S3 API Reference, "Error responses" and "ListObjectsV2"; botocore's standard retry mode.
 """
@@ -88,7 +88,7 @@ class ListPage(NamedTuple):
 
 
 def failure_of(response: HttpResponse, *, is_object: bool) -> S3Failure | None:
-    """Return what went wrong, or None for a success. `is_object` is whether a successful body is a stored object."""
+    """Return the failure in a response, or None for a success. `is_object` is whether the body is a stored object."""
     is_ok = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
     if is_ok and (not _PAGE.match(response.body) or (is_object and has_etag_of(response, response.body))):
         return None
@@ -111,7 +111,7 @@ def final_error(failure: S3Failure, response: HttpResponse, title: str, method: 
     if code == "NoSuchBucket":
         return UsageError(f"{title}: there is no such bucket; check its name, or create it first")
     if failure.is_full:
-        return UnavailableError(f"{title} has no room left ({failure}): free some there")
+        return UnavailableError(f"{title} is out of space ({failure}): free some space there")
     if code == "RequestTimeTooSkewed":
         return UnavailableError(
             f"{title} refuses requests because {_skew(response)} ({code}): set this machine's clock"
@@ -144,7 +144,8 @@ def final_error(failure: S3Failure, response: HttpResponse, title: str, method: 
         )
     if is_denied:
         return UnavailableError(
-            f"{title} answers with {failure}, and not as S3 does: check the URL, and whether a proxy or firewall blocks Tor"
+            f"{title} responds with {failure}, which is not an S3 response: check the URL, "
+            "and whether a proxy or firewall blocks Tor"
         )
     kind = InvalidRequestError if status == HTTPStatus.BAD_REQUEST else UnavailableError
     return kind(f"{title} refuses a request ({failure})")

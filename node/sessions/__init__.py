@@ -1,1 +1,1 @@
-"""The life of a session on a node: recorded, replicated, anchored, deleted; and the way back after a loss."""
+"""The lifecycle of a session on a node: recording, replication, anchoring, deletion and restore."""

@@ -1,4 +1,4 @@
-"""Sessions by the first digits of their ids, as people name them."""
+"""Lookup of sessions by a prefix of their ID."""
 
 from collections.abc import Iterable
 
@@ -10,7 +10,7 @@ DIGITS_MIN = 4
 
 
 def is_beginning(text: str) -> bool:
-    """Whether a session's id could begin so, and people would name it by that."""
+    """Return whether the text is a hexadecimal ID prefix of acceptable length."""
     return DIGITS_MIN <= len(text) <= 64 and all(digit in "0123456789abcdefABCDEF" for digit in text)
 
 
@@ -25,10 +25,13 @@ async def matching(store: Store, table: str, prefix: Key, digits: str) -> list[S
 
 
 def begun_by(wanted: str, known: Iterable[SessionId], absent: str = "") -> SessionId:
-    """The one of the known sessions whose id begins with the digits; raises Usage for several, Unavailable for none."""
+    """Return the known session whose ID starts with `wanted`.
+
+    Raises UsageError if several match, and UnavailableError if none does.
+    """
     found = [session for session in known if session.hex().startswith(wanted.lower())]
     if not found:
-        raise UnavailableError(absent or f"no session begins with {wanted}: `lucid-node sessions` lists them")
+        raise UnavailableError(absent or f"no session ID starts with {wanted}: `lucid-node sessions` lists them")
     if len(found) > 1:
-        raise UsageError(f"{len(found)} sessions begin with {wanted}: give more digits")
+        raise UsageError(f"{len(found)} session IDs start with {wanted}: give more digits")
     return found[0]

@@ -1,4 +1,4 @@
-"""Exports of a home's keys: made, and tried on its recordings. A command does it, or a daemon for its page."""
+"""Creating and testing key exports, from the command line or, for the web UI, in the daemon."""
 
 import time
 from collections.abc import Iterable
@@ -19,23 +19,23 @@ from pipeline.proofs.manifest import Chunk
 
 
 def era_keys(home: Home, identity: KeyPair) -> EraKeyFiles:
-    """What a home signs with on its network's chain, drawn now if it is not there yet; raises Unavailable, Usage."""
+    """Return the node's consensus signing keys, generating them if necessary. Raises UnavailableError, UsageError."""
     return EraKeyFiles(home.eras, identity, network_of(home))
 
 
 def export(home: Home, secrets: Secrets, phrase: bytes) -> tuple[bytes, str]:
-    """The keys sealed by a passphrase of their own, and what they lack: empty, or a sentence."""
+    """Return the keys encrypted with their own passphrase, and a warning if the export is incomplete (else empty)."""
     try:
         eras, lacks = era_keys(home, secrets.identity).secrets, ""
-    except CommandError as error:  # the recordings' keys are worth a file all the same
-        eras, lacks = None, f"the export cannot bring back this node's votes on its network's chain: {error}"
+    except CommandError as error:  # the recording keys are still worth exporting
+        eras, lacks = None, f"the export cannot restore this node's consensus voting keys: {error}"
     return close(replace(secrets, eras=eras), phrase), lacks
 
 
 def tried(
     home: Home, name: str, exported: Secrets, held: Secrets, kept: Iterable[Kept], *, lacks_keys: bool = False
 ) -> Drill:
-    """Try exported keys on the sessions of a home, and keep what came of it for `doctor`; raises Unavailable."""
+    """Test exported keys against the local sessions, and store the result for `doctor`. Raises UnavailableError."""
     files = chunks_of(home)
 
     def read(chunk: Chunk) -> bytes | None:
@@ -45,7 +45,7 @@ def tried(
             return None
         except OSError as error:
             raise UnavailableError(
-                f"{files.path(chunk.file)} cannot be read ({error.strerror}): the disk fails"
+                f"{files.path(chunk.file)} cannot be read ({error.strerror}): the disk is failing"
             ) from error
 
     now = Millis(time.time_ns() // 1_000_000)

@@ -1,7 +1,7 @@
-"""A restore drill: what exported keys alone open of this home's recordings, and when that was last tried.
+"""The key restore test (`keys drill`): which local recordings a key export can decrypt, and when it was last tested.
 
-Every session's key commitment is compared, which reads no chunk; of each generation's newest session that has a chunk on
-this disk one chunk is opened whole. What came of it lies in HOME/drill, for `doctor`.
+The key commitments of every session are compared, which reads no chunk. For each master key generation, one chunk of
+the newest session with a local chunk is decrypted completely. The result is stored in the file `drill` for `doctor`.
 """
 
 from collections.abc import Callable, Iterable
@@ -26,17 +26,17 @@ AGE_MS_MAX: Final = 365 * 86_400_000
 
 @dataclass(frozen=True, slots=True)
 class Drill:
-    """What a drill found."""
+    """The result of a key restore test."""
 
     VERSION: ClassVar = 1
     at: Millis
     file: Annotated[str, Most(4096)]
     generations: int
-    """Master keys in the export."""
+    """The number of master keys in the export."""
     sessions: int
-    """Sessions whose key it yields."""
+    """The number of sessions whose key the export yields."""
     opened: int
-    """Chunks that were opened with it."""
+    """The number of chunks that were decrypted with it."""
     faults: Annotated[tuple[Annotated[str, Most(400)], ...], Most(FAULTS_MAX)]
 
 
@@ -49,9 +49,9 @@ def drill(
     read: Callable[[Chunk], bytes | None],
     has: Callable[[Chunk], bool] | None = None,
 ) -> Drill:
-    """Try exported keys on the sessions of a home with the keys `held`, in the order of their opening.
+    """Test exported keys against sessions, given in the order of their opening. `held` contains the keys in use.
 
-    `read` gives a sealed chunk, None where it is not on this disk. `has` answers that without reading.
+    `read` returns a sealed chunk, or None if it is not available. `has` reports its availability without reading it.
     """
     faults, good = _differences(exported, held), 0
     has = has or (lambda chunk: read(chunk) is not None)
@@ -77,7 +77,7 @@ def drill(
                 open_chunk(one.opening, chunk, sealed, _keys(exported, one))
                 opened += 1
         except DamagedChunkError as damage:
-            faults.append(f"of session {one.opening.session.hex()[:12]} {damage}")
+            faults.append(f"session {one.opening.session.hex()[:12]}: {damage}")
     return Drill(at, file[-4096:], len(exported.masters), good, opened, tuple(faults[:FAULTS_MAX]))
 
 
@@ -95,27 +95,27 @@ def _differences(exported: Secrets, held: Secrets) -> list[str]:
     if theirs != ours[: len(theirs)]:
         found.append("it holds another account's key")
     elif len(theirs) < len(ours):
-        found.append("it was made before the newest account: export the keys again")
+        found.append("it predates the newest account: export the keys again")
     if exported.masters != held.masters[: len(exported.masters)]:
         found.append("it holds other master keys")
     elif len(exported.masters) < len(held.masters):
-        found.append("it was made before the newest master key: export the keys again")
+        found.append("it predates the newest master key: export the keys again")
     return found
 
 
 def voteless(found: Drill) -> Drill:
-    """What a drill found, of an export without what the node's votes on its network's chain are signed with."""
-    fault = "it cannot bring back this node's votes on its network's chain: export the keys again"
+    """Add to a result the fault that the export cannot restore the node's consensus voting keys."""
+    fault = "it cannot restore this node's consensus voting keys: export the keys again"
     return replace(found, faults=(fault, *found.faults)[:FAULTS_MAX])
 
 
 def keep(file: Path, found: Drill) -> None:
-    """Put what a drill found where `last` reads it; raises OSError."""
+    """Store the result of a test. Raises OSError."""
     durable.replace(file, pack(found))
 
 
 def last(file: Path) -> Drill | None:
-    """What the last drill found, None where there was none, or what is kept of it is damaged."""
+    """Return the result of the last test, or None if there is none or it is damaged."""
     try:
         return unpack(Drill, file.read_bytes())
     except (OSError, MalformedError):
@@ -123,17 +123,20 @@ def last(file: Path) -> Drill | None:
 
 
 def mend(found: Drill | None, generations: Iterable[int], now: Millis) -> str | None:
-    """What is to be done about the drill of a home whose sessions were recorded under these generations; None: nothing."""
+    """Return advice if a new key restore test is needed, or else None.
+
+    `generations` lists the master key generations under which sessions were recorded.
+    """
     used = max(generations, default=None)
-    again = "`lucid-node keys export --out FILE`, then `lucid-node keys drill --from FILE`"
+    again = "run `lucid-node keys export --out FILE`, then `lucid-node keys drill --from FILE`"
     if used is None and not (found and found.faults):
         return None
     if found is None:
-        return f"no export of the keys was ever tried, and without one a lost disk loses every recording: {again}"
+        return f"no key export has been tested, and without one a disk failure loses every recording: {again}"
     if found.faults:
-        return f"the last drill failed, {found.faults[0]}: {again}"
+        return f"the last test of a key export failed ({found.faults[0]}): {again}"
     if used is not None and used >= found.generations:
-        return f"sessions were recorded under a newer key than the export that was tried: {again}"
+        return f"sessions were recorded under a newer key than the tested export holds: {again}"
     if now - found.at > AGE_MS_MAX:
-        return "the last drill is over a year old: `lucid-node keys drill --from FILE`"
+        return "the last test of a key export is over a year old: run `lucid-node keys drill --from FILE`"
     return None

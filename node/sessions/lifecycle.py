@@ -1,10 +1,11 @@
-"""What the daemon does for its owner's sessions while they go on.
+"""The daemon's handling of the owner's sessions while they are recorded.
 
-    a record kept ──→ chunks placed ──→ closed: dossier sealed and placed ──→ pointer into the owner's index
-    a chunk sealed ──→ held, if its session is on legal hold
+    record stored ──→ chunks placed ──→ closed: metadata archive sealed and placed ──→ pointer in the owner's index
+    chunk sealed ──→ protected, if its session is on legal hold
     recorder gone, no manifest ──→ closed from its journals, as incomplete
 
-Sessions of earlier runs come here from the review (review.py); lost ones come back by restoration.py. Source: docs/architecture.md.
+Sessions of earlier runs are passed in by review.py, and lost ones are restored by restoration.py. See
+docs/architecture.md.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -37,11 +38,11 @@ from node.store import ABSENT, Key, Put
 from pipeline.proofs.deletion import read_deletion
 
 MOURNING_S: Final = 10
-"""How often recorders that died are looked for."""
+"""The interval between checks for recorders that have died."""
 
 
 class Sessions:
-    """The life of all sessions of one home."""
+    """The lifecycle manager for all sessions of one data directory."""
 
     def __init__(
         self,
@@ -54,21 +55,21 @@ class Sessions:
         log: EventLog,
     ) -> None:
         self.on_sealed: Callable[[SessionId], None] = lambda _session: None
-        """Told of new records, whether a recorder gave them, they had waited, or they close a session whose recorder died."""
+        """Called for new records: from a recorder, from its spool, or from closing a session whose recorder died."""
         self._desk, self._host, self._replication, self._review = desk, host, replication, review
         self._index, self._annotations, self._log = index, annotations, log
         self._stirred, self._opened = trio.Event(), trio.Event()
         self._open: dict[SessionId, None] = {}
-        """Those that were not closed when they were looked at last."""
+        """The sessions that were open at the last check."""
         self._unclosable = set[SessionId]()
-        """Those that were reported as damaged or impossible to close; they wait for the next start."""
+        """The sessions that were reported as damaged or impossible to close; they wait for the next start."""
         self._due: dict[SessionId, None] = {}
-        """Those of which something changed that their dossier may have waited for."""
+        """The sessions that have changed, so that their metadata archive may now be ready to place."""
         replication.on_placed = self._stir
         review.on_unfinished = self._resume
 
     def sealed(self, session: SessionId) -> None:
-        """Take note that a chunk of a session was sealed, or that it was closed."""
+        """Handle a newly sealed chunk or the closing of a session."""
         self._open[session] = None
         self._replication.sealed(session)
         self.on_sealed(session)
@@ -80,7 +81,7 @@ class Sessions:
         self._stirred.set()
 
     def _resume(self, session: SessionId) -> None:
-        """Take up a session of an earlier run that is open or not filed."""
+        """Resume a session of an earlier run that is open or has no published metadata archive."""
         if session in self._unclosable:
             return
         if self._desk.store.peek("manifests", (session,)) is None and session not in self._open:
@@ -90,7 +91,7 @@ class Sessions:
         self._stirred.set()
 
     async def run(self) -> None:
-        """Do it until cancelled; the host runs already."""
+        """Run until cancelled. The host must be running already."""
         await self._annotations.hold()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._mourn)
@@ -112,14 +113,14 @@ class Sessions:
 
     @asynccontextmanager
     async def _telling(self, session: SessionId) -> AsyncIterator[None]:
-        """Damaged records of one session are told, and keep no other from being looked after."""
+        """Log damaged records of one session, so that they do not stop work on the others."""
         try:
             yield
         except MalformedError as problem:
             self._open.pop(session, None)
             self._unclosable.add(session)
             self._log.warning(
-                "session.damaged", session=session, reason=problem, mend="`lucid-node verify SESSION` tells more"
+                "session.damaged", session=session, reason=problem, mend="`lucid-node verify SESSION` shows details"
             )
 
     async def _close(self, session: SessionId) -> None:
@@ -140,7 +141,7 @@ class Sessions:
             self._stirred = trio.Event()
             due, self._due = self._due, {}
             if any([await self._desk.store.get(HOLDS, (session,)) is not None for session in due]):
-                await self._annotations.hold()  # it may have got more chunks
+                await self._annotations.hold()  # the session may have new chunks
             for session in due:
                 async with self._telling(session):
                     if await self._is_unfiled(session):
@@ -148,7 +149,7 @@ class Sessions:
             await self._stirred.wait()
 
     async def _is_unfiled(self, session: SessionId) -> bool:
-        """Whether a session is closed, and not pointed to as it is."""
+        """Return whether a session is closed, but the index has no pointer to its current metadata archive."""
         store = self._desk.store
         return (
             await store.get("manifests", (session,)) is not None
@@ -157,7 +158,11 @@ class Sessions:
         )
 
     async def _file(self, session: SessionId) -> None:
-        """Seal and place a session's dossier once the lots of all its chunks are drawn, and point to it once its own is."""
+        """Seal and place a session's metadata archive, and add a pointer to it to the index.
+
+        The archive is built once every chunk has its placement seed, and the pointer is written once the archive has
+        its own.
+        """
         key = opened_at(await self._desk.store.get("sessions", (session,)) or b""), session
         summary = read_row(key, await self._desk.store.get(summaries.TABLE, key) or b"") or await self._summary(session)
         if None in map(self._replication.drawn, reversed(summary.files)):
@@ -182,7 +187,7 @@ class Sessions:
         await self._annotations.edit(lambda index: index.start(session, kept.opening.started))
         await self._index.append(write_pointer(pointer, self._desk.secrets))
         if any(self._replication.drawn(one.chunk) != one for one in (*whole, *parts, pointer)):
-            return  # one was placed anew meanwhile
+            return  # a file was placed again in the meantime
         await self._desk.store.commit(
             [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
         )
@@ -190,20 +195,21 @@ class Sessions:
         self._log.info("session.filed", session=session, chunks=len(whole))
 
     async def _place_file(self, session: SessionId, generation: int, data: bytes) -> Placement | None:
-        """Store and place a dossier or a part of one; return its placement once its lot is drawn."""
+        """Store and place a metadata archive or a part of one; return its placement if its seed is known."""
         name = dossier.name(data)
         await trio.to_thread.run_sync(self._desk.chunks.put, name, memoryview(data))
         await self._desk.store.commit([Put("files", (name,), b""), edition_row(session, name)])
         if self._replication.placement(name) is None:
             await self._replication.place(session, generation, name)
         else:
-            self._replication.resume(session, [name])  # an earlier run may have left its lot undrawn
+            self._replication.resume(session, [name])  # an earlier run may have left it without a seed
         return self._replication.drawn(name)
 
     async def progress(self, before: SessionId | None = None, most: int | None = None) -> list[dict[str, Any]]:
-        """How safe each session is (node/sessions/replicas/placement.safety), the youngest last; raises KeyError.
+        """Return the replication status of each session, newest last. Raises KeyError if `before` is unknown.
 
-        `before` asks for those that began before a session, `most` for so many of the youngest: no others are read.
+        `before` selects the sessions that started before that session, and `most` limits them to the newest. No others
+        are read.
         """
         start, store = None, self._desk.store
         if before is not None:
@@ -219,7 +225,7 @@ class Sessions:
         session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
         try:
             of = read_row(key, value) or await self._summary(session)
-        except MalformedError:  # `verify` tells of damaged records
+        except MalformedError:  # `verify` reports damaged records
             of = Summary(session, Millis(int(key[0])), None, ())
         filed = await self._desk.store.get(DOSSIERS, (session,))
         deletion = await self._desk.store.get(DELETIONS, (session,))

@@ -1,4 +1,4 @@
-"""The sessions of a home as a list shows them: which ones, how safe each is, and what the owner's devices say of it."""
+"""Session listings: the selection of sessions, their replication status, and their annotations."""
 
 import heapq
 import time
@@ -35,10 +35,10 @@ _ABSENT: Final = (
     *_COUNTS,
 )
 LOOKED_UP: Final = 500
-"""A page of up to so many sessions looks their entries up by name; a longer list reads the whole index."""
+"""A page of up to this many sessions looks up their entries by ID; a longer list reads the whole index."""
 
 Lookup = Callable[[Sequence[str] | None], Mapping[str, Any] | None]
-"""Returns what is said of the named sessions, or of all, by their ids; None where nobody can read it."""
+"""A function that returns the annotations of the given sessions (None: all) by ID, or None if they are unreadable."""
 
 
 class SessionList(NamedTuple):
@@ -53,14 +53,14 @@ class SessionList(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Which sessions a list is to have; None or nothing asks for all."""
+    """The filter of a listing. A field that is None or empty matches every session."""
 
     begin: int
     end: int | None
     longer_s: float | None
     shorter_s: float | None
     label: str
-    """What has to be in it, `folded`."""
+    """Text that the label must contain, normalised for comparison."""
     search: str
     states: frozenset[str]
     held: bool
@@ -68,11 +68,11 @@ class Selection:
 
     @property
     def reads_words(self) -> bool:
-        """Whether it goes by what is said of sessions."""
+        """Whether the filter depends on labels or notes."""
         return bool(self.label or self.search)
 
     def fits(self, of: Summary, now: Millis) -> bool:
-        """Whether a session of this disk is of the time and length."""
+        """Return whether a local session matches the time and duration filters."""
         length_s = ((of.ended or now) - of.started) / 1000
         return (
             (self.end is None or of.started < self.end)
@@ -81,7 +81,7 @@ class Selection:
         )
 
     def fits_said(self, session: str, one: Mapping[str, Any], held: bool) -> bool:
-        """Whether its id, what is said of it and a legal hold do."""
+        """Return whether a session matches the search, label and legal hold filters."""
         if self.held and not (held or one["holds"]):
             return False
         words = [one["label"], *(note["text"] for note in one["notes"]), *(hold["reason"] for hold in one["holds"])]
@@ -89,7 +89,7 @@ class Selection:
         return is_found and self.label in folded(one["label"])
 
     def fits_row(self, row: Mapping[str, Any]) -> bool:
-        """Whether its state does; of a session on another device its time as well."""
+        """Return whether a row matches the state filter and, for a session on another device, the time filter."""
         return (
             (self.end is None or (row["started"] or 0) < self.end)
             and (row["chunks"] is not None or self.longer_s is self.shorter_s is None)
@@ -104,7 +104,7 @@ def listed(
     wanted: Selection,
     on_chain: Callable[[Sequence[dict[str, Any]]], Mapping[str, Any]],
 ) -> SessionList:
-    """Return the sessions that are wanted. `reader` is None for a home without records; `on_chain` returns their anchors."""
+    """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
     files, now = chunks_of(home), Millis(time.time_ns() // 1_000_000)
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
     is_page = wanted.last is not None and wanted.last <= LOOKED_UP and not (wanted.reads_words or wanted.held)
@@ -162,7 +162,10 @@ def _spoken(said: Mapping[str, Any], fits: Callable[[str], bool]) -> Iterator[tu
 def _candidates(
     reader: Reader | None, spoken: Iterator[tuple[int, str]], end: int | None, fits: Callable[[str], bool]
 ) -> Iterator[tuple[int, str, Summary | None]]:
-    """The sessions before a moment that fit, the youngest first: when each began, its id, and its summary if it is on this disk."""
+    """Yield the matching sessions that started before `end`, newest first.
+
+    Each item is the start time, the ID, and the summary if the session is stored locally.
+    """
     found = () if reader is None else newest(reader, end, lambda session: fits(session.hex()))
     here = ((one.started, one.session.hex(), one) for one in found)
     indexed = ((started, session, None) for started, session in spoken)
@@ -172,7 +175,7 @@ def _candidates(
 
 
 def recorder_of(home: Home, session: str) -> str | None:
-    """What the recorder of an open session does, recording or paused; None where there is none, or it does not say."""
+    """Return "recording" or "paused" for an open session, or None if it has no recorder or that reports no state."""
     from node.sessions.open_home import is_recording
     from node.sessions.pause_control import doing
 
@@ -196,12 +199,12 @@ def _row(reader: Reader, of: Summary, files: ChunkFiles) -> dict[str, Any]:
 
 
 def _elsewhere(session: str, started: int, *, is_deleted: bool) -> dict[str, Any]:
-    """Of a session whose records are not on this disk."""
+    """Return the row for a session whose records are not stored locally."""
     state = "deleted" if is_deleted else "elsewhere"
     return {**dict.fromkeys(_ABSENT), "session": session, "started": started or None, "state": state}
 
 
 def folded(text: str) -> str:
-    """A text for comparing: without case, accents, and the number of its blanks."""
+    """Normalise text for comparison: ignore case, accents and repeated whitespace."""
     plain = unicodedata.normalize("NFKD", text.casefold())
     return " ".join("".join([letter for letter in plain if not unicodedata.combining(letter)]).split())

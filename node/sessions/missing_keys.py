@@ -1,4 +1,4 @@
-"""A home that was restored from an outdated key export: its session index names master keys that the vault lacks."""
+"""Detection of a restore from an outdated key export: the session index names master keys that are not in the vault."""
 
 from typing import Final
 
@@ -9,15 +9,15 @@ from node.sessions.read_home import reading
 from node.store.reading import has_store
 
 KEYS_MISSING: Final = (
-    "part of your session index is encrypted with a master key that this home lacks: stop the node, run "
-    "`lucid-node keys import --update FILE` with the export made after your last `keys rotate`, and start it again"
+    "part of your session index is encrypted with a master key that this node does not have: stop the node, "
+    "run `lucid-node keys import --update FILE` with the export made after your last `keys rotate`, and start it again"
 )
 ROTATION_REFUSED: Final = f"{KEYS_MISSING}. If that export is lost, `lucid-node keys rotate --force` rotates anyway"
 """A rotation would give a second key the number of the missing one, and no vault could then hold both."""
 
 
 def lacks_keys(home: Home) -> bool:
-    """Return whether the home is known to lack a master key. Records that cannot be read give no such knowledge."""
+    """Return whether a master key is known to be missing. Return False if the records cannot be read."""
     if not has_store(home.store):
         return False
     try:

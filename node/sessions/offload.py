@@ -1,8 +1,8 @@
 """The daemon's task that moves the oldest recordings to `store.chunks_to`, and removes deleted ones there.
 
-A round with nothing to do reads a few hundred directory timestamps, however many chunks there are. The search for chunks
-to move resumes where it stopped (HOME/moved/position), and starts over only when older sessions may have local chunks
-again, as after a restore.
+A round with nothing to do reads a few hundred directory timestamps, however many chunks there are. The search for
+chunks to move resumes where it stopped (HOME/moved/position), and starts over only when older sessions may have local
+chunks again, as after a restore.
 """
 
 import json
@@ -29,38 +29,38 @@ from pipeline import durable
 LOOK_S: Final = 60.0
 GB: Final = 1_000_000_000
 PAGE_SESSIONS: Final = 256
-"""Sessions that are examined in one thread call. A home with fewer keeps no position."""
+"""The number of sessions that are examined in one thread call. With fewer sessions, no position is saved."""
 RESCAN_S: Final = 86_400
-"""How often the search starts over while too much is here, and removals that were put off are tried again."""
+"""How often the search restarts while local storage exceeds the limit, and deferred removals are retried."""
 RESCAN_BYTES_PER_SESSION: Final = 10_000
-"""It also starts over when what it could not move has grown by this much, which keeps its cost in proportion."""
+"""The search also restarts when the unmovable data has grown by this much per session, which bounds its cost."""
 
 
 @dataclass
 class _Position:
-    """How far the search has come. Session keys are written as "STARTED:SESSION"."""
+    """The position of the search. Session keys are written as "STARTED:SESSION"."""
 
     home_id: str = ""
     started_at: float = 0.0
     last: str = ""
     sessions: int = 0
     open_sessions: list[str] = field(default_factory=list)
-    """Passed while they were still being recorded."""
+    """The sessions that were skipped because they were still being recorded."""
     unmovable_bytes: int = -1
-    """The least that was left here at the end of the search, such as dossiers; -1 before its end."""
+    """The smallest number of local bytes at the end of the search, such as metadata archives; -1 before its end."""
 
     def explains(self, here: int) -> bool:
-        """Return whether the bytes left at the end of the search are about what could not be moved before."""
+        """Return whether the bytes left at the end of the search are roughly those that could not be moved before."""
         return self.unmovable_bytes >= 0 and here <= self.unmovable_bytes + self.sessions * RESCAN_BYTES_PER_SESSION
 
 
 class _Round:
-    """What one round learns about the destination, which is contacted only when there is work for it."""
+    """The state of one round. The destination is contacted only when there is work for it."""
 
     def __init__(self, registration: TierRegistration, chunks: TieredChunks) -> None:
         self._registration, self._chunks = registration, chunks
         self.moved = 0
-        self.deferred_because = "their notes in the home are damaged, or name other objects"
+        self.deferred_because = "their local location notes are damaged, or name other objects"
 
     @cached_property
     def marker(self) -> TierMarker:
@@ -80,7 +80,8 @@ class _Round:
         if not self._registration.may_remove(self.marker, self._copies, digest, name):
             if self._copies:
                 self.deferred_because = (
-                    "another copy of this home may need them: if there is none, run `lucid-node store claim-chunks`"
+                    "another copy of this data directory may need them: if there is none, "
+                    "run `lucid-node store claim-chunks`"
                 )
             return False
         try:
@@ -93,7 +94,7 @@ class _Round:
 
 
 class ChunkMoving:
-    """Moves the chunks of the oldest closed sessions elsewhere while the local ones exceed `store.chunks_here_gb`."""
+    """The task that offloads the oldest closed sessions while local chunks exceed `store.chunks_here_gb`."""
 
     def __init__(self, home: Home, identity_seed: bytes, store: Store, chunks: ChunkFiles) -> None:
         assert isinstance(chunks, TieredChunks)
@@ -118,7 +119,11 @@ class ChunkMoving:
                 trouble = False
             except (ChunksUnavailableError, OSError) as error:
                 if not trouble:
-                    log.warning("chunks.wait", reason=str(error), next="they stay on this disk until then")
+                    log.warning(
+                        "chunks.wait",
+                        reason=str(error),
+                        next="the chunks stay on this disk until the destination is available",
+                    )
                 trouble = True
             if (now_deferred := self._chunks.deferred_removals()) > deferred:
                 log.warning("chunks.not_removed", chunks=now_deferred, reason=self._round.deferred_because)
@@ -126,7 +131,10 @@ class ChunkMoving:
             await trio.sleep(LOOK_S)
 
     async def once(self) -> int:
-        """Remove deleted chunks there and move what exceeds the limit; return how many moved. Raises ChunksAway, OSError."""
+        """Remove deleted chunks at the destination, offload the excess, and return how many chunks were moved.
+
+        Raises ChunksUnavailableError, OSError.
+        """
         self._round = _Round(self._registration, self._chunks)
         try:
             await trio.to_thread.run_sync(self._tidy)
@@ -137,7 +145,8 @@ class ChunkMoving:
         return self._round.moved
 
     def _tidy(self) -> None:
-        # A copy of a home announces itself even with nothing to move, so that the original keeps the objects they share.
+        # A copy of a home announces itself even with nothing to move, so that the original keeps the objects they
+        # share.
         if not self._is_registered and any(self._chunks.noted()):
             _ = self._round.marker
         self._is_registered = True
@@ -149,7 +158,7 @@ class ChunkMoving:
         self._chunks.tidy(self._round.remove)
 
     async def _move_excess(self) -> None:
-        # Recorders are other processes: what they have put here this one has not counted.
+        # Recorders are separate processes, so this process has not counted the chunks that they wrote.
         here = await trio.to_thread.run_sync(ChunkFiles(self._home.chunks).usage)
         if here <= self._limit:
             return

@@ -1,7 +1,7 @@
-"""A home opened for writing by the one process that owns its store: the daemon for its life, a command for a moment.
+"""A data directory opened for writing by the one process that owns its store: the daemon, or briefly a command.
 
-A recorder is a process of its own that never keeps the store (node/control/ledger). It holds a lock on its folder of
-journals for as long as it lives, so that nobody closes, or sweeps away, what is still being recorded.
+A recorder is a separate process that never keeps the store open (node/sessions/recorder_api). It holds a lock on its
+journal directory for its lifetime, so that a session is not closed or swept while it is being recorded.
 """
 
 import fcntl
@@ -34,12 +34,12 @@ from pipeline.session import Places
 
 _LOCK = "lock"
 _LEFT = (_LOCK, "wanted", "doing", "display")
-"""What a recorder keeps beside its journals (pausing, node/sharing/newest)."""
+"""The files that a recorder keeps beside its journals (node/sessions/pause_control, node/sharing/takeover)."""
 
 
 @dataclass(frozen=True, slots=True)
 class OpenHome:
-    """An opened home: its settings, keys, records and chunks."""
+    """An open data directory: its settings, keys, records and chunks."""
 
     home: Home
     config: Config
@@ -47,24 +47,24 @@ class OpenHome:
     store: Store
     chunks: ChunkFiles
     restored: Mapping[str, int] = field(default_factory=dict)
-    """Rows of each table that the store had lost when it was opened."""
+    """The number of rows of each table that were restored from the redo log when the store was opened."""
 
     def places(self, session: SessionId) -> Places:
-        """Where a session is kept; its folder of journals is made."""
+        """Return the storage locations of a session, creating its journal directory."""
         return Places(self.chunks, StoreLedger(self.store, session), folder_of(self.home, session))
 
 
 def folder_of(home: Home, session: SessionId) -> Path:
-    """The folder of a session's journals, made if need be."""
+    """Return a session's journal directory, creating it if necessary."""
     folder = home.journals(session)
-    for place in (folder.parent, folder):  # never the home: its disk may be gone
+    for place in (folder.parent, folder):  # never create the data directory itself: its disk may be gone
         place.mkdir(mode=0o700, exist_ok=True)
     return folder
 
 
 @contextmanager
 def recording(folder: Path) -> Iterator[None]:
-    """Holds a session's folder of journals while it is being recorded; it vanishes with its process, however that ends."""
+    """Lock a session's journal directory while it is recorded. The lock is released however the process ends."""
     fd = os.open(folder / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)
@@ -75,7 +75,7 @@ def recording(folder: Path) -> Iterator[None]:
 
 
 def is_recording(folder: Path) -> bool:
-    """Whether a live process records into a folder of journals."""
+    """Return whether a running process is recording into a journal directory."""
     try:
         fd = os.open(folder / _LOCK, os.O_RDWR | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -93,9 +93,10 @@ def is_recording(folder: Path) -> bool:
 async def open_store(
     home: Home, *, stays: bool = False, on_full: Callable[[str], None] = lambda _why: None
 ) -> AsyncIterator[PatientStore]:
-    """The records of a home, for writing; `stays` as in LmdbStore.open, which tells what it raises; Ended, too.
+    """Open the store for writing. `stays` and the errors are those of LmdbStore.open; also raises CommandError.
 
-    On a full disk whoever stays waits for room, and `on_full` is told; all others are refused.
+    On a full disk, a long-running process (`stays`) calls `on_full` and waits for space; for all others the commit
+    fails.
     """
     home.store.mkdir(mode=0o700, exist_ok=True)
     async with engine(home, stays=stays) as plain:
@@ -111,9 +112,10 @@ async def opened(
     stays: bool = False,
     on_full: Callable[[str], None] = lambda _why: None,
 ) -> AsyncIterator[OpenHome]:
-    """Open a home's store and chunks, without half-written files; raises Busy while another process has it open.
+    """Open the store and the chunks, and remove partially written files.
 
-    A recorder that begins meanwhile writes no file before its opening is in this store: the sweep cannot meet one.
+    Raises StoreBusyError while another process has the store open. A recorder that starts in the meantime writes no
+    file before its opening is in this store, so the sweep cannot remove one of its files.
     """
     async with open_store(home, stays=stays, on_full=on_full) as store:
         await summarise(store)
@@ -126,13 +128,13 @@ async def opened(
 
 
 async def take_waiting(home: Home, store: Store) -> list[SessionId]:
-    """Take in the records that recorders could not give away before they ended; of which sessions."""
+    """Import the records that recorders left in their spools, and return the affected sessions."""
     folders = [folder for folder in home.journal_folders() if is_waiting(folder) and not is_recording(folder)]
     return [session for folder in folders if (session := await take_in(store, folder)) is not None]
 
 
 async def close_one(desk: OpenHome, kept: Kept, now: Callable[[], Millis]) -> Manifest:
-    """Close a session whose recorder died, with all that was safe in journals and sealed files; raises Unavailable."""
+    """Close a session whose recorder died, with the data in its journals and sealed files. Raises UnavailableError."""
     found = kept.interrupted()
     opening = found.opening
     secret = desk.secrets.session_secret(opening.key_generation, opening.session)
@@ -142,15 +144,15 @@ async def close_one(desk: OpenHome, kept: Kept, now: Callable[[], Millis]) -> Ma
         return await recovery.close(found, secret, desk.secrets.identity, places, now, sealed)
     except MalformedError as error:
         raise UnavailableError(
-            f"session {opening.session.hex()} cannot be closed: {error}; move what does not belong there out of "
-            f"{places.journals}, then `lucid-node recover`"
+            f"session {opening.session.hex()} cannot be closed: {error}; "
+            f"move any unrelated files out of {places.journals}, then run `lucid-node recover`"
         ) from error
 
 
 async def close_interrupted(
     desk: OpenHome, now: Callable[[], Millis], told: Callable[[Manifest], None]
 ) -> list[Manifest]:
-    """Close every session that has no manifest and no live recorder, and remove what journals a crash left behind."""
+    """Close every session that has no manifest and no running recorder, and remove journals left by a crash."""
     closed = []
     for kept in await load_open(desk.store):
         if not is_recording(desk.home.journals(kept.opening.session)):
@@ -164,7 +166,7 @@ async def close_interrupted(
 
 
 def _clear(folder: Path) -> None:
-    """Remove what a dead recorder left of a closed session, and nothing else that somebody put there."""
+    """Remove the files that a dead recorder left for a closed session, but no other files."""
     sockets = [file for file in folder.iterdir() if file.is_socket()]
     for file in (*folder.glob("*.journal"), *sockets, *(folder / name for name in _LEFT)):
         file.unlink(missing_ok=True)
@@ -174,7 +176,7 @@ def _clear(folder: Path) -> None:
 
 
 async def reclaim(desk: OpenHome) -> tuple[list[SessionId], list[Stray]]:
-    """Take in the sessions whose records lie among the sealed files; second, the files that are kept without a record."""
+    """Recover sessions from orphaned metadata archives. Return those sessions, and the files that remain orphaned."""
     found = await strays_of(desk.store, desk.chunks)
     back = await take_dossiers(desk.store, desk.chunks, desk.secrets, found) if found else []
     left = await strays_of(desk.store, desk.chunks) if back else found

@@ -1,10 +1,10 @@
-"""Sealed files on this disk that no record names: they are kept, told, and taken in again where that can be done.
+"""Orphans: local sealed files that no record refers to. They are kept, reported, and imported again where possible.
 
-    chunk     its session, stream and index stand in the clear; recovery takes it in where the session's records end
-    dossier   has all records of its session, and opens under the secret of that session alone
+    chunk              its session, stream and index are unencrypted; recovery appends it to the session's records
+    metadata archive   holds all records of its session, and decrypts only with that session's secret
 
-What neither finds room for stays: whose it is may be known tomorrow, when the store or the network has its records again.
-Room is made by `lucid-node delete`. Source: pipeline/sealing/recovery, node/sessions/index/dossier.
+A file that cannot be imported is kept, because the store or the network may provide its records later. `lucid-node
+delete` frees the space. See pipeline/sealing/recovery and node/sessions/index/metadata_archive.
 """
 
 import mmap
@@ -29,11 +29,13 @@ from pipeline.sealing.sealed_file import parse
 from pipeline.stream import Stream
 
 TRIED_MAX: Final = 1000
-"""Sessions whose secrets are tried on one dossier, those first whose chunks were written next to it."""
+"""The number of session secrets tried on one archive, starting with sessions whose chunks were written closest in
+time.
+"""
 
 
 class Stray(NamedTuple):
-    """A sealed file without a record; without a session unless it is a chunk."""
+    """A sealed file without a record. Only a chunk has a `session`."""
 
     file: Digest
     size: int
@@ -43,7 +45,7 @@ class Stray(NamedTuple):
 
 
 def strays(files: ChunkFiles, known: Container[bytes]) -> list[Stray]:
-    """The files among the chunks that are not among the known ones. Costs their names, and the header of each stray."""
+    """Return the sealed files that are not in `known`. This lists all names and reads the header of each orphan."""
     found = [describe(files, digest) for digest in files.digests() if digest not in known]
     return [one for one in found if one is not None]
 
@@ -75,7 +77,7 @@ def strays_read(files: ChunkFiles, reader: Reading) -> list[Stray]:
 
 
 async def strays_of(store: Store, files: ChunkFiles) -> list[Stray]:
-    """The same for whoever has the store open."""
+    """Return the sealed files that have no record in the store."""
     digests, unknown = files.digests(), list[Digest]()
     while batch := await trio.to_thread.run_sync(lambda: list(islice(digests, 4096))):
         unknown += [digest for digest in batch if store.peek("files", (digest,)) is None]
@@ -84,7 +86,7 @@ async def strays_of(store: Store, files: ChunkFiles) -> list[Stray]:
 
 
 def sealed_of(session: SessionId, found: Iterable[Stray]) -> Sealed:
-    """A session's chunks among them, as recovery takes them in."""
+    """Return a session's orphaned chunks in the form that recovery uses."""
     sealed: dict[tuple[Stream, int], list[Digest]] = {}
     for one in found:
         if one.session == session and one.place is not None:
@@ -93,7 +95,7 @@ def sealed_of(session: SessionId, found: Iterable[Stray]) -> Sealed:
 
 
 async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found: Sequence[Stray]) -> list[SessionId]:
-    """Bring back the records of sessions whose dossiers are among the strays; which sessions these are."""
+    """Restore the records of sessions whose metadata archives are among the orphans, and return those sessions."""
     lost: dict[SessionId, float] = {}
     for one in found:
         if one.session is not None and await store.get("sessions", (one.session,)) is None:
@@ -108,7 +110,7 @@ async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found
         try:
             await store.commit([*metadata_archive.rows(read, session), Put("files", (one.file,), b"")])
         except CommitConflictError:
-            continue  # an older dossier of a session that is back
+            continue  # an older archive of a session that is restored already
         del lost[session]
         back.append(session)
     return back
@@ -117,7 +119,7 @@ async def take_dossiers(store: Store, files: ChunkFiles, secrets: Secrets, found
 def _opened(
     files: ChunkFiles, one: Stray, secrets: Secrets, sessions: Iterable[SessionId]
 ) -> tuple[SessionId, metadata_archive.Dossier] | None:
-    """The dossier in a file and whose it is, if it is one of these sessions'."""
+    """Decrypt a file as the metadata archive of one of these sessions, and return the session and the archive."""
     if one.size > metadata_archive.BYTES_MAX:
         return None
     try:
@@ -134,13 +136,13 @@ def _opened(
 
 
 async def note(store: Store, found: Sequence[Stray]) -> None:
-    """Write down how many there are, for whoever shall tell it without looking."""
+    """Store the number and size of the orphans, so that they can be reported without a scan."""
     now = encode([len(found), sum(one.size for one in found)]) if found else None
     if await store.get(UNKNOWN, ()) != now:
         await store.commit([Delete(UNKNOWN, ()) if now is None else Put(UNKNOWN, (), now)])
 
 
 def told(found: Sequence[Stray]) -> dict[str, Any]:
-    """What is kept without a record, as --json tells it."""
+    """Return the summary of the orphans for --json."""
     sessions = sorted({one.session.hex() for one in found if one.session is not None})
     return {"files": len(found), "bytes": sum(one.size for one in found), "sessions": sessions}

@@ -1,7 +1,7 @@
-"""Pausing a recorder from elsewhere, or ending it: two words in the folder that it holds, each written by one side alone.
+"""Pausing, resuming or ending a recorder from another process, through two files in its journal directory.
 
-wanted   what was asked last, `pause`, `resume` or `end`
-doing    what the recorder does, `recording` or `paused`; not there where it cannot be paused
+wanted   written by the requester: the last request, `pause`, `resume` or `end`
+doing    written by the recorder: its state, `recording` or `paused`; absent if it cannot be paused
 """
 
 import time
@@ -24,7 +24,7 @@ PATIENCE_S: Final = 15.0
 
 
 async def obey(recorder: Recorder, folder: Path) -> None:
-    """Let others pause the recorder that holds this folder, until cancelled."""
+    """Apply the requests in a journal directory to its recorder and publish its state, until cancelled."""
     wanted, doing = folder / "wanted", folder / "doing"
     wanted.unlink(missing_ok=True)
     said = ""
@@ -34,7 +34,7 @@ async def obey(recorder: Recorder, folder: Path) -> None:
                 wanted.unlink(missing_ok=True)
                 if asked == PAUSE:
                     recorder.pause()
-                elif asked == RESUME:  # and not a word that is being written
+                elif asked == RESUME:  # a partially written request matches no case
                     recorder.resume()
                 elif asked == END:
                     recorder.stop.set()
@@ -49,14 +49,14 @@ async def obey(recorder: Recorder, folder: Path) -> None:
 
 
 def doing(folder: Path) -> str:
-    """What the recorder that holds a folder of journals does; empty when it does not say."""
+    """Return the state of the recorder that holds a journal directory, or an empty string if it publishes none."""
     return word(folder / "doing")
 
 
 def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
-    """Have a recorder pause or resume, and wait until it has; its session, and whether that changed anything.
+    """Ask a recorder to pause or resume, and wait until it has. Return its session, and whether its state changed.
 
-    `wanted` is the beginning of the session's id, needed where several are recorded. Raises Usage, Unavailable.
+    `wanted` is a prefix of the session ID, required if several are being recorded. Raises UsageError, UnavailableError.
     """
     done = PAUSED if what == PAUSE else RECORDING
     running = {
@@ -64,23 +64,24 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
     }
     able = {session: folder for session, folder in running.items() if doing(folder)}
     if wanted is not None and not is_beginning(wanted):
-        raise UsageError(f"{wanted} is not the beginning of a session id: `lucid-node sessions` lists them")
+        raise UsageError(f"{wanted} is not a session ID or a prefix of one: `lucid-node sessions` lists them")
     if not able:
         raise UnavailableError(
-            "what is recorded are bytes of a file or a pipe, which cannot be paused"
+            "the recording reads from a file or a pipe, which cannot be paused"
             if running
             else "nothing is being recorded"
         )
-    # Who names none means the one that is not there yet.
+    # Without an ID, prefer the sessions that are not in the requested state yet.
     open_ones = [session for session, folder in able.items() if doing(folder) != done] or list(able)
     if wanted is None and len(open_ones) > 1:
         raise UsageError(
-            f"{len(open_ones)} sessions are being recorded: name one of {', '.join(one.hex()[:12] for one in open_ones)}"
+            f"{len(open_ones)} sessions are being recorded: name one of "
+            f"{', '.join(one.hex()[:12] for one in open_ones)}"
         )
     session = (
         open_ones[0]
         if wanted is None
-        else begun_by(wanted, able, f"no session that begins with {wanted} is being recorded")
+        else begun_by(wanted, able, f"no session whose ID starts with {wanted} is being recorded")
     )
     folder = able[session]
     if doing(folder) == done:
@@ -91,7 +92,8 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
             raise UnavailableError(f"session {session.hex()} has just ended")
         if time.monotonic() > given_up:
             raise UnavailableError(
-                f"the recorder of session {session.hex()} does not answer: if Ctrl-Z stopped it, type fg there"
+                f"the recorder of session {session.hex()} does not respond: if Ctrl-Z suspended it, "
+                "type fg in its terminal"
             )
         (folder / "wanted").write_text(what)
         time.sleep(LOOK_S)
@@ -99,7 +101,7 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
 
 
 def word(file: Path) -> str:
-    """What a file says; a word that is being written counts as none."""
+    """Return the stripped text of a file, or an empty string if it cannot be read."""
     try:
         return file.read_text().strip()
     except (OSError, UnicodeDecodeError):

@@ -1,4 +1,4 @@
-"""A session that can be opened, played: for a file, a page or a program."""
+"""Playback of a session whose key is available, into a file, the web UI or another program."""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
@@ -19,17 +19,17 @@ from pipeline.video.playback import Movie, SeekableMovie, Take, movie, seekable
 from pipeline.video.samples import is_timed
 
 HELD: Final = 4
-"""Opened chunks that stay in memory, of up to 16 MB each."""
+"""The number of decrypted chunks that are cached in memory, of up to 16 MB each."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """A session that can be opened."""
+    """A session together with the secret that decrypts it."""
 
     opening: Opening
     gaps: Sequence[GapNote]
     ended: Millis | None
-    """None while it is recorded: then it is what is sealed so far."""
+    """The end time, or None during recording. An open session consists of the chunks sealed so far."""
     chunks: Sequence[Chunk]
     heads: Sequence[Signed]
     read: Callable[[Chunk], bytes | memoryview]
@@ -39,7 +39,7 @@ class Recording:
     _opening: Lock = field(default_factory=Lock, repr=False, compare=False)
 
     def plain(self, stream: Stream) -> Iterator[bytes]:
-        """A stream's bytes as they were recorded; raises Damaged."""
+        """Yield a stream's bytes as they were recorded. Raises DamagedChunkError."""
         tails = [tail for head in self.heads for tail in unpack(Head, head.body).tails]
         is_open = self.ended is None
         return stream_bytes(
@@ -47,16 +47,19 @@ class Recording:
         )
 
     def is_timed(self, stream: Stream) -> bool:
-        """Whether a stream's times count from the opening; those of others do from their first picture."""
+        """Return whether a stream's timestamps count from the opening rather than from its first frame."""
         return is_timed(next(self.plain(stream), b""))
 
     def zero(self, stream: Stream) -> int:
-        """The moment from which a stream's times count."""
+        """Return the time from which a stream's timestamps count."""
         first = next(chunk.first for chunk in self.chunks if chunk.stream is stream)
         return self.opening.started if self.is_timed(stream) else first
 
     def chapters(self, stream: Stream, *, lengths: bool = True) -> list[tuple[int, str]]:
-        """Where a stream's gaps begin and end, with what was wrong. A clip omits their lengths, which may reach beyond it."""
+        """Return chapter marks for the start and end of each gap in a stream, with its reason.
+
+        A clip omits the lengths of gaps, which may extend beyond it.
+        """
         zero, marks = self.zero(stream), [(0, "recording")]
         for gap in sorted((gap for gap in self.gaps if gap.stream is stream), key=lambda gap: gap.first):
             length = f"for {clock(max(0, gap.last - gap.first) / 1000)}" if lengths else "recorded"
@@ -65,9 +68,9 @@ class Recording:
         return marks if len(marks) > 1 else []
 
     def take(self, stream: Stream) -> Take:
-        """A stream for the MP4."""
+        """Return a stream as input for the MP4 writer."""
         mine, zero = [chunk for chunk in self.chunks if chunk.stream is stream], self.zero(stream)
-        # Of gaps at one place the last counts: an encoder that died before its first byte began no epoch.
+        # Of several gaps at one offset the last counts: an encoder that died before its first byte started no segment.
         ends = {gap.offset: max(0, gap.last - zero) for gap in self.gaps if gap.stream is stream}
         starts = {0: 0} | {offset: end for offset, end in ends.items() if offset}
         last = ends.get(sum(chunk.plain for chunk in mine), 0)
@@ -76,7 +79,7 @@ class Recording:
         return Take(lambda: self.plain(stream), starts, last, partial(self._piece, mine, begins), gaps)
 
     def _piece(self, chunks: Sequence[Chunk], begins: Sequence[int], place: int, size: int) -> memoryview:
-        """So many bytes of a stream from a place on, at most up to its chunk's end; raises Damaged."""
+        """Return up to `size` bytes of a stream from an offset, within one chunk. Raises DamagedChunkError."""
         if place >= begins[-1]:
             raise DamagedChunkError("the recording", "it ends before its index does")
         number = bisect_right(begins, place) - 1
@@ -84,7 +87,7 @@ class Recording:
         return memoryview(self.opened(chunks[number]))[place : place + size]
 
     def opened(self, chunk: Chunk) -> bytes:
-        """A chunk's plain bytes; those that were wanted last stay in memory, for all who watch, in whatever threads."""
+        """Return a chunk's plaintext. The most recently used chunks are cached, for all viewers and threads."""
         with self._opening:
             plain = self._held.pop(chunk, None)
             if plain is None:
@@ -96,19 +99,19 @@ class Recording:
             return plain
 
     def seekable(self) -> SeekableMovie:
-        """The picture with its sound, to be read anywhere. Raises MalformedVideo, Damaged."""
+        """Return the video and audio as a movie with random access. Raises MalformedVideoError, DamagedChunkError."""
         begun = {chunk.stream for chunk in self.chunks} - {Stream.AUDIT}
         streams = [one for one in self.opening.streams if one in begun]
         return seekable([self.take(one) for one in streams], self.chapters(streams[0]))
 
     def needs_index(self, streams: Sequence[Stream]) -> bool:
-        """Whether the bytes as they were recorded would play wrongly: several tracks, gaps, or times since the opening."""
+        """Return whether the raw bytes would play incorrectly: several tracks, gaps, or times since the opening."""
         has_gaps = any(gap.stream in streams for gap in self.gaps)
         return len(streams) > 1 or has_gaps or self.is_timed(streams[0])
 
     def movie(self, streams: Sequence[Stream], span: tuple[int, int] | None = None) -> Movie:
-        """An MP4 of these streams to seek in, the first with its gaps as chapters, or the part of it between two moments in ms.
+        """Return a seekable MP4 of these streams, or of the `span` between two times in ms.
 
-        Raises MalformedVideo, Damaged.
+        The gaps of the first stream become chapters. Raises MalformedVideoError, DamagedChunkError.
         """
         return movie([self.take(one) for one in streams], self.chapters(streams[0], lengths=span is None), span)

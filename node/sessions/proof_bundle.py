@@ -1,4 +1,4 @@
-"""A closed session as a proof bundle (pipeline/proofs/archive), piece by piece: for a file, or whoever asks for one."""
+"""Streaming export of a closed session as a proof bundle (pipeline/proofs/archive), for a file or a download."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -20,17 +20,18 @@ from pipeline.stores import ChunkSource
 
 
 def check_records(home: Home, kept: Kept, anchors: bytes | None, deletion: bytes | None) -> None:
-    """Check what goes into a bundle besides the chunks, as its recipient will. Raises Refuted."""
+    """Verify the records of a bundle as its recipient will, without the chunks. Raises CheckFailedError."""
     verdict = replace(verify(kept.evidence(None)), anchors=anchors)
     if deletion is not None:
         verdict = with_deletion(verdict, deletion)
-    # An incident that the manifest itself records is part of the truth about a session, and is exported with it.
+    # An incident that the manifest itself records is part of the session's history, and is exported with it.
     faults = [fault for fault in verdict.faults if fault.part != "incident"]
     if not faults and anchors is not None and (fault := anchored_level(verdict, joined(home)).fault) is not None:
         faults.append(fault)
     if faults:
         raise CheckFailedError(
-            f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), so nothing was "
+            f"the records of session {kept.opening.session.hex()[:12]} are damaged ({faults[0].reason}), "
+            "so nothing was "
             "exported: restore them from a backup"
         )
 
@@ -40,13 +41,13 @@ def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None
     try:
         if blake3(data := chunks.read(chunk.file)).digest() == chunk.file:
             return data
-        problem = "is damaged in this home"
+        problem = "is damaged in this data directory"
     except KeyError:
-        problem = "is missing from this home"
+        problem = "is missing from this data directory"
     except OSError as error:
         problem = f"cannot be read ({reason(error)})"
     if repair is None:
-        raise CheckFailedError(f"{chunk.name} {problem}, so no bundle with chunks was made")
+        raise CheckFailedError(f"{chunk.name} {problem}, so no bundle with chunks was created")
     advice = repair()
     try:
         return intact_chunk(chunks, chunk)
@@ -57,7 +58,10 @@ def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None
 def bundle(
     kept: Kept, added: Mapping[str, bytes], chunks: ChunkSource | None, repair: Repair | None = None
 ) -> Iterator[bytes]:
-    """The session's records, what is added of archive.ADDED, and its sealed chunks if they are given; raises as `intact_chunk` does."""
+    """Yield a bundle: the session's records, the `added` files (archive.ADDED), and the chunks if a source is given.
+
+    Raises the errors of `intact_chunk`.
+    """
     evidence, manifest = kept.evidence(None), kept.manifest
     assert manifest is not None
     records = {
@@ -79,7 +83,7 @@ def bundle(
 
 
 def proofs(chunks: Sequence[Chunk]) -> bytes:
-    """The inclusion proof of each chunk, as a bundle carries them."""
+    """Return the inclusion proofs of all chunks in the bundle encoding."""
     return encode([list(proof) for proof in merkle.prove_all([chunk.leaf() for chunk in chunks])])
 
 

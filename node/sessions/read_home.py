@@ -1,4 +1,4 @@
-"""A home opened for reading, beside whoever writes it: without trio, a lock or a key."""
+"""Read-only access to a data directory while another process may write it. It needs no trio, lock or key."""
 
 import contextlib
 import time
@@ -17,7 +17,7 @@ from node.store.reading import Reader, StoreDamagedError, read_only
 
 @contextlib.contextmanager
 def reading(home: Home) -> Iterator[Reader]:
-    """A home's records for reading, beside whoever writes them; raises Unavailable, Refuted for damaged ones."""
+    """Open the records for reading. Raises UnavailableError, and CheckFailedError if they are damaged."""
     home.check()
     with contextlib.ExitStack() as stack:
         try:
@@ -25,7 +25,7 @@ def reading(home: Home) -> Iterator[Reader]:
         except FileNotFoundError:
             if home.redo.exists():
                 raise UnavailableError(f"the records are gone from {home.store}: {MEND}") from None
-            raise UnavailableError(f"nothing was recorded in {home.path} yet: `lucid-node record` does it") from None
+            raise UnavailableError(f"nothing was recorded in {home.path} yet: start with `lucid-node record`") from None
         except OSError as error:
             raise UnavailableError(f"{error.strerror or error}: {MEND}") from error
         try:
@@ -35,9 +35,9 @@ def reading(home: Home) -> Iterator[Reader]:
 
 
 def is_outdated(home: Home, reader: Reader) -> bool:
-    """Return whether the store lacks records that its redo log has, as after an older copy was put back.
+    """Return whether the redo log has records that are missing from the store, as after an older copy was put back.
 
-    A running node is ahead in its log during each commit, so the store has three seconds to move.
+    A running node's log is ahead during each commit, so the store is given three seconds to advance.
     """
     position = reader.get(REDO, ())
     for _ in range(30):
@@ -48,26 +48,24 @@ def is_outdated(home: Home, reader: Reader) -> bool:
 
 
 def which(reader: Reader, wanted: str) -> SessionId:
-    """The session whose id begins with the digits, at least 4 of them; raises Usage, Unavailable."""
+    """Return the session with an ID prefix of at least 4 digits. Raises UsageError, UnavailableError."""
     if not is_beginning(wanted):
-        raise UsageError(
-            f"{wanted} is neither a file nor the beginning of a session id: `lucid-node sessions` lists them"
-        )
+        raise UsageError(f"{wanted} is neither a file nor a session ID: `lucid-node sessions` lists them")
     rows = reader.scan("sessions", start=(bytes.fromhex(wanted.ljust(64, "0")),))
     ids = (SessionId(bytes(key[0])) for key, _ in rows)  # type: ignore[arg-type]
     return begun_by(wanted, takewhile(lambda session: session.hex().startswith(wanted.lower()), ids))
 
 
 def youngest(home: Home) -> SessionId:
-    """The session of this home that began last; raises Unavailable."""
+    """Return the most recently started session. Raises UnavailableError."""
     with reading(home) as reader:
         for summary in newest(reader):
             return summary.session
-    raise UnavailableError(f"nothing was recorded in {home.path} yet: `lucid-node record` does it")
+    raise UnavailableError(f"nothing was recorded in {home.path} yet: start with `lucid-node record`")
 
 
 def records_of(reader: Reader, session: SessionId) -> Kept:
-    """All records of a session that the reader lists; raises Unavailable."""
+    """Return all records of a session that the reader lists. Raises UnavailableError."""
     kept = load(reader, session)
     if kept is None:
         raise UnavailableError(f"session {session.hex()} has no opening: the store is damaged, {MEND}")
@@ -75,10 +73,11 @@ def records_of(reader: Reader, session: SessionId) -> Kept:
 
 
 def closed_session(reader: Reader, session: SessionId) -> Kept:
-    """All records of a session that is closed; raises Unavailable for one that is not."""
+    """Return all records of a closed session. Raises UnavailableError if it is open."""
     kept = records_of(reader, session)
     if kept.manifest_bytes is None:
         raise UnavailableError(
-            f"session {session.hex()} is not closed: it is being recorded, or was interrupted; then `lucid-node recover` closes it"
+            f"session {session.hex()} is not closed: it is still being recorded, "
+            "or it was interrupted and `lucid-node recover` closes it"
         )
     return kept

@@ -1,4 +1,4 @@
-"""A session recorded into a home, beside whatever else works there: for a command, a page or a desktop's host."""
+"""Recording a session into a data directory that other processes may be using, for a command, the web UI or a host."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -27,7 +27,7 @@ from pipeline.session import Places
 from pipeline.stores import Ledger
 
 Beside = Callable[[Recorder, Opening, Path], Awaitable[None]]
-"""What goes on as long as a session is recorded; it is given the folder of its journals."""
+"""A task that runs for as long as a session is recorded. It receives the session's journal directory."""
 
 
 async def record(
@@ -42,10 +42,10 @@ async def record(
     beside: Beside,
     warn: Callable[[str], None],
 ) -> Manifest:
-    """Record until the recorder is stopped or there is no more; `lucid-node pause` reaches it meanwhile.
+    """Record until the recorder is stopped or its input ends. `lucid-node pause` works in the meantime.
 
-    The ledger is that of the store for whoever has it open, else node/control/ledger. Raises as Recorder.record does, and
-    Unavailable where there is no room.
+    The ledger writes to the store if the caller has it open, and otherwise goes through node/sessions/recorder_api.
+    Raises the errors of Recorder.record, and UnavailableError if there is no space.
     """
     agreed = terms(secrets, subject, network_of(home), recorder.now(), bounds)
     chunks = chunks_of(home, quota_bytes=home.config().quota_gb * 1_000_000_000)
@@ -80,7 +80,8 @@ async def record(
         folder.rmdir()
     if is_waiting(folder):
         warn(
-            f"this session's records wait in {folder}: it is listed once the node answers, or `lucid-node recover` ran"
+            f"this session's records are queued in {folder}: it will be listed once the node responds, "
+            "or after you run `lucid-node recover`"
         )
     if failures:
         raise failures[0]

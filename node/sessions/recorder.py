@@ -1,12 +1,18 @@
-"""One session while it is recorded, for whoever starts it: a command, a page, a desktop's host.
+"""The recorder of one session, used by commands, the web UI and the host of a shared desktop.
 
-    recorder = Recorder()                                       the session's clock starts
-    source = await recorder.screen(":0", DesktopOptions())              or `recorder.file("-")`
-    manifest = await recorder.record(terms(…), places, source)  until `recorder.stop`; `pause`, `resume` and `figures` meanwhile
+    recorder = Recorder()                                      starts the session's clock
+    subject = await recorder.screen(":0", DesktopOptions())    or `recorder.file("-")`
+    manifest = await recorder.record(terms, places, subject)   runs until `recorder.stop` is set
 
-The audit trail tells what happened to the session itself, too: `start` and `end`; `pause` and `resume`; the `gap` of each
-stream with its `reason`, from `t` `until`; `clock` when somebody sets the wall clock, which was about to say `was` and now
-`shows` another time. Its own times are the session's, which no wall clock moves.
+`pause`, `resume` and `figures` are available during the recording. The audit trail also records the session's own
+events:
+
+    start, end       the start and end of the session
+    pause, resume    pauses
+    gap              a gap in a stream, from `t` to `until`, with its `reason`
+    clock            the wall clock was set from `was` to `shows`
+
+The trail uses the session's clock, which changes to the wall clock do not affect.
 """
 
 import os
@@ -44,31 +50,31 @@ from pipeline.stream import Fragment, Piece, Stream
 
 READ_BYTES: Final = 1 << 18
 NOTES_MAX: Final = 256
-"""Of settings of the wall clock in a manifest; the trail has them all."""
+"""The number of wall clock changes that a manifest lists; the audit trail has all of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class DesktopOptions:
-    """How a desktop is recorded."""
+    """The options for recording a desktop."""
 
     fps: int = 15
     encoder: str = "auto"
     audit: bool = True
     titles: bool = False
     sound: str = "off"
-    """Or "desktop", what it plays, or "mic"."""
+    """"off", "desktop" for the desktop's audio output, or "mic"."""
     live: bool = False
-    """Somebody sees and hears it as it is recorded."""
+    """Whether a viewer receives the video and audio during the recording."""
     monitor: str = ""
     window: str = ""
-    """Instead of the whole screen, as pipeline.sources.capture.Viewing names them."""
+    """A monitor or window to record instead of the whole screen, named as in pipeline.sources.capture."""
     policy: Policy | None = None
-    """What guests can be allowed at most, and what nobody sees."""
+    """The maximum permissions of guests, and the parts of the screen to redact."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """What is recorded: a source for each stream, and what the opening says of it."""
+    """The input of a recording: a source for each stream, and its description for the opening."""
 
     codec: str
     sources: dict[Stream, Source | int]
@@ -77,31 +83,31 @@ class Subject:
     total: int | None = None
     can_pause: bool = False
     policy: Policy | None = None
-    """What guests can be allowed at most."""
+    """The maximum permissions of guests."""
 
 
 @dataclass(slots=True)
 class Figures:
-    """What a recording has so far."""
+    """The running statistics of a recording."""
 
     started: Millis
     taken: int = 0
     """Bytes of all streams, sealed or in the journals."""
     sealed: int = 0
-    """Of these, what sealed chunks hold."""
+    """The part of `taken` that is in sealed chunks."""
     written: int = 0
     """Bytes of the sealed chunks themselves."""
     chunks: int = 0
     gaps: int = 0
     pictures: int = 0
     changed: Millis | None = None
-    """When the picture was another one last."""
+    """The time of the last frame that differed from its predecessor."""
     missing: str = ""
-    """Why there is no picture at the moment."""
+    """The reason why no video is being captured at the moment."""
 
 
 class Recorder:
-    """One session, from its opening to its manifest."""
+    """The recorder of one session, from its opening to its manifest."""
 
     def __init__(self, clock: SessionClock | None = None) -> None:
         self.clock = clock or SessionClock()
@@ -109,51 +115,51 @@ class Recorder:
         self.stop = trio.Event()
         self.figures = Figures(self.now())
         self.seen = trio.Event()
-        """Set with the first picture."""
+        """An event that is set when the first frame is captured."""
         self.steering = Steering()
         self.monitor = ""
         """The name of the monitor that is recorded; empty unless one was chosen."""
         self.show: Callable[[Fragment], None] = lambda _frame: None
-        """Hears of each frame that is recorded."""
+        """Called with each recorded frame."""
         self.notice: Callable[[bytes], None] = lambda _trail: None
-        """Hears what the audit trail tells of the display."""
+        """Called with each audit trail entry about the display."""
         self.on_state: Callable[[], None] = lambda: None
         """Called at once when `paused` or `figures.missing` may have changed."""
         self.breached = ""
-        """What ended the session because its policy forbids it."""
+        """The policy violation that ended the session, if any."""
         self.hear: Callable[[Fragment], None] = lambda _sound: None
-        """Hears of each piece of sound."""
+        """Called with each audio fragment."""
         self.participants = list[Participant]()
-        """Who took part, for the manifest; may grow until the end."""
+        """The participants for the manifest; more may be added until the session ends."""
         self._breaks = Breaks(self.clock, self.stop, self._clock_set)
         self.notes: list[Incident] = []
-        """What the manifest shall say besides, which damages nothing."""
+        """Informational incidents for the manifest, which do not mark the session as damaged."""
         self._told: Callable[[bytes], None] = lambda _line: None
-        """Takes a line for the trail."""
+        """The function that appends a line to the audit trail."""
 
-    # ------------------------------------------------------------------ while it runs
+    # Control during the recording
 
     @property
     def paused(self) -> str:
-        """Why it is paused; empty when it is not."""
+        """The reason for the current pause; empty if not paused."""
         return self._breaks.paused
 
     @property
     def is_quiet(self) -> bool:
-        """Whether it is paused and nothing is captured any more."""
+        """Whether the recording is paused and capture has stopped."""
         return self._breaks.is_quiet
 
     def pause(self, reason: str = "paused by its owner") -> None:
-        """Capture nothing until `resume`; a gap in each stream says so."""
+        """Stop capturing until `resume`. Each stream records the pause as a gap."""
         self._breaks.pause(reason)
         self.on_state()
 
     async def settled(self) -> None:
-        """Wait until a pause has taken hold, is over again, or the session ends."""
+        """Wait until a pause has taken effect or is over, or the session ends."""
         await self._breaks.settled()
 
     def resume(self) -> None:
-        """Go on."""
+        """Resume capturing after a pause."""
         if self.paused and self.seen.is_set():
             self.figures.missing = "the recording is starting again"
         self._breaks.resume()
@@ -162,9 +168,9 @@ class Recorder:
     async def record(
         self, of: Terms, places: Places, subject: Subject, begun: Callable[[], None] = lambda: None
     ) -> Manifest:
-        """Record until `stop` or until there is no more; raises as pipeline.session.record does.
+        """Record until `stop` is set or the input ends. Raises the errors of pipeline.session.record.
 
-        `begun` is called when the session is in the records and nothing is captured yet.
+        `begun` is called after the opening is stored and before capture starts.
         """
         self.figures.started = of.opening.started
         async with trio.open_nursery() as nursery:
@@ -186,11 +192,11 @@ class Recorder:
         return manifest
 
     def tell(self, kind: str, **fields: object) -> None:
-        """Have the trail say that something happened now."""
+        """Append an event with the current time to the audit trail."""
         self._told(line(kind, self.now(), **fields))
 
     def breach(self, what: str) -> None:
-        """End the session for something that its policy forbids; the manifest has it as an incident."""
+        """End the session because of a policy violation, which the manifest records as an incident."""
         if not self.stop.is_set():
             self.breached = what
             self.tell("breach", reason=what)
@@ -205,7 +211,7 @@ class Recorder:
         figures = self.figures
         figures.sealed, figures.written = figures.sealed + chunk.plain, figures.written + chunk.size
         figures.chunks += 1
-        figures.taken = max(figures.taken, figures.sealed)  # of a file nobody counts what is read
+        figures.taken = max(figures.taken, figures.sealed)  # reads from a file are not counted
 
     def _clock_set(self, found: ClockSet) -> None:
         self._told(line("clock", found.at, was=found.was, shows=found.shows))
@@ -217,10 +223,10 @@ class Recorder:
             told = "the wall clock was set again; only the audit trail lists this change and later ones"
             self.notes.append(Incident(found.at, False, told))
 
-    # ------------------------------------------------------------------ what it records
+    # Sources
 
     async def screen(self, display: str, options: DesktopOptions) -> Subject:
-        """A desktop. Raises NoDisplay, NoEncoder, Unavailable."""
+        """Return a desktop as a recording input. Raises NoDisplayError, NoEncoderError, UnavailableError."""
         view = Viewing(options.monitor, options.window, _hidden(options.policy), self._seen, self._missing)
         view = await resolve(display, view)
         self.monitor = view.identity if view.monitor else ""
@@ -337,7 +343,7 @@ class Recorder:
             raise SourceLostError(self.breached)
 
     async def _guests_trail(self, display: str, send: trio.MemorySendChannel[Piece]) -> None:
-        """Keep what guests did and signed, but nothing about the display's keys, buttons and windows."""
+        """Record the guests' actions and signatures, but nothing about the display's keys, buttons and windows."""
         lines, waiting = trio.open_memory_channel[bytes](float("inf"))
         self._told = partial(_send, lines)
 
@@ -358,14 +364,16 @@ class Recorder:
             raise SourceLostError(self.breached)
 
     async def file(self, name: str) -> Subject:
-        """The bytes of a file, or of standard input for "-"."""
+        """Return a file, or standard input for "-", as a recording input."""
         try:
             fd = sys.stdin.fileno() if name == "-" else os.open(name, os.O_RDONLY | os.O_CLOEXEC)
             status = os.fstat(fd)
         except OSError as error:
             raise UnavailableError(f"{name} cannot be read: {error.strerror}") from error
         if stat.S_ISDIR(status.st_mode):
-            raise UsageError(f"{name} is a folder: record one file, or pack the folder first")
+            raise UsageError(
+                f"{name} is a directory: record a single file, or pack the directory into an archive first"
+            )
         if stat.S_ISREG(status.st_mode):
             if not status.st_size:
                 raise UnavailableError(f"{name} is empty: there is nothing to record")
@@ -387,7 +395,7 @@ class Recorder:
 
 
 def _hidden(policy: Policy | None) -> str:
-    """What a policy covers, for whoever takes the pictures."""
+    """Return the windows and zones that a policy redacts, encoded for the capture process."""
     if policy is None:
         return ""
     zones = tuple((one.x, one.y, one.width, one.height) for one in policy.zones)
@@ -395,7 +403,7 @@ def _hidden(policy: Policy | None) -> str:
 
 
 def terms(secrets: Secrets, subject: Subject, network: Network, started: Millis, bounds: Bounds) -> Terms:
-    """What a new session is recorded under: its own one-use key, certified by the identity, and a secret of the vault's."""
+    """Return the opening and keys of a new session: a one-time key certified by the identity, and a derived secret."""
     ephemeral = KeyPair.from_seed(os.urandom(32))
     identity, owner, one_use = secrets.identity, secrets.address, uuid.uuid4().bytes
     session = session_id(owner, one_use, ephemeral.public)
@@ -422,7 +430,9 @@ def terms(secrets: Secrets, subject: Subject, network: Network, started: Millis,
 
 
 def _device(identity: bytes) -> bytes:
-    """A fingerprint that tells this machine from others without naming it: BLAKE3 of its id, keyed by the identity."""
+    """Return a fingerprint that distinguishes this machine without naming it: BLAKE3 of its ID, keyed by the
+    identity.
+    """
     try:
         machine = Path("/etc/machine-id").read_bytes()
     except OSError:
@@ -431,7 +441,7 @@ def _device(identity: bytes) -> bytes:
 
 
 def _send(lines: trio.MemorySendChannel[bytes], data: bytes) -> None:
-    with suppress(trio.ClosedResourceError):  # the trail has ended; the manifest has it all the same
+    with suppress(trio.ClosedResourceError):  # the trail has ended; the manifest still records the event
         lines.send_nowait(data)
 
 

@@ -1,13 +1,13 @@
-"""The sessions of a home: their records in the store, opened, sealed, closed, and taken up again after a crash.
+"""The records of sessions in the store: writing them during a recording, and loading them, also after a crash.
 
 table       key                       value
 sessions    session                   the signed opening
-chunks      session, stream, index    the chunk's entry and the gaps in it
+chunks      session, stream, index    the chunk's entry and its gaps
 files       digest                    empty: the file belongs to a session
 heads       session, number           the signed head
-manifests   session                   the signed manifest: absent while the session is open
+manifests   session                   the signed manifest; absent while the session is open
 holds       session                   empty: it is on legal hold (node/sessions/index/annotations)
-summaries   started, session          what lists ask of it (node/sessions/summaries)
+summaries   started, session          the summary for listings (node/sessions/summaries)
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -38,12 +38,12 @@ from pipeline.stores import Interrupted
 
 HOLDS: Final = "holds"
 BATCH: Final = 500
-"""Sessions that are summed up in one commit."""
+"""The number of summaries that are written in one commit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A chunk as the store keeps it."""
+    """The stored record of a chunk."""
 
     VERSION: ClassVar = 1
     chunk: Chunk
@@ -52,34 +52,34 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class StoreLedger:
-    """A session's ledger in the store. A record that came as bytes is kept as those, and not packed again."""
+    """A sink that writes a session's records to the store. A record passed as `packed` is not encoded again."""
 
     store: Store
     session: SessionId
 
     async def opened(self, opening: Signed, packed: bytes | None = None) -> None:
-        """Keep the opening; raises Conflict for a session id that was used before."""
+        """Store the opening. Raises CommitConflictError if the session ID exists already."""
         row = Summary(self.session, opened_at(opening), None, ()).row()
         await self.store.commit([Put("sessions", (self.session,), packed or pack(opening), ABSENT), row])
 
     async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote], packed: bytes | None = None) -> None:
-        """Keep a chunk; raises Conflict for an index that is taken."""
+        """Store a chunk's record. Raises CommitConflictError if its index exists already."""
         key = (self.session, int(chunk.stream), chunk.index)
         row = Put("chunks", key, packed or pack(Row(chunk, tuple(gaps))), ABSENT)
         await self.store.commit([row, Put("files", (chunk.file,), b"")])
 
     async def headed(self, head: Signed, packed: bytes | None = None) -> None:
-        """Keep a head under its own number."""
+        """Store a head under the next number."""
         number = 0
         async for key, _ in self.store.scan("heads", (self.session,), reverse=True, limit=1):
             number = int(key[1]) + 1
         await self.store.commit([Put("heads", (self.session, number), packed or pack(head), ABSENT)])
 
     async def closed(self, manifest: Signed, packed: bytes | None = None) -> None:
-        """Keep the manifest; raises Conflict for a session that was closed before."""
+        """Store the manifest. Raises CommitConflictError if the session is closed already."""
         record = packed or pack(manifest)
         ops = [Put("manifests", (self.session,), record, ABSENT)]
-        with suppress(MalformedError):  # `verify` tells what is wrong with its records
+        with suppress(MalformedError):  # `verify` reports damaged records
             if (kept := await load_one(self.store, self.session)) is not None:
                 ops.append(replace(kept, manifest_bytes=record).summary().row())
         await self.store.commit(ops)
@@ -96,31 +96,31 @@ class Kept:
 
     @property
     def opening(self) -> Opening:
-        """The opening, its signature unchecked."""
+        """The opening; its signature is not verified."""
         return open_opening(unpack(Signed, self.opening_bytes))
 
     @property
     def manifest(self) -> Manifest | None:
-        """The manifest of a closed session, its signature unchecked."""
+        """The manifest of a closed session; its signature is not verified."""
         if self.manifest_bytes is None:
             return None
         return unpack(Manifest, unpack(Signed, self.manifest_bytes).body)
 
     @property
     def chunks(self) -> tuple[Chunk, ...]:
-        """Its chunks by stream and index."""
+        """The chunks, ordered by stream and index."""
         return order([row.chunk for row in self.rows])
 
     def summary(self) -> Summary:
-        """What lists ask of it."""
+        """Return the summary for listings."""
         return summed_up(self.opening, self.manifest, self.chunks)
 
     def interrupted(self) -> Interrupted:
-        """What recovery starts from."""
+        """Return the input for crash recovery."""
         return Interrupted(self.opening, self.chunks, [gap for row in self.rows for gap in row.gaps], self.heads)
 
     def evidence(self, read: Read | None) -> Evidence:
-        """What verification starts from; for closed sessions only."""
+        """Return the input for verification. The session must be closed."""
         if self.manifest_bytes is None:
             raise ValueError("an open session has no manifest")
         return Evidence(
@@ -129,18 +129,18 @@ class Kept:
 
 
 class Reading(Protocol):
-    """The reading half of a store, blocking: node/store/reading."""
+    """The blocking, read-only interface of a store, implemented by node/store/reading."""
 
     def get(self, table: str, key: Key) -> bytes | None:
-        """The value of a row."""
+        """Return the value of a row, or None."""
 
     def scan(
         self, table: str, prefix: Key = (), start: Key | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterable[tuple[Key, bytes]]:
-        """The same rows as `Store.scan` gives."""
+        """Iterate over rows like `Store.scan`."""
 
     def count(self, table: str) -> int:
-        """How many rows a table has."""
+        """Return the number of rows in a table."""
 
 
 def _kept(opening: bytes, manifest: bytes | None, rows: Iterable[bytes], heads: Iterable[bytes]) -> Kept:
@@ -150,7 +150,7 @@ def _kept(opening: bytes, manifest: bytes | None, rows: Iterable[bytes], heads: 
 
 
 def load(reader: Reading, session: SessionId) -> Kept | None:
-    """A session's records, None where the store has no such session; raises Malformed for a damaged store."""
+    """Return a session's records, or None if there is no such session. Raises MalformedError if they are damaged."""
     opening = reader.get("sessions", (session,))
     if opening is None:
         return None
@@ -160,7 +160,7 @@ def load(reader: Reading, session: SessionId) -> Kept | None:
 
 
 async def load_one(store: Store, session: SessionId) -> Kept | None:
-    """A session's records from the store that this process owns, None where there is no such session."""
+    """Return a session's records from the store that this process owns, or None if there is no such session."""
     opening = await store.get("sessions", (session,))
     if opening is None:
         return None
@@ -170,9 +170,10 @@ async def load_one(store: Store, session: SessionId) -> Kept | None:
 
 
 async def load_open(store: Store) -> list[Kept]:
-    """The sessions without a manifest, from the store that this process owns: what died before it was closed."""
+    """Return the sessions without a manifest, such as interrupted ones, from the store that this process owns."""
     unclosed, found = store.count("sessions") - store.count("manifests"), dict[SessionId, Kept]()
-    # An open session is nearly always among the newest, so the search ends after a few rows however many sessions there are.
+    # An open session is nearly always among the newest, so the search ends after a few rows however many sessions there
+    # are.
     for table in (summaries.TABLE, "sessions"):
         async for key, _ in store.scan(table, reverse=True):
             if len(found) == unclosed:
@@ -184,33 +185,33 @@ async def load_open(store: Store) -> list[Kept]:
 
 
 async def held_sessions(store: Store) -> set[SessionId]:
-    """The sessions on legal hold; needs no keys."""
+    """Return the sessions on legal hold; needs no keys."""
     return {SessionId(bytes(key[0])) async for key, _ in store.scan(HOLDS)}  # type: ignore[arg-type]
 
 
 async def held_files(store: Store) -> set[Digest]:
-    """The chunks of all sessions on legal hold; needs no keys."""
+    """Return the chunks of all sessions on legal hold; needs no keys."""
     found = set[Digest]()
     for session in sorted(await held_sessions(store)):
         async for _, value in store.scan("chunks", (session,)):
             try:
                 found.add(unpack(Row, value).chunk.file)
             except MalformedError:
-                continue  # `verify` tells what is wrong with it; the others are held all the same
+                continue  # `verify` reports the damaged row; the other chunks are still protected
     return found
 
 
 def sessions(reader: Reading) -> list[SessionId]:
-    """The ids of all sessions, by their time of opening; first those whose opening is damaged."""
+    """Return the IDs of all sessions by start time, beginning with those whose opening is damaged."""
     return [session for _, session, _ in _listed(reader)][::-1]
 
 
 def newest(
     reader: Reading, before: int | None = None, wanted: Callable[[SessionId], bool] = lambda _session: True
 ) -> Iterator[Summary]:
-    """All sessions, the youngest first; each costs when it is taken. Raises Malformed for a damaged one.
+    """Yield session summaries lazily, newest first. Raises MalformedError for a damaged session.
 
-    With `before` those that began before a moment; of one that is not `wanted` nothing is read.
+    `before` selects the sessions that started before that time. Nothing is read for a session that `wanted` rejects.
     """
     for started, session, value in _listed(reader, before):
         if not wanted(session):
@@ -219,13 +220,13 @@ def newest(
         if found is None:
             kept = load(reader, session)
             if kept is None:
-                continue  # deleted by a program that does not know this table
+                continue  # deleted by a release that does not know this table
             found = kept.summary()
         yield found
 
 
 def _listed(reader: Reading, before: int | None = None) -> Iterator[tuple[Millis, SessionId, bytes]]:
-    """When each session was opened, its id and summary, the youngest first."""
+    """Yield the start time, ID and encoded summary of each session, newest first."""
     scan = reader.scan(summaries.TABLE, start=None if before is None else (max(0, before),), reverse=True)
     rows = ((Millis(int(key[0])), _id(key[1]), value) for key, value in scan)
     if reader.count(summaries.TABLE) == reader.count("sessions"):
@@ -238,7 +239,7 @@ def _listed(reader: Reading, before: int | None = None) -> Iterator[tuple[Millis
 
 
 async def summarise(store: Store) -> None:
-    """Make the summaries that are missing, as in a store of an older program or one that was restored."""
+    """Create the missing summaries, as needed for a store of an older release or a restored one."""
     if store.count(summaries.TABLE) == store.count("sessions"):
         return
     known = {_id(key[1]): key async for key, _ in store.scan(summaries.TABLE)}
@@ -263,8 +264,8 @@ def _id(part: int | str | bytes) -> SessionId:
 
 
 def opened_at(opening: Signed | bytes) -> Millis:
-    """When a session was opened; 0 where its opening is damaged."""
+    """Return a session's start time, or 0 if its opening is damaged."""
     try:
         return open_opening(opening if isinstance(opening, Signed) else unpack(Signed, opening)).started
     except MalformedError:
-        return Millis(0)  # `verify` tells what is wrong with it, and the others must not suffer
+        return Millis(0)  # `verify` reports it, and it must not affect the other sessions

@@ -41,7 +41,7 @@ class Standing(NamedTuple):
     chunks_owed: int = 0
     replicas_owed: int = 0
     unsettled: int = 0
-    """Sessions with work that a restart must take up: they are open, not placed, or not filed."""
+    """Sessions with work that a restart must resume: open, not placed, or without a published metadata archive."""
 
     def replacing(self, old: "Standing", new: "Standing") -> "Standing":
         """Return the sum after one session's counts have changed."""
@@ -60,7 +60,7 @@ def read_standing(row: bytes | None) -> Standing:
 
 
 def standing_of(summary: Summary, dossier: Digest | None, copies: Callable[[Digest], int]) -> Standing:
-    """Count a session that is not deleted, as `placement.safety` does."""
+    """Return the counts of a session that is not deleted, consistent with node/sessions/replicas/placement."""
     held = [min(REPLICAS, copies(file)) for file in summary.files]
     short = len(held) - held.count(REPLICAS)
     is_replicated = summary.complete is not None and not short and dossier is not None and copies(dossier) >= REPLICAS
@@ -78,12 +78,12 @@ def standing_rows(started: Millis, session: SessionId, standing: Standing) -> li
 
 
 def stale_row(started: Millis, session: SessionId) -> Put:
-    """Return the row that has a session counted again."""
+    """Return the row that marks a session for recounting."""
     return Put(STANDING, ("stale", started, session), b"")
 
 
 def read_totals(reader: Reading) -> dict[str, int]:
-    """Return the totals without a daemon: the stored ones, corrected for what was recorded or deleted since."""
+    """Return the totals without a daemon: the stored ones, corrected for sessions recorded or deleted since."""
     totals = read_standing(reader.get(STANDING, TOTALS))
     has_custodies = any(True for _ in reader.scan(CUSTODIES, ("at",), limit=1))
     owed_since = list[int]()

@@ -1,10 +1,10 @@
-"""Brings the owner's sessions back from the network, and accounts for everything that it could not.
+"""Restoring the owner's sessions from the network, with a report of everything that could not be restored.
 
-    holders list their replicas (survey) ─┐
-    the index log, from peers ────────────┴→ index pages ──→ pointers ──→ dossiers ──→ records ──→ chunks, on request
+    storage nodes list their replicas ─┐
+    the index log, from peers ─────────┴→ index pages ─→ pointers ─→ metadata archives ─→ records ─→ chunks
 
-The daemon restores records by itself whenever it learns of any. `restore` also asks every holder in the directory.
-Source: docs/architecture.md.
+The daemon restores records automatically whenever it learns of any; chunks are fetched on request. `restore` also
+surveys every storage node in the peer directory. See docs/architecture.md.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -44,14 +44,14 @@ from pipeline.stores import NoSpaceError
 
 T = TypeVar("T")
 LOOK_S: Final = 15.0
-"""The first pause before what could not be fetched is tried again; it doubles up to an hour."""
+"""The initial delay before a failed fetch is retried; it doubles up to an hour."""
 PROBED: Final = 8
-"""Peers that an empty home asks for its replicas unprompted. It asks everybody once any of them has some."""
+"""The number of peers that a node without chunks surveys automatically. If any holds replicas, all are surveyed."""
 
 
 @dataclass(slots=True)
 class RestoreProgress:
-    """What one restore has done so far."""
+    """The progress of one restore."""
 
     holders_asked: int = 0
     sessions: int = 0
@@ -69,7 +69,7 @@ class RestoreProgress:
 
 
 class Restoration:
-    """Restores the sessions of one home. `on_restored` is called for each."""
+    """The task that restores the sessions of one data directory. `on_restored` is called for each."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class Restoration:
                 await self._learned.wait()
 
     def _state(self) -> tuple[int, int, int, int]:
-        """Return what, when it changes, makes another attempt worthwhile at once."""
+        """Return a state whose change justifies an immediate retry."""
         return self.survey.adopted, self.unrestored, len(self.reader.wanted_pages()), len(self.survey.pending())
 
     def _is_work_left(self) -> bool:
@@ -202,7 +202,10 @@ class Restoration:
         self.unrestored = max(0, self.unrestored - 1)
 
     async def _fetch_dossier(self, pointers: Sequence[Placement]) -> list[Put] | None:
-        """Fetch and store the first dossier that can be had, trying those with known holders first; return its session's rows."""
+        """Fetch and store the first available metadata archive, and return its session's rows.
+
+        Archives with known storage nodes are tried first.
+        """
         session = pointers[0].session
         hints = await self._restore.hints(session)
         for pointer in sorted(pointers, key=lambda one: not self._inventory.copies(one.chunk)):
@@ -234,7 +237,9 @@ class Restoration:
     # Chunks
 
     async def chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
-        """Fetch the chunks of a session that are missing or damaged. Raises KeyError for an unknown session, NoRoom, OSError."""
+        """Fetch the chunks of a session that are missing or damaged. Raises KeyError for an unknown session, NoRoom,
+        OSError.
+        """
         kept = await load_one(self._store, session)
         if kept is None:
             raise KeyError(session)
@@ -251,7 +256,7 @@ class Restoration:
         drawn = [one for one in placements.values() if one is not None]
         reasons = [str(one) for one in await self._restore.missing(drawn, count_chunk, read_moved=read_moved)]
         reasons += [
-            f"chunk {file.hex()[:12]} was never placed with a holder, so only a backup can restore it"
+            f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
             for file, placement in placements.items()
             if placement is None and not await self._restore.is_here(file, read_moved=read_moved)
         ]
@@ -259,7 +264,7 @@ class Restoration:
             progress.chunks_missing += len(reasons)
             progress.incomplete += 1
             progress.reason = reasons[-1]
-        # The dossier is needed only to encode it for a new holder: the records in it are here.
+        # The metadata archive is needed only to encode it for a new storage node: its records are here already.
         await self._restore.missing(self._replication.dossier_placements(session), lambda _size: None)
 
     async def all_chunks(self, progress: RestoreProgress) -> None:
@@ -272,7 +277,8 @@ class Restoration:
             except (MalformedError, KeyError):
                 progress.incomplete += 1
                 progress.reason = (
-                    f"the records of session {session.hex()[:12]} are damaged: `lucid-node verify SESSION` says more"
+                    f"the records of session {session.hex()[:12]} are damaged: "
+                    "`lucid-node verify SESSION` shows details"
                 )
 
         await _in_parallel(self._store.scan(summaries.TABLE, reverse=True), restore_one)

@@ -1,10 +1,11 @@
-"""The daemon's review of the owner's sessions, one at a time: counts each, and takes up what is unfinished.
+"""The daemon's review of the owner's sessions, one at a time: it recounts each and resumes unfinished work.
 
-    a record, a holder or a deletion changes a session ──→ it is counted again, and its holders go into the catalog
-    at the start: sessions without a row, or unsettled ─┐
-    always, a few in each epoch: all sessions in turn ──┴→ the same, and unfinished work is handed to whichever part does it
+    a record, replica or deletion changes a session ──→ it is recounted, and its storage nodes go into the catalog
+    at startup: sessions without a row, or unsettled ─┐
+    always, a few per epoch: all sessions in turn ────┴→ the same, and unfinished work goes to the task responsible
 
-So memory and idle CPU time do not grow with the number of sessions, and a count that a crash has left wrong is corrected.
+Memory and idle CPU time therefore do not grow with the number of sessions, and a count that a crash left wrong is
+corrected.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -38,20 +39,20 @@ from node.store import Delete, Key, Put
 BATCH: Final = 64
 """Sessions in one commit."""
 ROUTINE_BATCHES: Final = 8
-"""Batches that are reviewed in each epoch without a cause: 100,000 sessions take about eight days."""
+"""The number of batches reviewed routinely in each epoch: 100,000 sessions take about eight days."""
 REST_EPOCHS: Final = 24
-"""Between two such passes."""
+"""The pause between two routine passes."""
 GATHER_S: Final = 1.0
-"""How long changes gather before they are counted; a chunk gets its three holders one after another."""
+"""The time for which changes accumulate before they are counted; a chunk gets its three replicas one by one."""
 FRESH: Final = 256
-"""Up to so many changed sessions are counted before `totals` answers."""
+"""Up to this many changed sessions are counted before `totals` returns."""
 LONG_HEADS, LONG_S = 1000, 600.0
 """An open session with more heads, eight hours' worth, is counted only this often."""
 CURSOR: Final[Key] = ("cursor",)
 
 
 class SessionReview:
-    """Reviews the sessions of one home."""
+    """The task that reviews the sessions of one data directory."""
 
     def __init__(
         self,
@@ -65,14 +66,14 @@ class SessionReview:
         self._desk, self._store, self._inventory = desk, desk.store, inventory
         self._replication, self._catalog, self._epoch_s = replication, catalog, epoch_s
         self.on_unfinished: Callable[[SessionId], None] = lambda _session: None
-        """Called for a session that is open or not filed."""
+        """Called for a session that is open or has no published metadata archive."""
         self.on_retired: Callable[[], None] = lambda: None
         """Called when replicas are to be withdrawn."""
         self.is_stale = False
         """Whether an older release has run since the rows were written, so that all sessions need a review."""
         self._totals = read_standing(desk.store.peek(STANDING, TOTALS))
         self._changed: dict[SessionId, bool] = {}
-        """Sessions to review, each with whether its unfinished work is to be taken up."""
+        """The sessions to review, each with whether to resume its unfinished work."""
         self._long: dict[SessionId, float] = {}
         """When each long open session may be counted again."""
         self._retiring = set[SessionId]()
@@ -82,7 +83,7 @@ class SessionReview:
         catalog.on_safe = self._on_catalog_safe
 
     def note(self, session: SessionId, *, resume: bool = False) -> None:
-        """Have a session reviewed soon."""
+        """Queue a session for review."""
         self._changed[session] = resume or self._changed.get(session, False)
         self._stirred.set()
 
@@ -129,7 +130,9 @@ class SessionReview:
                 routine_at = trio.current_time() + (pause_s if has_more else rest_s)
 
     async def _take_stock(self) -> None:
-        """Add up the rows, and note the sessions that have none or are unsettled. Reads two short rows for each session."""
+        """Add up the rows, and note the sessions that have none or are unsettled. Reads two short rows for each
+        session.
+        """
         totals = Standing()
         async for key, _ in self._store.scan(summaries.TABLE):
             standing = read_standing(self._store.peek(STANDING, ("session", *key)))
@@ -182,13 +185,16 @@ class SessionReview:
         await trio.lowlevel.checkpoint()
 
     def _is_postponed(self, session: SessionId) -> bool:
-        """Return whether a long recording that is still running was counted recently; each of its heads would cost all of it."""
+        """Return whether a long, still running recording was counted recently.
+
+        Otherwise each of its heads would cause the whole session to be read.
+        """
         if self._store.peek("manifests", (session,)) is not None:
             self._long.pop(session, None)
         return trio.current_time() < self._long.get(session, -float("inf"))
 
     async def _review(self, started: Millis, session: SessionId, rows: list[Put | Delete], *, resume: bool) -> Standing:
-        """Count one session, and add to `rows` what the catalog is missing of it."""
+        """Count one session, and add to `rows` its bodies that are missing from the catalog."""
         if self._store.peek(DELETIONS, (session,)) is not None:
             return Standing(sessions=1)
         summary = await self._summary(started, session)
@@ -220,7 +226,7 @@ class SessionReview:
         return summary
 
     def _index_bodies(self, dossier: Placement, copies: Mapping[Digest, int | None]) -> list[bytes]:
-        """Return the pointer to a session's dossier, and the record of its holders once no more are being sought."""
+        """Return the pointer to a session's metadata archive, and its holder record once placement has finished."""
         secrets = self._desk.secrets
         if dossier.generation >= len(secrets.masters):
             return []

@@ -1,4 +1,4 @@
-"""The parts of a daemon that store and restore recordings, built and connected; no logic of its own."""
+"""The wiring of the daemon components that store and restore recordings; it has no logic of its own."""
 
 from collections.abc import Awaitable, Callable
 

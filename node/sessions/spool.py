@@ -1,10 +1,10 @@
-"""Records that a recorder could not give to the store, kept beside its journals until somebody can.
+"""The spool: records that a recorder could not pass to the store, queued beside its journals.
 
-    HOME/journals/SESSION/waiting      a line a record, in their order: {"call": "keep_chunk", "record": HEX}
+    journals/SESSION/waiting      one record per line, in order: {"call": "keep_chunk", "record": HEX}
 
-So a daemon that is frozen, or has the store and does not answer yet, keeps nobody from recording. The recorder gives them away
-itself as soon as it can (node/control/ledger); if it has ended, whoever has the store takes them in. Each may be kept twice: the second time changes
-nothing. A line that a crash cut short was never confirmed to anybody.
+A daemon that is frozen, or owns the store but does not respond yet, therefore does not block recording. The recorder
+delivers the records as soon as it can (node/sessions/recorder_api); if it has exited, the process that owns the store
+imports them. Storing a record twice has no effect. A line that a crash truncated was never acknowledged.
 """
 
 import json
@@ -26,16 +26,17 @@ NAME: Final = "waiting"
 
 
 class PutOff(NamedTuple):
-    """A record, and the call by which a daemon is asked to keep it."""
+    """A spooled record, and the daemon call that stores it."""
 
     call: str
     record: bytes
 
 
 async def keep(store: Store, session: SessionId, call: str, record: bytes) -> bool:
-    """Keep a record of a session; whether it is new: one that is there to the byte was kept by a call that died.
+    """Store a session's record, and return whether it is new. An identical record was stored by an interrupted call.
 
-    Raises Refuted when another one stands in its place, Usage for one that is not of this call, and what the store raises.
+    Raises CheckFailedError if a different record has its key, UsageError if it does not match the call, and the store's
+    errors.
     """
     ledger, place = StoreLedger(store, session), list[tuple[str, Key]]()
     try:
@@ -58,7 +59,7 @@ async def keep(store: Store, session: SessionId, call: str, record: bytes) -> bo
     except CommitConflictError as conflict:
         if place and await store.get(*place[0]) == record:
             return False
-        raise CheckFailedError("another one stands in its place already") from conflict
+        raise CheckFailedError("a different record is already stored under its key") from conflict
     return True
 
 
@@ -66,11 +67,11 @@ def _read(kind: type[Record], record: bytes) -> Record:
     try:
         return unpack(kind, record)
     except MalformedError as error:
-        raise UsageError(f"not the record of this call: {error}") from error
+        raise UsageError(f"the record does not match this call: {error}") from error
 
 
 def waiting(folder: Path) -> list[PutOff]:
-    """The records that wait in a session's folder of journals."""
+    """Return the spooled records in a session's journal directory."""
     found = list[PutOff]()
     with suppress(FileNotFoundError):
         for line in (folder / NAME).read_bytes().splitlines():
@@ -81,13 +82,13 @@ def waiting(folder: Path) -> list[PutOff]:
 
 
 def put_off(folder: Path, one: PutOff) -> None:
-    """Have a record wait behind the others; durable when it returns. Raises OSError."""
+    """Durably append a record to the spool. Raises OSError."""
     line = json.dumps({"call": one.call, "record": one.record.hex()}).encode() + b"\n"
     file = os.open(folder / NAME, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
     try:
         size = os.fstat(file).st_size
         if size and os.pread(file, 1, size - 1) != b"\n":
-            line = b"\n" + line  # behind what a crash cut short
+            line = b"\n" + line  # end a line that a crash truncated
         while line:
             line = line[os.write(file, line) :]
         os.fsync(file)
@@ -97,24 +98,27 @@ def put_off(folder: Path, one: PutOff) -> None:
 
 
 def is_waiting(folder: Path) -> bool:
-    """Whether any record waits there."""
+    """Return whether a journal directory has a spool."""
     return (folder / NAME).exists()
 
 
 def forget(folder: Path) -> None:
-    """Nothing waits there any more."""
+    """Remove the spool of a journal directory."""
     (folder / NAME).unlink(missing_ok=True)
 
 
 async def take_in(store: Store, folder: Path) -> SessionId | None:
-    """Keep what waits in a folder of journals whose recorder has ended; the session, None where one is refused and all stays."""
+    """Import the spool of a recorder that has exited, and return its session.
+
+    If a record is rejected, return None and leave the spool in place.
+    """
     session = SessionId(bytes.fromhex(folder.name))
     try:
         for one in waiting(folder):
             await keep(store, session, one.call, one.record)
     except (CheckFailedError, UsageError):
-        return None  # `verify` tells what the records that are kept are worth
+        return None  # `verify` reports the state of the stored records
     forget(folder)
-    with suppress(OSError):  # a recorder that was killed has left its journals there, to be closed next
+    with suppress(OSError):  # a killed recorder has left its journals there, and they are closed next
         folder.rmdir()
     return session

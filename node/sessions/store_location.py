@@ -1,12 +1,14 @@
-"""Where a home's records are: in its own LMDB, or in MongoDB with a copy there; and the way from one to the other.
+"""The location of a node's records, in local LMDB or in MongoDB with a local copy, and migration between the two.
 
-    to MongoDB    empty head │ rows copied, read back │ head written │ the copy marked as one │ store.at set │ `moving` removed
-    back          all rows compared │ store.at emptied │ head marked as released │ the copy's mark removed │ `moving` removed
+The steps of a move to MongoDB: write an empty head, copy the rows and read them back, write the head, mark the local
+store as a copy, set `store.at`, remove the file `moving`.
 
-A database is identified by the id in its head, never by its URL, which has many spellings.
+The steps of a move back: compare all rows, clear `store.at`, mark the head as released, remove the local store's mark,
+remove the file `moving`.
 
-`HOME/moving` names the move from before its first step to behind its last. Until the copy is marked the home is as it was; then the
-move has to be ended, and whoever opens the store says so.
+A database is identified by the ID in its head, never by its URL, which has many equivalent forms. The file `moving` in
+the data directory describes the move from before its first step until after its last. Until the copy is marked, the
+data directory is unchanged. After that the move must be finished, and opening the store reports this.
 """
 
 import os
@@ -36,14 +38,16 @@ if TYPE_CHECKING:
     from node.store.mongo import MongoStore
     from node.store.mongorows import MongoHead, MongoRows
 
-ENDS: Final = "`lucid-node store move` ends what was begun"
-_BRING_BACK: Final = "the records of this home are there: bring them back first with `lucid-node store move --back`"
+ENDS: Final = "run `lucid-node store move` to finish the interrupted move"
+_BRING_BACK: Final = (
+    "this node's records are in that database: bring them back first with `lucid-node store move --back`"
+)
 _ADOPTING: Final = "`lucid-node store adopt` was interrupted, and this machine's copy is incomplete: run it again"
 
 
 @dataclass(frozen=True, slots=True)
 class StoreMove:
-    """A move that is not over, between the home and the URL of a cluster, where the rows have this id."""
+    """An unfinished move between the data directory and the cluster at `url`, where the rows have the ID `store`."""
 
     url: str
     password_file: str
@@ -52,7 +56,7 @@ class StoreMove:
 
 
 def begun(home: Home) -> StoreMove | None:
-    """The move that was cut off, if any."""
+    """Return the interrupted move, if there is one."""
     try:
         url, password_file, store, way = home.moving.read_text().splitlines()
         return StoreMove(url, password_file, bytes.fromhex(store), way == "back")
@@ -69,8 +73,10 @@ def _note(home: Home, move: StoreMove) -> None:
 
 @asynccontextmanager
 async def cluster(url: str, password_file: str, patience_s: float = 10.0) -> AsyncIterator["MongoRows"]:
-    """The rows at a URL; raises Usage for one that no node may use, OSError where it does not answer."""
-    from node.store.mongorows import MongoRows  # takes longer than most commands, and few homes need it
+    """Connect to the rows at a URL. Raises UsageError for a URL that is not allowed, and OSError if it is
+    unreachable.
+    """
+    from node.store.mongorows import MongoRows  # slow to import, and few nodes need it
     from node.store.mongourl import InvalidClusterUrlError
 
     password = from_file(password_file).decode() if password_file else None
@@ -86,14 +92,16 @@ async def cluster(url: str, password_file: str, patience_s: float = 10.0) -> Asy
 
 
 def _mongo() -> "type[MongoStore]":
-    from node.store.mongo import MongoStore  # likewise
+    from node.store.mongo import MongoStore  # slow to import
 
     return MongoStore
 
 
 @asynccontextmanager
 async def engine(home: Home, *, stays: bool = False) -> AsyncIterator[LmdbStore]:
-    """The store of a home wherever its records are; `stays` as in LmdbStore.open, which tells what it raises. Raises Ended, too."""
+    """Open the store, wherever its records are. `stays` and the errors are those of LmdbStore.open, plus
+    CommandError.
+    """
     config = home.config()
     if not config.store_at or home.restoring.exists():
         async with LmdbStore.open(home.store, stays=stays) as store:
@@ -109,8 +117,8 @@ async def engine(home: Home, *, stays: bool = False) -> AsyncIterator[LmdbStore]
 
 
 def _unplaced(home: Home) -> str:
-    remedy = ENDS if home.moving.exists() else "put store.at back into config.toml, or `lucid-node store adopt URL`"
-    return f"the records of {home.path} are in MongoDB, and store.at does not say where: {remedy}"
+    remedy = ENDS if home.moving.exists() else "put store.at back into config.toml, or run `lucid-node store adopt URL`"
+    return f"the records of {home.path} are in MongoDB, but store.at is not set: {remedy}"
 
 
 @asynccontextmanager
@@ -137,9 +145,9 @@ def _use(home: Home, url: str, password_file: str) -> None:
 
 
 async def move_to(home: Home, url: str, password_file: str, tell: RowProgress) -> int:
-    """Bring the records to MongoDB, or compare and repair those that are there; how many rows were written.
+    """Move the records to MongoDB, or compare and repair those that are there. Return the number of rows written.
 
-    Raises Busy, Ended, OSError.
+    Raises StoreBusyError, CommandError, OSError.
     """
     _require_restored(home)
     before, now = begun(home), home.config().store_at
@@ -153,7 +161,7 @@ async def move_to(home: Home, url: str, password_file: str, tell: RowProgress) -
         if head is None and await _documents(rows):
             raise _occupied(f"{rows.title} has a collection `rows` that is not empty")
         if head is not None and head.store != marked and not is_resumed:
-            raise _occupied(f"{rows.title} has the records of a home already")
+            raise _occupied(f"{rows.title} already has the records of a node")
         if head is None or head.store != marked or head.commits < store.commits():
             # A new id keeps every writer out until all rows are there.
             new = head.store if head is not None and is_resumed else os.urandom(16)
@@ -172,14 +180,17 @@ async def _documents(rows: "MongoRows") -> int:
 
 def _occupied(finding: str) -> UsageError:
     return UsageError(
-        f"{finding}: name another database behind the last / of the URL, or remove them first with `lucid-node store drop URL`"
+        f"{finding}: name another database after the last / of the URL, "
+        "or remove them first with `lucid-node store drop URL`"
     )
 
 
 async def _upload(
     home: Home, store: LmdbStore, rows: "MongoRows", head: "MongoHead | None", new: bytes, progress: RowProgress
 ) -> int:
-    """Make the database hold the local rows under a new id, and the local store its copy; return how many rows were written."""
+    """Make the database hold the local rows under a new id, and the local store its copy; return how many rows were
+    written.
+    """
     if is_behind(store.peek, home.redo):
         await LoggedStore.open(store, home.redo)
     await trio.to_thread.run_sync(rows.replace, head, new)
@@ -191,9 +202,10 @@ async def _upload(
 
 
 async def move_back(home: Home, tell: RowProgress = ignore_progress, *, from_copy: bool = False) -> str:
-    """Have the records in the home alone; where they were. Raises Busy, Ended, OSError.
+    """Move the records back into the data directory, and return their former URL.
 
-    With `from_copy` the cluster is not contacted, and the local copy is taken as it is.
+    With `from_copy` the cluster is not contacted, and the local copy is used as it is. Raises StoreBusyError,
+    CommandError, OSError.
     """
     _require_restored(home)
     config, move = home.config(), begun(home)
@@ -208,7 +220,7 @@ async def move_back(home: Home, tell: RowProgress = ignore_progress, *, from_cop
         marked = store.raw(STORE_ID)
         if move is None or not move.is_back:
             if marked is None:
-                raise UsageError(f"the records of {home.path} are in it already")
+                raise UsageError(f"the records of {home.path} are already stored locally")
             if store.commits() == UNKNOWN_COMMITS or not from_copy:
                 raise UnavailableError(_unplaced(home))
         elif marked is not None and not from_copy:
@@ -220,14 +232,17 @@ async def move_back(home: Home, tell: RowProgress = ignore_progress, *, from_cop
 
 
 async def adopt(home: Home, url: str, password_file: str, tell: RowProgress = ignore_progress) -> Path | None:
-    """Take over the records in MongoDB, which no other machine writes from then on; where the home's former records went."""
+    """Take over the records in MongoDB, locking out every other machine.
+
+    Return the directory to which the former local records were copied, if there were any.
+    """
     from node.store.mongo import incomplete  # as in `cluster`
 
     _require_restored(home)
     async with LmdbStore.open(home.store) as store, cluster(url, password_file) as rows:
         head = await trio.to_thread.run_sync(rows.head)
         if head is None:
-            raise UnavailableError(f"{rows.title} has no records: `lucid-node store move --to URL` brings them there")
+            raise UnavailableError(f"{rows.title} has no records: `lucid-node store move --to URL` moves them there")
         if not head.commits and head.rows != 0:
             raise UnavailableError(
                 f"{rows.title} is incomplete: a `lucid-node store move` or `store drop` was interrupted"
@@ -260,7 +275,10 @@ async def _set_aside(home: Home, store: LmdbStore) -> Path | None:
 
 
 async def drop(home: Home, url: str, password_file: str, *, force: bool = False) -> None:
-    """Remove records from MongoDB that a home has taken back; with `force` any but this home's own. Raises Usage for others."""
+    """Remove from MongoDB records that a node has moved back, or with `force` any but those this node uses.
+
+    Raises UsageError for other records.
+    """
     config, move = home.config(), begun(home)
     if config.store_at == url:
         raise UsageError(_BRING_BACK)
@@ -277,8 +295,8 @@ async def drop(home: Home, url: str, password_file: str, *, force: bool = False)
         is_abandoned = head is not None and move is not None and not move.is_back and head.store == move.store
         if not (force or is_abandoned or await _is_redundant(home, rows, head, is_copy=marked is not None)):
             raise UsageError(
-                f"{rows.title} has records that no home has taken back, so a node may still use them: run `lucid-node store move "
-                "--back` in that node's home first, or add --force if you are sure that nobody needs them"
+                f"{rows.title} has records that no node has moved back, so a node may still use them: run `lucid-node "
+                "store move --back` on that node first, or add --force if you are sure that they are not needed"
             )
         await trio.to_thread.run_sync(rows.condemn, head)
         await trio.to_thread.run_sync(rows.drop)
@@ -296,7 +314,7 @@ async def _is_redundant(home: Home, rows: "MongoRows", head: "MongoHead | None",
         return head is None or not head.commits
     if is_copy or not has_store(home.store):
         return False
-    position = encode((REDO,))  # says nothing about recordings, and changes with every commit
+    position = encode((REDO,))  # holds no data about recordings, and changes with every commit
     with read_only(home.store) as reader:
         while after != END:
             page, after = await trio.to_thread.run_sync(rows.page, after, abandon_on_cancel=True)
@@ -305,7 +323,9 @@ async def _is_redundant(home: Home, rows: "MongoRows", head: "MongoHead | None",
 
 
 def _copy_state(home: Home) -> tuple[bytes | None, int]:
-    """Return the id of the database that the local store is a copy of, and its commit number; works beside a running node."""
+    """Return the id of the database that the local store is a copy of, and its commit number; works beside a running
+    node.
+    """
     if not has_store(home.store):
         return None, 0
     with read_only(home.store) as reader:
@@ -313,13 +333,18 @@ def _copy_state(home: Home) -> tuple[bytes | None, int]:
 
 
 def _unchecked_rows(home: Home) -> int | None:
-    """Return the number of rows in a copy that an earlier release left, and that was not compared since; None for any other."""
+    """Return the number of rows in a copy that an earlier release left, and that was not compared since; None for any
+    other.
+    """
     with read_only(home.store) as reader:
         return reader.rows() if reader.raw(COMPARED) is None else None
 
 
 async def problem(home: Home) -> str:
-    """Return why the home cannot rely on its records in MongoDB; empty if it can, or uses none. Raises ClusterAway."""
+    """Return why the records in MongoDB are unreliable, or an empty string if they are fine or MongoDB is not used.
+
+    Raises ClusterUnavailableError.
+    """
     config, (marked, commits) = home.config(), _copy_state(home)  # the copy first: it is never ahead
     if commits == UNKNOWN_COMMITS:
         return _ADOPTING
@@ -332,12 +357,15 @@ async def problem(home: Home) -> str:
         if error is None and (missing := await trio.to_thread.run_sync(rows.missing, abandon_on_cancel=True)):
             error = incomplete(rows.title, missing, "`lucid-node store move` restores them from this machine's copy")
         if error is None and (local := _unchecked_rows(home)) is not None and local != await _documents(rows):
-            return f"this machine's copy and {rows.title} have different numbers of records: `lucid-node store move` compares them"
+            return (
+                f"this machine's copy and {rows.title} have different numbers of records: "
+                "`lucid-node store move` compares them"
+            )
     return "" if error is None else str(error.strerror)
 
 
 async def spread(url: str, password_file: str, *, apply: bool) -> list[str]:
-    """What mongosh has to be told for a sharded cluster; done at once where that is wanted."""
+    """Return the mongosh commands that shard the collection, and with `apply` also run them."""
     from node.store.mongorows import orders
 
     if apply:
@@ -347,5 +375,5 @@ async def spread(url: str, password_file: str, *, apply: bool) -> list[str]:
 
 
 def _free(path: Path) -> Path:
-    """The path, or with the first number that is free."""
+    """Return the path with the lowest numeric suffix that is not in use."""
     return next(one for number in count(1) if not (one := path.with_name(f"{path.name}-{number}")).exists())

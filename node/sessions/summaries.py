@@ -1,10 +1,11 @@
-"""Summaries of sessions, kept beside their records, so that a list reads one row for each session that it shows.
+"""Session summaries, stored beside the records so that a listing reads one row per session.
 
-table       key                value
-summaries   started, session   CBOR [version, figures …] of a closed session; empty while they are in its records alone
+    table       key                value
+    summaries   started, session   CBOR [version, fields …] of a closed session; empty if only the records have them
 
-They follow from the signed records and prove nothing: where a row is missing, empty or of another program, the records are
-read. Rows that an older program did not write are made when the store is opened for writing (node/sessions/records).
+Summaries are derived from the signed records and prove nothing. If a row is missing, empty or of another version, the
+records are read instead. Rows that an older release did not write are created when the store is opened for writing
+(node/sessions/records).
 """
 
 from collections.abc import Sequence
@@ -20,14 +21,14 @@ _VERSION: Final = 1
 
 
 class Summary(NamedTuple):
-    """What is asked again and again of a session's records; of a closed one it stays as it is."""
+    """The frequently needed facts about a session. They do not change once it is closed."""
 
     session: SessionId
     started: Millis
     complete: bool | None
-    """None while it is open."""
+    """Whether the recording is complete; None while the session is open."""
     files: tuple[Digest, ...]
-    """Of its chunks, by stream and index."""
+    """The file digests of its chunks, ordered by stream and index."""
     ended: Millis | None = None
     bytes_in: int = 0
     bytes_out: int = 0
@@ -37,7 +38,7 @@ class Summary(NamedTuple):
     network: Network = NO_NETWORK
 
     def row(self) -> Put:
-        """As the store keeps it."""
+        """Return the row that stores the summary."""
         return Put(TABLE, (self.started, self.session), b"" if self.complete is None else self._spelled())
 
     def _spelled(self) -> bytes:
@@ -55,7 +56,7 @@ class Summary(NamedTuple):
 
 
 def summed_up(opening: Opening, manifest: Manifest | None, chunks: Sequence[Chunk]) -> Summary:
-    """Of the records of a session, its chunks in order."""
+    """Build the summary of a session from its records. The chunks must be in order."""
     return Summary(
         opening.session,
         opening.started,
@@ -72,7 +73,7 @@ def summed_up(opening: Opening, manifest: Manifest | None, chunks: Sequence[Chun
 
 
 def read_row(key: Key, value: bytes) -> Summary | None:
-    """The summary in a row; None where the records have to be asked."""
+    """Decode the summary in a row, or return None if the records must be read instead."""
     match key, _figures(value):
         case (
             (int(started), bytes(session)),

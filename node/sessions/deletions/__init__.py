@@ -1,1 +1,1 @@
-"""Deleting sessions: by hand, by age, and at their holders."""
+"""Deletion of sessions, manually or by age, locally and on storage nodes."""

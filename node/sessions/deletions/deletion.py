@@ -1,12 +1,13 @@
-"""Deleting sessions: their chunks go here and at their holders, what was signed of them stays.
+"""Session deletion: chunks are removed locally and from storage nodes, while the signed records remain.
 
-table       key       value
-deletions   session   the signed deletion (pipeline/proofs/deletion)
-deleting    session   the names of its sealed files that are no chunks, joined: work that is not done yet
-leaving     file      nothing: its replicas are to be released (node/overlay/replicas/withdrawal)
+    table       key       value
+    deletions   session   the signed deletion (pipeline/proofs/deletion)
+    deleting    session   unfinished work: the concatenated digests of the session's sealed files other than chunks
+    leaving     file      empty; the file's replicas are to be released (node/overlay/replicas/withdrawal)
 
-One commit decides: with it the session is deleted, and whatever dies after it, the next start goes on. It asks that there
-is no legal hold, so a hold that is set meanwhile wins or comes too late. Other devices of the owner learn it by his index.
+A single commit deletes the session. If the process dies after it, the next start finishes the cleanup. The commit is
+conditional on there being no legal hold, so a concurrent hold either prevents the deletion or comes after it. The
+owner's other devices learn of the deletion through the session index.
 """
 
 from collections.abc import Callable, Sequence
@@ -38,32 +39,35 @@ DELETING: Final = "deleting"
 
 
 class DeletionPlan(NamedTuple):
-    """What deleting a session would do."""
+    """The effect that deleting a session would have."""
 
     session: SessionId
     started: Millis
     label: str
     chunks: int
     size: int
-    """Bytes of its chunks on this disk."""
+    """The size in bytes of the session's local chunks."""
     deletion: Deletion | None
-    """Of one that is deleted already."""
+    """The existing deletion, if the session is already deleted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deletions:
-    """Deletes sessions of one opened home."""
+    """The service that deletes sessions of an open data directory."""
 
     desk: OpenHome
     annotations: Annotations
     now: Callable[[], Millis]
 
     async def plan(self, session: SessionId) -> DeletionPlan:
-        """What would go; raises Refuted for a legal hold, Unavailable for what cannot be deleted now."""
+        """Return the effect of deleting a session.
+
+        Raises CheckFailedError for a legal hold, and UnavailableError if the session cannot be deleted now.
+        """
         entry = await self.annotations.entry(session) or IndexEntry(session)
         kept = await load_one(self.desk.store, session)
         if kept is None:
-            where = "on another device: delete it there" if entry.started is not None else "not in this home"
+            where = "on another device: delete it there" if entry.started is not None else "not in this data directory"
             raise UnavailableError(f"session {session.hex()[:12]} is {where}")
         done = await self.desk.store.get(DELETIONS, (session,))
         if done is None:
@@ -80,11 +84,15 @@ class Deletions:
             whose = f" ({reasons})" if reasons else ""
             short = entry.session.hex()[:12]
             raise CheckFailedError(
-                f"session {short} is on legal hold{whose}, and stays: `lucid-node hold {short} --release` ends the hold"
+                f"session {short} is on legal hold{whose} and cannot be deleted: "
+                f"`lucid-node hold {short} --release` ends the hold"
             )
 
     async def delete(self, session: SessionId, cause: Cause, reason: str = "") -> Deletion:
-        """Delete a session; done when this returns, or at the next start. Raises what `plan` does, NoRoom, OSError."""
+        """Delete a session. An interrupted cleanup is finished at the next start.
+
+        Raises the errors of `plan`, NoSpaceError and OSError.
+        """
         plan = await self.plan(session)
         if plan.deletion is not None:
             return plan.deletion
@@ -101,13 +109,13 @@ class Deletions:
         found = Deletion(session, name, by, self.now(), cause, reason, len(kept.chunks), size)
         try:
             await self._decide(kept, sign_deletion(found, secrets.identity, opening))
-        except CommitConflictError:  # somebody was quicker: with a hold, or with the same
+        except CommitConflictError:  # a concurrent legal hold or deletion was committed first
             return await self.delete(session, cause, reason)
         await self.finish()
         return found
 
     async def _decide(self, kept: Kept, signed: bytes) -> None:
-        """The commit with which a session is deleted; raises Conflict where it is on hold or was deleted."""
+        """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
         session, chunks = kept.opening.session, {chunk.file: None for chunk in kept.chunks}
         others = await editions_of(self.desk.store, session, chunks)
         files = [*chunks, *others]
@@ -127,7 +135,7 @@ class Deletions:
         )
 
     async def finish(self) -> int:
-        """Free the room of the sessions that are deleted, and tell the owner's devices; how many there were."""
+        """Remove the files of deleted sessions, record the deletions in the index, and return their number."""
         count = 0
         async for key, value in self.desk.store.scan(DELETING):
             session = SessionId(bytes(key[0]))  # type: ignore[arg-type]
@@ -152,7 +160,7 @@ class Deletions:
             sync(folder)
 
     async def follow(self) -> list[SessionId]:
-        """Delete here what another device of the owner has deleted; which sessions these were."""
+        """Apply the deletions made on the owner's other devices, and return the affected sessions."""
         done = []
         store = self.desk.store
         async for session in self.annotations.deleted():
@@ -164,7 +172,7 @@ class Deletions:
             kept = await load_one(self.desk.store, session)
             if kept is None or kept.manifest is None:
                 continue
-            with suppress(MalformedError):  # of a newer program, or of another manifest than is here
+            with suppress(MalformedError):  # written by a newer release, or refers to a different manifest
                 checked_deletion(entry.deletion, kept.opening, kept.manifest)
                 await self._decide(kept, entry.deletion)
                 done.append(session)

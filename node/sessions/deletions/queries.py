@@ -1,6 +1,6 @@
-"""What the records tell of deletions, and of files that are in none, for commands that only read.
+"""Read-only queries about deletions and orphaned files.
 
-Source: node/sessions/deletions/deletion, retention, strays.
+The tables are written by node/sessions/deletions/deletion, node/sessions/deletions/retention and node/sessions/orphans.
 """
 
 from collections.abc import Mapping
@@ -16,26 +16,26 @@ DELETIONS: Final = "deletions"
 LEAVING: Final = "leaving"
 """The files whose replicas are to be withdrawn."""
 UNKNOWN: Final = "unknown"
-"""The table whose one row tells of sealed files without a record."""
+"""The table whose single row counts the sealed files that have no record."""
 DUE: Final = "due"
-"""Of sessions that the owner's retention will delete (node/sessions/deletions/retention)."""
+"""The table of sessions that the retention policy is about to delete (node/sessions/deletions/retention)."""
 
 
 def deletion_of(reader: Reading, session: SessionId) -> Deletion | None:
-    """The deletion of a session, None for one that was not deleted."""
+    """Return the deletion of a session, or None if it is not deleted."""
     signed = reader.get(DELETIONS, (session,))
     return None if signed is None else read_deletion(signed)
 
 
 def settled(row: Mapping[str, Any], found: Deletion | None) -> dict[str, Any]:
-    """How safe a session is (node/sessions/replicas/placement.safety), once it may be deleted: then nothing is owed or missing."""
+    """Adjust a session's replication status for a deletion: a deleted session has no pending or missing chunks."""
     if found is None:
         return dict(row)
     return {**row, "state": "deleted", "here": 0, "missing": 0, "replicated": 0, "copies": 0, "owed": 0, "filed": False}
 
 
 def noted(reader: Reading) -> tuple[int, int]:
-    """How many strays there were when somebody last looked, and their bytes."""
+    """Return the number and total size of the orphaned files at the last scan."""
     match decode(reader.get(UNKNOWN, ()) or b"\x80"):
         case [int(files), int(size)]:
             return files, size
@@ -44,8 +44,8 @@ def noted(reader: Reading) -> tuple[int, int]:
 
 
 def unknown_kept(files: int, count: int) -> str:
-    """A sentence on so many sealed files without a record, of so many bytes, with what can be done."""
+    """Return a message about `files` orphaned files of `count` bytes, with the remedy."""
     return (
-        f"{counted(files, 'sealed file')} ({size(count)}) in no record, and kept: a running node looks for the "
-        "records in the network, `lucid-node delete --unknown` frees the room"
+        f"{counted(files, 'sealed file')} ({size(count)}) kept without a record: "
+        "a running node searches the network for the records, and `lucid-node delete --unknown` frees the space"
     )

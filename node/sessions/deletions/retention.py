@@ -1,10 +1,11 @@
-"""The owner's setting store.retention: closed sessions older than that are deleted, a day after this was first told.
+"""The `store.retention` setting: closed sessions older than the limit are deleted after one day's notice.
 
-table   key       value
-due     session   when it was first seen to be due, and the setting by which it was: 8 bytes each
+    table   key       value
+    due     session   the time when it was first seen to be due, and the setting at that time: 8 bytes each
 
-So a new setting, a shorter one, or a clock that jumped ahead deletes nothing at once: whoever looks at `status`, `sessions`
-or the log has a day to say `hold`, or to mend the setting. A legal hold keeps a session whatever its age.
+A new or shorter setting, or a clock that jumps ahead, therefore deletes nothing immediately. `status`, `sessions` and
+the log show the notice, and the owner has a day to set a legal hold or correct the setting. A legal hold retains a
+session regardless of its age.
 """
 
 from collections.abc import Callable
@@ -27,21 +28,26 @@ NOTICE_MS: Final = 86_400_000
 
 
 class Applied(NamedTuple):
-    """What came of it."""
+    """The result of applying the retention policy."""
 
     deleted: list[SessionId]
     coming: list[SessionId]
-    """Those whose day has begun."""
+    """The sessions in their notice period."""
 
 
 class Retention:
-    """For one opened home; `setting` is the most seconds that a session is kept, 0 for all time."""
+    """The retention policy of an open data directory. `setting` returns the maximum age in seconds, or 0 for no
+    limit.
+    """
 
     def __init__(self, deletions: Deletions, setting: Callable[[], float], now: Callable[[], Millis]) -> None:
         self._deletions, self._setting, self._now = deletions, setting, now
 
     async def apply(self) -> Applied:
-        """Delete what is due and was told a day ago, and take note of what is due since. Reads a row for each old session."""
+        """Delete the sessions whose notice has expired, and start the notice for newly due ones.
+
+        This reads a row for each old session.
+        """
         store, age = self._deletions.desk.store, round(self._setting() * 1000)
         found, due = Applied([], []), set[SessionId]()
         if age:
@@ -70,12 +76,16 @@ class Retention:
         elif noted[0] + NOTICE_MS > now:
             found.coming.append(session)
         else:
-            with suppress(CheckFailedError):  # a hold came meanwhile
+            with suppress(CheckFailedError):  # a legal hold was set concurrently
                 await self._deletions.delete(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
                 found.deleted.append(session)
 
     async def _written(self, session: SessionId) -> int:
-        """When its chunks were written, ms: a machine without a clock of its own records before it knows the year."""
+        """Return the time in ms when the session's last chunk was written.
+
+        A machine without a real-time clock may start recording before its date is set, so the session's own times can
+        be too early.
+        """
         desk, written = self._deletions.desk, 0
         async for _, value in desk.store.scan("chunks", (session,)):
             with suppress(FileNotFoundError, MalformedError):
@@ -91,7 +101,7 @@ def _ended(manifest: bytes) -> Millis | None:
     try:
         return unpack(Manifest, unpack(Signed, manifest).body).ended
     except MalformedError:
-        return None  # `verify` tells what is wrong with it; it is not deleted for that
+        return None  # `verify` reports a malformed manifest; it is no reason to delete the session
 
 
 def _read(value: bytes | None) -> tuple[int, int] | None:

@@ -1,4 +1,7 @@
-"""The daemon's part in deletions: what was begun is finished, holders are told, other devices' deletions and retention followed."""
+"""The daemon's deletion tasks.
+
+They finish interrupted deletions, release replicas, and apply other devices' deletions and the retention policy.
+"""
 
 from typing import Final
 
@@ -19,7 +22,7 @@ RETENTION_S: Final = 3600.0
 
 
 class Releasing:
-    """For one home, in its daemon."""
+    """The background worker that carries out the deletions of one data directory."""
 
     def __init__(
         self, host: Host, deletions: Deletions, replication: Replication, retention: Retention, log: EventLog
@@ -30,11 +33,11 @@ class Releasing:
         self._read = -1
 
     def stir(self) -> None:
-        """Take note that a session was deleted."""
+        """Wake the worker after a session has been deleted."""
         self._stirred.set()
 
     async def run(self) -> None:
-        """Do it until cancelled; the host runs already."""
+        """Run until cancelled. The host must be running already."""
         await self._deletions.finish()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._release)
@@ -52,7 +55,7 @@ class Releasing:
                 await self._stirred.wait()
 
     async def release(self) -> int:
-        """Have the holders of what was deleted let go of it; of how many files."""
+        """Ask storage nodes to drop the replicas of deleted files, and return the number of files."""
         store, count = self._deletions.desk.store, 0
         async for key, _ in store.scan(LEAVING):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
@@ -69,5 +72,7 @@ class Releasing:
                 self._log.info("session.deleted", session=session, cause="retention")
                 self.stir()
             if coming:
-                self._log.warning("retention.due", sessions=len(coming), mend="`lucid-node hold SESSION` keeps one")
+                self._log.warning(
+                    "retention.due", sessions=len(coming), mend="`lucid-node hold SESSION` keeps a session"
+                )
             await trio.sleep(RETENTION_S)

@@ -1,1 +1,1 @@
-"""What an owner says of sessions, the same on all devices, and found again after a loss."""
+"""The owner's session index: labels and other annotations, synchronised between devices and restorable after a loss."""

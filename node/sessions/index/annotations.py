@@ -1,15 +1,15 @@
-"""What the owner's devices say of sessions, kept on this disk: bodies of the index as they were sealed, and who is on hold.
+"""The local copy of the session index: its sealed bodies, and the legal holds.
 
     table   key       value
     index   name      a body of the owner's index (node/store/index), or a part of one (body_parts)
-    owed    name      such a body, of this device's, that its log has not taken yet (node/sessions/index/sharing)
-    holds   session   nothing: it is on legal hold
+    owed    name      a body from this device that is not in its log yet (node/sessions/index/sync)
+    holds   session   empty; the session is on legal hold
 
-Holds stand there in the clear besides: what frees space may have no keys. They are written in the commit that has the body,
-and the chunks of such a session are held (`Chunks.hold`) from before anything is swept.
+Holds are also stored unencrypted, because code that frees space may not have the keys. They are written in the same
+commit as the body, and the chunks of a held session are protected (`Chunks.hold`) before any sweep.
 
-The same commit queues the body for the catalog and updates the view (entry_view). Reads use the view, so the bodies are merged
-only when something changes.
+That commit also queues the body for the catalog and updates the view (entry_view). Reads use the view, so the bodies
+are merged only when something changes.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -34,18 +34,20 @@ from pipeline.stores import NoSpaceError
 TABLE: Final = INDEX
 OWED: Final = "owed"
 ROWS_MAX: Final = 256
-"""Merged bodies that are kept one by one; more are joined into one."""
+"""The number of merged bodies that are stored separately; more are joined into one."""
 FOLDED_BYTES: Final = 256 << 10
-"""An index up to this size goes into a snapshot of the log as one body. A larger one is complete only in the catalog."""
+"""An index up to this size goes into a snapshot of the log as one body. A larger one is complete only in the
+catalog.
+"""
 BATCH: Final = 2048
 """Rows in one commit while the view is rebuilt."""
 
 Change = Callable[[Index], Body | None]
-"""An edit of the index: one of its methods that say something."""
+"""An edit of the index: a call of one of its mutating methods."""
 
 
 class Annotations:
-    """The index of one home, which the process that has its store open reads and edits."""
+    """The session index of one data directory, read and edited by the process that has the store open."""
 
     def __init__(self, store: Store, chunks: Chunks, secrets: Secrets) -> None:
         self._store, self._chunks, self._secrets = store, chunks, secrets
@@ -59,11 +61,11 @@ class Annotations:
         self.changes = 0
         """How often an entry with a deletion has changed."""
         self.stirred = trio.Event()
-        """Set, and replaced, when the log is owed something."""
+        """An event that is set and replaced when a body is queued for the log."""
         self.on_spooled: Callable[[], None] = lambda: None
         """Called when bodies have been queued for the catalog."""
 
-    # What is known
+    # Queries
 
     async def prepare(self) -> None:
         """Bring the view and the catalog's queue up to date with bodies that an earlier release has written."""
@@ -71,13 +73,13 @@ class Annotations:
             await self._prepared()
 
     async def entry(self, session: SessionId) -> IndexEntry | None:
-        """Return what is said of one session, or None."""
+        """Return the index entry of a session, or None."""
         async with self._lock:
             await self._prepared()
             return self._stored(session)
 
     async def entries(self) -> dict[SessionId, IndexEntry]:
-        """Return what is said of each session; the cost grows with their number."""
+        """Return the index entries of all sessions; the cost grows with their number."""
         async with self._lock:
             await self._prepared()
             found = [self._view.open(_session(key[1]), row) async for key, row in self._store.scan(VIEW, ("entry",))]
@@ -99,13 +101,13 @@ class Annotations:
             yield _session(key[1])
 
     async def devices(self) -> list[Device]:
-        """The owner's devices, as `Index.devices`."""
+        """Return the owner's devices."""
         async with self._lock:
             await self._prepared()
             return (await self._loaded()).devices()
 
     def can_read(self, body: bytes) -> bool:
-        """Return whether a body is a word of the index under a master key of this vault."""
+        """Return whether a body is an index update under a master key of this vault."""
         return body[:1] == KIND and body[1:9] in self.key_ids
 
     def _stored(self, session: SessionId) -> IndexEntry | None:
@@ -115,7 +117,7 @@ class Annotations:
         return [piece async for _, piece in self._store.scan(TABLE)]
 
     async def _loaded(self) -> Index:
-        """The index; read anew when a commit failed, since what is in memory then was never said."""
+        """Return the merged index. It is reloaded after a failed commit, which leaves uncommitted edits in memory."""
         if self._index is None:
             self._index = read_index(self._secrets.masters, await self._pieces())
             self._index.take_changed()
@@ -149,15 +151,15 @@ class Annotations:
                 await self._store.commit(rows)
                 rows = []
         await self._store.commit([*rows, self._stamp(sizes)])
-        self._index = None  # an idle node has no use for it
+        self._index = None  # an idle node does not need it in memory
         self.on_spooled()
 
-    # What is said
+    # Edits
 
     async def edit(self, *changes: Change) -> bool:
-        """Say something here, durable when this returns, and owe it to the log; whether that changed anything.
+        """Apply local edits durably and queue them for the log. Return whether anything changed.
 
-        Raises ValueError for a text that is too long, and what the store raises; nothing has changed then.
+        Raises ValueError for a text that is too long, and the store's errors; nothing is changed in these cases.
         """
         async with self._lock, self._changing() as (index, rows):
             bodies = [body for change in changes if (body := change(index)) is not None]
@@ -169,10 +171,11 @@ class Annotations:
         return bool(bodies)
 
     async def take(self, bodies: Iterable[bytes], *, with_parts: bool = False, from_page: bool = False) -> int:
-        """Merge and keep what devices of the owner said, durable when this returns; how many bodies were new.
+        """Merge and durably store bodies from the owner's devices. Return the number of new bodies.
 
-        What they did not say is passed over: other kinds, strangers' bodies, and ours when somebody changed them.
-        `with_parts`: they come from an authenticated page. `from_page`: it is this node's own, so the catalog has them.
+        Bodies of other kinds, bodies of other owners and tampered bodies are ignored. Set `with_parts` if the bodies
+        come from an authenticated catalog page, and `from_page` if that page is this node's own, so that the catalog
+        has them already.
         """
         async with self._lock:
             sizes = await self._prepared()
@@ -195,7 +198,7 @@ class Annotations:
 
     @asynccontextmanager
     async def _changing(self) -> AsyncIterator[tuple[Index, list[Put]]]:
-        """The index to be changed and the rows that this makes, committed with the view and the holds that came and went."""
+        """Yield the index and a list for new rows, then commit the rows with the changes to the view and the holds."""
         sizes = await self._prepared()
         index, rows = await self._loaded(), list[Put]()
         try:
@@ -239,22 +242,22 @@ class Annotations:
         self._sizes = left
 
     async def hold(self) -> None:
-        """Hold the chunks of the sessions that are on hold; to be called when such a session gets more of them."""
+        """Protect the chunks of sessions on legal hold. Call this when such a session gets new chunks."""
         self._chunks.hold(await held_files(self._store))
 
-    # What the log is owed
+    # Bodies queued for the log
 
     async def owed(self, limit: int | None = None) -> list[Body]:
-        """What this device said and its log has not."""
+        """Return this device's bodies that are not in its log yet."""
         return [Body(body) async for _, body in self._store.scan(OWED, limit=limit)]
 
     async def paid(self, *bodies: Body) -> None:
-        """Take note that the log has had these bodies. The catalog gets any that it does not have."""
+        """Mark bodies as written to the log, and queue for the catalog any that it does not have."""
         queued = [row for body in bodies if not is_known(self._store, body) for row in spool_rows(body)]
         await self._store.commit([*(Delete(OWED, (named(body),)) for body in bodies), *queued])
 
     def fold(self, bodies: Sequence[bytes]) -> list[bytes]:
-        """A log's bodies with all that is merged of a small index as one, the last; those of other kinds as they are."""
+        """Compact a log's bodies: if the index is small, replace all merged bodies with a single one at the end."""
         index = self._index
         if index is None or sum((self._sizes or {}).values()) > FOLDED_BYTES or not any(map(index.merged, bodies)):
             return [*bodies]
@@ -267,7 +270,10 @@ def read_index(masters: Sequence[bytes], pieces: Iterable[bytes]) -> Index:
 
 
 def _hold_changes(old: IndexEntry | None, new: IndexEntry | None) -> list[Put | Delete]:
-    """No more is released than was seen to be released: a hold that these keys cannot read is a hold."""
+    """Return the changes to the holds table.
+
+    Only an observed release removes a hold, so a hold that these keys cannot read remains.
+    """
     if new is not None and new.legal_hold:
         return [] if old is not None and old.legal_hold else [Put(HOLDS, (new.session,), b"")]
     return [Delete(HOLDS, (old.session,))] if old is not None and old.legal_hold else []

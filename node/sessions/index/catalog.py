@@ -1,10 +1,11 @@
-"""The catalog: the owner's session index as pages that holders keep like any chunk, for as long as they keep the recordings.
+"""The catalog: the owner's session index as pages that storage nodes keep like chunks, for as long as the recordings.
 
-    body ──→ spool ──→ page, merged with smaller pages ──→ placed on R holders ──→ page pointer in the index log
-                                                                               └─→ the merged pages are withdrawn
+    body ──→ spool ──→ page, merged with smaller pages ──→ placed on R nodes ──→ page pointer in the index log
+                                                                             └─→ the merged pages are withdrawn
 
-A page never changes. Merging as a binary counter does keeps the pages few, and each rewrite small. After a loss the pages are found
-through the log or, if that has expired, by asking the holders (catalog_reader.py). Source: docs/formats.md.
+A page is immutable. Pages are merged like the digits of a binary counter, which keeps them few and each rewrite small.
+After a loss they are found through the log or, if that has expired, by querying the storage nodes (catalog_reader.py).
+See docs/formats.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -45,11 +46,15 @@ PAGE_BYTES: Final = 1 << 20
 SMALL_BYTES: Final = 32 << 10
 """A page below this size is always merged into the next one."""
 GATHER_S: Final = 10.0
-"""How long new bodies gather before they become a page; less where epochs are short."""
+"""The time for which new bodies accumulate before they become a page; less where epochs are short."""
 ANCESTORS: Final = 64
-"""Withdrawn pages that a page still names. A copy of the home that runs again later brings back its pointers to them."""
+"""The number of withdrawn pages that a page still names. An old copy of the data directory that runs again later brings
+back its pointers to them.
+"""
 SETTLED_SLOTS: Final = 2
-"""The age of the seed that draws a page's holders. Nothing is paid for a page's placement, so it need not wait for a new seed."""
+"""The age of the seed that selects a page's storage nodes. Storing a page earns no reward, so it need not wait for a
+new seed.
+"""
 
 
 class _PageInfo(NamedTuple):
@@ -59,7 +64,7 @@ class _PageInfo(NamedTuple):
 
 
 class Catalog:
-    """Writes and maintains the pages of one owner."""
+    """The writer and maintainer of one owner's catalog pages."""
 
     def __init__(
         self,
@@ -218,7 +223,7 @@ class Catalog:
         await self.keep(page, [Delete(CATALOG, key) for key in keys])
 
     async def keep(self, page: IndexPage, rows: Sequence[Put | Delete] = ()) -> None:
-        """Store a page, new or fetched from its holders, in one commit with other rows."""
+        """Store a page, new or fetched from storage nodes, in one commit with other rows."""
         data = page.to_bytes()
         name = page_name(self._me, data)
         info = _PageInfo(len(data), page_roots(data, name, self._secrets), page.replaces)
@@ -229,7 +234,7 @@ class Catalog:
         self.stir()
 
     async def _place(self, name: Digest) -> bool:
-        """Deposit a page that has no valid deposit; return False if no seed is known for it yet."""
+        """Start placing a page that has no valid deposit; return False if no seed is known for it yet."""
         if name not in self._untimely and self._inventory.copies(name) is not None:
             return True
         opened = max(0, self._calendar.slot(self._host.clock.now()) - REVEALED - SETTLED_SLOTS)
@@ -241,7 +246,7 @@ class Catalog:
         return seed is not None
 
     async def _publish(self) -> set[Digest]:
-        """Add a pointer to the log for each page that has a holder and none there; return the pages that have one."""
+        """Add a log pointer for each stored page that has none; return the pages that have a pointer."""
         published = {pointer.name for pointer in read_page_pointers(await self._log.bodies(), self._secrets).values()}
         pointers = [self._pointer(name) for name in self._live() if name not in published]
         new = [pointer for pointer in pointers if pointer is not None]

@@ -1,11 +1,11 @@
-"""The formats of the catalog: pages, the pointers to them in the index log, and holder records. Source: docs/formats.md.
+"""The formats of the catalog: pages, the pointers to them in the index log, and holder records. See docs/formats.md.
 
     page            CBOR [1, [name of a replaced page, …], [body, …]]
     page pointer    04 ‖ key id 8 ‖ sealed PagePointer
     holder record   05 ‖ generation u32 ‖ sealed HolderRecord
 
-Each body in a page is sealed by itself, so an older key export still opens the sessions of its time. Pages and their pointers
-use the first master key, which every export has.
+Each body in a page is sealed separately, so an older key export still opens the sessions of its time. Pages and their
+pointers use the first master key, which every export has.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -30,7 +30,7 @@ HOLDER_RECORD: Final = b"\x05"
 PAGE_LABEL: Final = b"lucid/index-page/v1"
 HOLDERS_LABEL: Final = b"lucid/holders/v1"
 FILE_PREFIX: Final = 8
-"""Bytes by which a holder record names a file of its session."""
+"""The length of the digest prefix by which a holder record names a file of its session."""
 
 Holders = Sequence[tuple[NodeId, int]]
 """Nodes, each with the number of its replica."""
@@ -122,7 +122,7 @@ def read_page_pointers(bodies: Iterable[bytes], secrets: Secrets) -> dict[bytes,
 
 @dataclass(frozen=True, slots=True)
 class HolderRecord:
-    """Who held the files of a session when it was written."""
+    """The storage nodes that held a session's files when the record was written."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]

@@ -1,10 +1,10 @@
-"""Reads the owner's session index back: from its own log and pages after a loss, and from the pages of its other devices.
+"""Reads the session index back: from the node's own log and pages after a loss, and from the owner's other devices.
 
-    own log, own pages ──→ words ──→ annotations
+    own log, own pages ──→ index updates ──→ annotations
                        ├─→ pointers to unknown sessions ──→ "unrestored" (node/sessions/restoration.py)
                        └─→ holder records ──→ "holders"
 
-What is read is stored before it is acted on, so the log may drop it and a restart continues where it stopped.
+Data is stored before it is acted on, so the log may drop it and a restart continues where it stopped.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -44,7 +44,7 @@ SEALED_KINDS: Final = (pointer.KIND, KIND, HOLDER_RECORD)
 
 
 class CatalogReader:
-    """Reads for one node."""
+    """The reader of index logs and catalog pages for one node."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class CatalogReader:
             await trio.lowlevel.checkpoint()
 
     async def read_own_log(self) -> None:
-        """Take in what the node's own log has and its catalog does not."""
+        """Import the bodies that are in the node's own log but not in its catalog."""
         async with self._lock:
             bodies = await self._index.bodies()
             self._pointers = [*read_page_pointers(bodies, self._secrets).values()]
@@ -108,7 +108,7 @@ class CatalogReader:
         )
 
     async def read_own_pages(self) -> int:
-        """Fetch and take in the wanted pages; return how many could not be fetched."""
+        """Fetch and import the wanted pages; return how many could not be fetched."""
         for name, (order, holders) in self.wanted_pages().items():
             page = await self._fetch(self._restore.me, order, holders) if name in self.wanted_pages() else None
             if page is not None:
@@ -117,7 +117,10 @@ class CatalogReader:
         return len(self.wanted_pages())
 
     async def read_device(self, author: NodeId) -> tuple[int, bool]:
-        """Merge the words in another device's log and pages; return how many were new, and whether all pages were read."""
+        """Merge the updates in another device's log and pages.
+
+        Return how many were new, and whether all pages were read.
+        """
         bodies = await self._index.bodies(author)
         taken, is_complete = await self._annotations.take(bodies), True
         pointers = [one for one in read_page_pointers(bodies, self._secrets).values() if one.owner == author]
@@ -146,11 +149,11 @@ class CatalogReader:
             return self._annotations.can_read(body)
         try:
             return bool(read_holder_record(body, self._secrets) or pointer.read_pointer(body, self._secrets))
-        except MalformedError:  # two homes with the same keys have each rotated, so the generation names another key
+        except MalformedError:  # two devices with the same keys have each rotated, so the generation names another key
             return False
 
     async def _ingest(self, bodies: Sequence[bytes], *, from_page: bool) -> list[Put]:
-        """Merge the words at once, and return the rows for the other bodies."""
+        """Merge the index updates immediately, and return the rows for the other bodies."""
         await self._annotations.take(bodies, with_parts=from_page, from_page=from_page)
         rows: list[Put] = []
         others = [body for body in bodies if body[:1] in SEALED_KINDS and not self._annotations.can_read(body)]

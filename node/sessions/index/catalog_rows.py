@@ -1,4 +1,4 @@
-"""The table "catalog": the session index in the format that has no size limit (catalog.py), and what was read back from it.
+"""The table "catalog": the session index in the format without a size limit (catalog.py), and data read back from it.
 
 key                               value
 "spool", key                      an index body that is in no page yet
@@ -8,9 +8,9 @@ key                               value
 "foreign", name                   empty: this page of another device of the owner has been read
 "unreadable", key                 a body that is sealed under a master key which the vault does not have
 "holders", session, key           a holder record of a session that was restored
-"unrestored", session, dossier    the Placement of a dossier whose session is not on this disk
-"parts", dossier                  the names of its parts, joined (dossier_parts.py)
-"edition", session, dossier       empty: this dossier of the session may be at holders (editions.py)
+"unrestored", session, archive    the Placement of a metadata archive whose session is not on this disk
+"parts", archive                  the concatenated names of its parts (metadata_archive_parts.py)
+"edition", session, archive       empty: storage nodes may hold this metadata archive (editions.py)
 """
 
 from typing import Final
@@ -44,5 +44,5 @@ def spool_rows(body: bytes) -> list[Put]:
 
 
 def needs_other_keys(reader: Reader) -> bool:
-    """Return whether part of the index is encrypted with a master key that the vault lacked when the daemon last ran."""
+    """Return whether part of the index needs a master key that was not in the vault when the daemon last ran."""
     return next(reader.scan(CATALOG, ("unreadable",), limit=1), None) is not None

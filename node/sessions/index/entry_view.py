@@ -1,4 +1,4 @@
-"""The merged session index as one sealed row for each session, so that a list reads only the sessions that it shows.
+"""The merged session index as one sealed row per session, so that a listing reads only the sessions that it shows.
 
     table   key                         value
     said    "entry", session            the sealed IndexEntry
@@ -6,7 +6,8 @@
     said    "deleted", session          empty: a device has deleted it
     said    "stamp"                     key id 8 ‖ digest of the names in the table "index"
 
-The rows are derived from the table "index". If the stamp does not match that table, they are stale and must not be used.
+The rows are derived from the table "index". If the stamp does not match that table, they are stale and must not be
+used.
 """
 
 from collections.abc import Iterable, Iterator
@@ -38,7 +39,9 @@ def is_fresh(reader: Reading) -> bool:
 
 
 def newest_first(reader: Reading, before: int | None) -> Iterator[tuple[int, SessionId]]:
-    """Iterate over the sessions in the index that started before a time, with their start (0 if unknown); needs no keys."""
+    """Iterate over the sessions in the index that started before a time, with their start (0 if unknown); needs no
+    keys.
+    """
     start = None if before is None else ("order", max(0, before))
     for key, _ in reader.scan(VIEW, ("order",), start, reverse=True):
         yield int(key[1]), SessionId(bytes(key[2]))  # type: ignore[arg-type]

@@ -1,17 +1,19 @@
-"""The owner's index log as one list of bodies: read back after a disk was lost, before anything is added to it.
+"""The owner's index log as one list of bodies. After a disk loss it is read back before anything is appended.
 
-    body     first byte: 01 a pointer (node/sessions/index/pointer) · 02 a word of the session index (node/store/index) ·
-             03 a snapshot: CBOR [body, …] of all that stood before it, words of the index joined into one ·
-             04 a page pointer (node/sessions/index/catalog_format)
+The first byte of a body gives its kind:
 
-A log of a new epoch replaces the old one everywhere. So a machine that remembers nothing of its log (a new home, or one
-whose keys were imported) writes nothing until it has compared it with some peers, and then begins with a snapshot of what
-they gave back. Entries expire: a log whose oldest is half-way there is written anew as a snapshot.
+    01   a pointer to a metadata archive (node/sessions/index/pointer)
+    02   an update of the session index (node/store/index)
+    03   a snapshot: CBOR [body, …] of everything before it, with the index updates joined into one
+    04   a page pointer (node/sessions/index/catalog_format)
 
-The log holds 1 MiB, by a rule that every node enforces. The complete index is the catalog; a snapshot keeps the pointers to its
-pages and the newest other bodies.
+A log of a new generation replaces the old one on every node. A node with no local copy of its log (a new data
+directory, or imported keys) therefore writes nothing until it has reconciled with some peers, and then starts with a
+snapshot of the bodies they returned. Entries expire, so a log whose oldest entry is halfway to expiry is rewritten as a
+snapshot.
 
-Source: docs/architecture.md; node/overlay/feeds/logs.
+Every node enforces a limit of 1 MiB per log. The complete index is the catalog; a snapshot keeps the pointers to its
+pages and the newest other bodies. See docs/architecture.md and node/overlay/feeds/logs.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -32,9 +34,9 @@ from node.sessions.index.catalog_format import PAGE_POINTER
 
 SNAPSHOT: Final = b"\x03"
 LIFE_MS: Final = 390 * 86_400_000
-"""Below the 400 days that an entry may live."""
+"""The lifetime of an entry, below the protocol's limit of 400 days."""
 COMPARED_MIN: Final = ReconcileLimits().compared
-"""Peers with whom a log that we do not remember has to be compared, if there are so many."""
+"""The number of peers to reconcile with before writing a log that has no local copy, if the network has that many."""
 SNAPSHOT_BYTES: Final = PARTS_MAX * BODY_MAX - 16
 RELAXED_BYTES: Final = SNAPSHOT_BYTES // 2
 """The size of a snapshot when the catalog has everything: it leaves space for the entries that follow."""
@@ -44,7 +46,7 @@ LOOK_S: Final = 1
 
 
 class IndexLogWriteError(LucidError):
-    """The log takes nothing more; the message says why."""
+    """The index log rejected an entry; the message gives the reason."""
 
 
 class IndexLog:
@@ -53,18 +55,18 @@ class IndexLog:
     def __init__(self, host: Host, peer: Peer) -> None:
         self._host, self._peer = host, peer
         self.fold: Callable[[Sequence[bytes]], Sequence[bytes]] = lambda bodies: bodies
-        """Returns fewer bodies that say the same."""
+        """A hook that compacts bodies into fewer equivalent ones."""
         self.is_cataloged: Callable[[], bool] = lambda: False
-        """Returns whether holders have every body in the catalog."""
+        """A hook that returns whether storage nodes have every body in the catalog."""
         self.before_snapshot: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
-        """Stores what was read back from peers, which the snapshot may drop."""
+        """A hook that stores the bodies read back from peers, because the snapshot may drop them."""
         self._due = False
         self._lock = trio.Lock()
         host.on_fact(SnapshotDue, self._grown)
 
     @property
     def ready(self) -> bool:
-        """Whether our log is remembered, or what peers hold of it has been read back."""
+        """Whether this node has a local copy of its log, or has read it back from peers."""
         if self._peer.logs.index.chain(self._peer.me):
             return True
         others = max(1, len(self._peer.logs.directory.authors) - 1)
@@ -74,12 +76,15 @@ class IndexLog:
         self._due = self._due or fact.log is LogName.INDEX
 
     async def bodies(self, author: NodeId | None = None) -> list[bytes]:
-        """All bodies that are held of an author's log, or of ours, the oldest first, snapshots taken apart."""
+        """Return the bodies of an author's log (default: this node's), oldest first, with snapshots expanded."""
         held: LogBodies = await self._host.ask(ReadLog(author or self._peer.me, LogName.INDEX))
         return [one for body in held.bodies for one in taken_apart(body)]
 
     async def append(self, *bodies: bytes) -> None:
-        """Add bodies, durable and on their way to peers when this returns; waits until the log is `ready`. Raises NotKept."""
+        """Wait until the log is `ready`, then append bodies durably and start sending them to peers.
+
+        Raises IndexLogWriteError.
+        """
         while not self.ready:  # noqa: ASYNC110 - it depends on what many exchanges bring
             await trio.sleep(LOOK_S)
         async with self._lock:
@@ -121,7 +126,9 @@ class IndexLog:
 
 
 def newest_that_fit(bodies: Sequence[bytes], size: int) -> list[bytes]:
-    """Return the bodies that a snapshot of this size keeps, in their order: the page pointers first, then the newest."""
+    """Return the bodies that a snapshot of this size keeps, in their order: the page pointers first, then the
+    newest.
+    """
     kept = set[bytes]()
     newest = bodies[::-1]
     for body in [*(body for body in newest if body.startswith(PAGE_POINTER)), *newest]:
@@ -132,7 +139,7 @@ def newest_that_fit(bodies: Sequence[bytes], size: int) -> list[bytes]:
 
 
 def taken_apart(body: bytes) -> list[bytes]:
-    """The bodies in a snapshot, or the body itself; nothing for a snapshot that is damaged."""
+    """Return the bodies in a snapshot, or the body itself if it is not one. A damaged snapshot yields nothing."""
     if not body.startswith(SNAPSHOT):
         return [body]
     try:

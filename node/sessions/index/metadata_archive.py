@@ -1,9 +1,10 @@
-"""A session's records as one sealed file, so that they outlive the disk they were made on together with the chunks.
+"""The metadata archive: a session's records as one sealed file, so that they survive a disk loss like the chunks.
 
-    dossier = 01 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, Dossier, ad = label ‖ session)
+    archive = 01 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, Dossier, ad = label ‖ session)
 
-It is placed on holders like any chunk; the owner's session index says where. With it and the keys a new machine has all
-that the old one had of the session, and can verify and play it. The nonce is a keyed hash of the content, as for chunks.
+It is placed on storage nodes like a chunk, and the owner's session index points to it. With the archive and the keys, a
+new machine has all records of the session and can verify and play it. The nonce is a keyed hash of the content, as for
+chunks.
 """
 
 from dataclasses import dataclass
@@ -23,13 +24,13 @@ from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 LABEL: Final = b"lucid/dossier/v1"
 BYTES_MAX: Final = 1 << 25
-"""Of one file; a larger dossier is stored in parts (dossier_parts.py)."""
+"""The size limit of one file; a larger archive is stored in parts (metadata_archive_parts.py)."""
 _VERSION: Final = b"\x01"
 
 
 @dataclass(frozen=True, slots=True)
 class Dossier:
-    """Everything that is kept of a closed session but its chunks."""
+    """The contents of a metadata archive: everything that is stored for a closed session except its chunks."""
 
     VERSION: ClassVar = 1
     opening: Annotated[bytes, Most(1 << 20)]
@@ -37,32 +38,32 @@ class Dossier:
     rows: Annotated[tuple[Row, ...], Most(1 << 20)]
     heads: Annotated[tuple[Signed, ...], Most(1 << 24)]
     placements: Annotated[tuple[Placement, ...], Most(1 << 20)]
-    """Of its chunks; whoever holds a replica is asked for it by its root."""
+    """The placements of its chunks. A replica is requested from a storage node by its root."""
 
 
 def seal(kept: Kept, placements: tuple[Placement, ...], session: SessionId, secret: bytes) -> bytes:
-    """The sealed dossier of a closed session; raises ValueError for one that is open."""
+    """Return the sealed metadata archive of a closed session. Raises ValueError if the session is open."""
     if kept.manifest_bytes is None:
-        raise ValueError("an open session has no dossier yet")
+        raise ValueError("an open session has no metadata archive yet")
     plain = pack(Dossier(kept.opening_bytes, kept.manifest_bytes, kept.rows, kept.heads, placements))
     return _VERSION + RecordKey.derive(session, secret, LABEL).seal(plain, LABEL + session)
 
 
 def unseal(data: bytes, session: SessionId, secret: bytes) -> Dossier:
-    """The dossier in sealed bytes; raises Malformed for what is not one, was changed, or is another session's."""
+    """Decrypt a metadata archive. Raises MalformedError if it is invalid, modified, or belongs to another session."""
     if data[:1] != _VERSION:
-        raise MalformedError("not a dossier that this program reads")
+        raise MalformedError("not a metadata archive of a supported version")
     if len(data) < len(_VERSION) + RecordKey.OVERHEAD:
-        raise MalformedError("a dossier that was cut short")
+        raise MalformedError("the metadata archive is truncated")
     try:
         plain = RecordKey.derive(session, secret, LABEL).open(data[len(_VERSION) :], LABEL + session)
     except ChunkAuthenticationError:
-        raise MalformedError("a dossier that was changed, or is not this session's") from None
+        raise MalformedError("the metadata archive was modified, or belongs to another session") from None
     return unpack(Dossier, plain)
 
 
 def rows(dossier: Dossier, session: SessionId) -> list[Put]:
-    """The changes that give a store the session's records, for one commit; it must not know the session yet."""
+    """Return the rows that add the session's records to a store in one commit. The session must not exist there yet."""
     changes = [
         Put("sessions", (session,), dossier.opening, ABSENT),
         Put("manifests", (session,), dossier.manifest, ABSENT),
@@ -78,5 +79,5 @@ def rows(dossier: Dossier, session: SessionId) -> list[Put]:
 
 
 def name(data: bytes) -> Digest:
-    """What a sealed dossier is called: its BLAKE3, as of a chunk."""
+    """Return the name of a sealed metadata archive: its BLAKE3, as for a chunk."""
     return Digest(blake3(data).digest())

@@ -1,9 +1,9 @@
-"""The dossier of a session of several weeks is larger than a replica may be, so it is stored in parts.
+"""Metadata archives in parts. The archive of a session of several weeks exceeds the size limit of a replica.
 
-    part   = 03 ‖ a slice of the sealed dossier
-    index  = 02 ‖ sealed DossierParts, under the dossier's key
+    part   = 03 ‖ a slice of the sealed archive
+    index  = 02 ‖ sealed DossierParts, under the archive's key
 
-The index takes the dossier's place: the session's pointer leads to it.
+The index takes the place of the archive: the session's pointer leads to it.
 """
 
 from dataclasses import dataclass
@@ -23,7 +23,7 @@ _INDEX, _PART = b"\x02", b"\x03"
 
 @dataclass(frozen=True, slots=True)
 class DossierParts:
-    """Where the parts of a dossier are, in order."""
+    """The placements of a metadata archive's parts, in order."""
 
     VERSION: ClassVar = 1
     parts: Annotated[tuple[Placement, ...], Most(1 << 12)]
@@ -59,7 +59,7 @@ def open_index(data: bytes, session: SessionId, secret: bytes) -> tuple[Placemen
             data[len(_INDEX) :], PARTS_LABEL + session
         )
     except ChunkAuthenticationError:
-        raise MalformedError("a dossier that was changed, or is not this session's") from None
+        raise MalformedError("the metadata archive was modified, or belongs to another session") from None
     return unpack(DossierParts, plain).parts
 
 

@@ -1,9 +1,9 @@
-"""Where a session's dossier lies, as a body of the owner's index log: the first thing that a new machine reads back.
+"""The pointer to a session's metadata archive: a body of the owner's index log, and the first thing a restore reads.
 
-    body = 01 ‖ generation u32 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, Placement of the dossier, ad = label ‖ generation)
+    body = 01 ‖ generation u32 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, Placement, ad = label ‖ generation)
 
-Strangers keep the log for the owner and can read nothing of it but that there are sessions. The nonce is a
-keyed hash of the content. Bodies with another first byte are other parts' business.
+Untrusted peers store the log for the owner, and learn only that sessions exist. The nonce is a keyed hash of the
+content. Bodies with another first byte are handled by other modules.
 """
 
 from typing import Final
@@ -31,7 +31,10 @@ def seal_body(kind: bytes, label: bytes, plain: bytes, generation: int, secrets:
 
 
 def open_body(kind: bytes, label: bytes, body: bytes, secrets: Secrets) -> bytes | None:
-    """Open what `seal_body` has sealed; None for another kind or a missing key. Raises Malformed if it was changed."""
+    """Decrypt the output of `seal_body`.
+
+    Return None for another kind of body or a missing key. Raises MalformedError if the body was modified.
+    """
     if body[:1] != kind or len(body) < _HEAD + RecordKey.OVERHEAD or generation_of(body) >= len(secrets.masters):
         return None
     try:
@@ -39,7 +42,7 @@ def open_body(kind: bytes, label: bytes, body: bytes, secrets: Secrets) -> bytes
             body[_HEAD:], label + body[:_HEAD]
         )
     except ChunkAuthenticationError:
-        raise MalformedError("a pointer that was changed, or is another owner's") from None
+        raise MalformedError("the pointer was modified, or belongs to another owner") from None
 
 
 def write_pointer(placement: Placement, secrets: Secrets) -> bytes:
@@ -48,9 +51,9 @@ def write_pointer(placement: Placement, secrets: Secrets) -> bytes:
 
 
 def read_pointer(body: bytes, secrets: Secrets) -> Placement | None:
-    """The placement that a body points to; None for another kind of body, or a key that this vault does not hold.
+    """Return the placement that a body points to, or None for another kind of body or a key that is not in the vault.
 
-    Raises Malformed for one that was changed.
+    Raises MalformedError if the body was modified.
     """
     plain = open_body(KIND, LABEL, body, secrets)
     return None if plain is None else unpack(Placement, plain)

@@ -1,4 +1,4 @@
-"""Deletes the dossiers that a newer one has superseded, here and at their holders."""
+"""Deletion of superseded metadata archives, locally and on storage nodes."""
 
 from collections.abc import Sequence
 
@@ -21,9 +21,10 @@ from node.store import CommitConflictError, Delete, Put
 async def retire_dossiers(
     desk: OpenHome, inventory: Inventory, catalog: Catalog, session: SessionId, older: Sequence[Digest], copies: int
 ) -> bool:
-    """Delete older dossiers if the filed one, with so many `copies`, makes them unnecessary; return whether it does.
+    """Delete older metadata archives if the current one, with `copies` replicas, makes them unnecessary.
 
-    It must have as many holders as any of them, and holders must have the page that points to it.
+    It must have as many replicas as any of them, and storage nodes must hold the page that points to it. Return whether
+    they were deleted.
     """
     filed = desk.store.peek(DOSSIERS, (session,))
     needed = max(1, *(min(REPLICAS, inventory.copies(file) or 0) for file in older))
@@ -36,7 +37,7 @@ async def retire_dossiers(
         return False
     if not is_known(desk.store, write_pointer(current, desk.secrets)):
         return False
-    rows: list[Put | Delete] = [Put(DOSSIERS, (session,), filed, filed)]  # it must still be the filed one
+    rows: list[Put | Delete] = [Put(DOSSIERS, (session,), filed, filed)]  # it must still be the current one
     for file in older:
         rows += [Delete(CATALOG, ("edition", session, file)), Delete(PLACEMENTS, (file,)), Delete("files", (file,))]
         rows += [Delete(CATALOG, ("parts", file)), Put(LEAVING, (file,), b"")]

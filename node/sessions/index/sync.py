@@ -1,12 +1,12 @@
-"""Carries the owner's index between this disk and the logs: what was said here into ours, what all logs say of it onto the disk.
+"""Synchronisation of the session index between the local store and the logs of the owner's devices.
 
-    edit ─→ owed ─→ our index log ══ kept by strangers ══ logs of the owner's other devices, and ours of before ─→ take
+    edit ─→ pending ─→ our index log ══ stored by peers ══ logs of the owner's devices, past and present ─→ merge
 
 The log has the newest bodies; older ones are in the device's catalog, to which the log points.
 
-A device needs no introduction: every author's log that we keep is looked through, and what is sealed under a master key of
-the owner is taken. Nobody else can make such a body, and who repeats one says nothing new. Bodies may come twice, in any
-order, and after a crash again. Source: docs/architecture.md.
+Devices need not know each other: every log that this node stores is scanned, and bodies sealed under one of the owner's
+master keys are merged. No one else can create such a body, and replaying one has no effect. Bodies may arrive twice, in
+any order, and again after a crash. See docs/architecture.md.
 """
 
 from typing import Final
@@ -25,14 +25,14 @@ from node.sessions.index.index_log import IndexLog, IndexLogWriteError
 from node.store import Store
 
 RETRY_S: Final = 60
-"""After the log has refused a body, or a page of another device could not be fetched."""
+"""The retry delay after the log has rejected a body, or a page of another device could not be fetched."""
 RENEW_S: Final = 3600
 """How often the log's expiry is checked."""
 BATCH: Final = 4096
 
 
 class Sharing:
-    """The exchange of one node."""
+    """The task that publishes local index edits and merges those of the owner's other devices."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class Sharing:
             self._learned.set()
 
     async def run(self) -> None:
-        """Do it until cancelled; the host runs already."""
+        """Run until cancelled. The host must be running already."""
         await self._annotations.prepare()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._say)

@@ -1,1 +1,1 @@
-"""What a node says of sessions on the chain, and what the chain shows of them."""
+"""Sessions on the chain: anchoring, storage claims, and the evidence that the chain provides."""

@@ -1,10 +1,11 @@
-"""A session's anchors as evidence: gathered from the records and the chain that a node kept, beside the daemon that keeps them.
+"""Evidence of a session's anchors, built from a node's stored records and chain while its daemon may be running.
 
-    outbox: transactions ── index ──→ payloads ── height ──→ blocks ── headers ──→ the newest final checkpoint that is shown
-    of a session longer ago ── votes in the blocks after it, hand-overs ──→ the first checkpoint that they made final
-    before its blocks go ── `kept_row` ──→ evidence: session ──→ the same, without the hand-overs, which all sessions share
+    outbox transactions ── index ──→ payloads ── height ──→ blocks ── headers ──→ newest provably final checkpoint
+    older session ── votes in the following blocks, hand-overs ──→ the first checkpoint that they finalised
+    before its blocks are pruned ──→ table `evidence` ──→ the same without the hand-overs, which all sessions share
 
-Nothing is asked of anybody. What is not final yet, or lies below the checkpoint at which this node began, is said.
+No peer is contacted. An error explains when an anchor is not final yet, or precedes the checkpoint at which this node
+started.
 """
 
 from collections.abc import Iterable
@@ -31,41 +32,41 @@ from node.store import Key
 
 EVIDENCE: Final = "evidence"
 LATER: Final = 256
-"""Blocks after a session's last anchor in which something becomes final, as a rule."""
+"""The number of blocks after a session's last anchor within which a checkpoint usually becomes final."""
 NEAR: Final = 4_096
-"""A proof leads to the newest final checkpoint while that is fewer blocks after the session's last anchor."""
+"""A proof leads to the newest final checkpoint while that is fewer than this many blocks after the last anchor."""
 PART_BYTES: Final = 4 << 20
 """Stored evidence is split into rows of this size: that of a session of months exceeds a MongoDB document."""
 
 
 class NotAnchoredError(LucidError):
-    """There is no evidence; the sentence says why, and what would have to happen."""
+    """There is no evidence yet; the message gives the reason and the remedy."""
 
 
 class _Found(NamedTuple):
     what: str
     number: int
-    """Of the payload, which is its block's height."""
+    """The number of the payload, which equals its block's height."""
     name: Digest
     at: int
 
 
 def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> AnchorEvidence:
-    """The evidence of all anchors of a session that are shown to be final, from a genesis on.
+    """Return the evidence for all provably final anchors of a session, starting from the genesis.
 
-    Raises NotAnchored when its opening is not among them.
+    Raises NotAnchoredError if the session's opening is not among them.
     """
     if kept := b"".join(_kept_parts(session, rows)):
         return _whole(unpack(AnchorEvidence, kept), rows)
     found = sorted(_places(session, rows, chain), key=lambda one: one.number)
     if not any(one.what == "open" for one in found):
-        raise NotAnchoredError("its opening is in no block yet: the node that runs for this home sends it")
+        raise NotAnchoredError("its opening is in no block yet: the node submits it while it is running")
     newest = _newest(rows)
     height = _height(rows, newest)
     final = [one for one in found if one.number <= height]
     if not any(one.what == "open" for one in final):
         raise NotAnchoredError(
-            f"its opening is in block {found[0].number}, and what is shown to be final ends at block {height}: "
+            f"its opening is in block {found[0].number}, but finality is proven only up to block {height}: "
             + _way_on(rows, newest, height)
         )
     first, last = final[0].number, final[-1].number
@@ -74,28 +75,32 @@ def gather(session: SessionId, rows: Reading, chain: Get, trust: TrustPoint) -> 
     after = height + 1 if end is None else last + len(end.headers)
     if after - first > HEADERS_MAX:
         raise NotAnchoredError(
-            f"a proof spans {HEADERS_MAX:,} blocks at most, and this session needs {after - first:,}: record shorter sessions"
+            f"a proof spans {HEADERS_MAX:,} blocks at most, and this session needs {after - first:,}: "
+            "record shorter sessions"
         )
     whole = replace(end or newest, headers=tuple(_kept_block(rows, at).header for at in range(first, after)))
     return AnchorEvidence(whole, tuple(_anchor(one, rows, chain) for one in final))
 
 
 def _way_on(rows: Reading, newest: ChainProof, height: int) -> str:
-    """What has to happen for more to be shown final."""
+    """Return advice on how to obtain a proof of finality for later blocks."""
     if rows.get("chain", (key_of(height + LATER),)) is None:
-        return "ask again in an HOUR or two"
+        return "try again in an epoch or two (an epoch is one hour on mainnet)"
     if len(newest.hand_overs) == HAND_OVERS_MAX:
-        return f"a proof holds {HAND_OVERS_MAX} changes of voters, and this network has had more"
-    return "this node has lost who voted after whom; stop it, and `lucid-node checkpoint load FILE` with a new file of another node"
+        return f"a proof holds at most {HAND_OVERS_MAX} changes of voters, and this network has had more"
+    return (
+        "this node has lost the history of voter changes; stop it, "
+        "and run `lucid-node checkpoint load FILE` with a recent file from another node"
+    )
 
 
 def kept_row(evidence: AnchorEvidence) -> bytes:
-    """What is kept of a session's evidence when its blocks go."""
+    """Encode a session's evidence for storage before its blocks are pruned, omitting the shared hand-overs."""
     return pack(replace(evidence, chain=replace(evidence.chain, hand_overs=())))
 
 
 def kept_parts(session: SessionId, row: bytes) -> dict[Key, bytes]:
-    """Split what `kept_row` returns into the rows of the table EVIDENCE."""
+    """Split encoded evidence into the rows of the table EVIDENCE."""
     starts = range(0, len(row), PART_BYTES)
     return {_part_key(session, part): row[at : at + PART_BYTES] for part, at in enumerate(starts)}
 
@@ -132,7 +137,7 @@ def _longer_ago(rows: Reading, last: int, height: int, trust: TrustPoint) -> Cha
 
 
 def _places(session: SessionId, rows: Reading, chain: Get) -> Iterable[_Found]:
-    """Where the session's transactions are on the branch of the head."""
+    """Yield the positions of the session's successful transactions on the head's branch."""
     for key, row in rows.scan(OUTBOX, (session,)):
         call = read_wanted(row)
         what = str(key[1])
@@ -146,23 +151,27 @@ def _places(session: SessionId, rows: Reading, chain: Get) -> Iterable[_Found]:
 def _newest(rows: Reading) -> ChainProof:
     row = rows.get(PROOF, (NEWEST,))
     if row is None:
-        raise NotAnchoredError("this node has seen nothing become final yet: ask again in an HOUR or two")
+        raise NotAnchoredError(
+            "this node has not seen a finalised checkpoint yet: try again in an epoch or two (an epoch is one hour on "
+            "mainnet)"
+        )
     try:
         known = stored_hand_overs(lambda table, key: rows.get(table, (key,)))
         return with_hand_overs(unpack(ChainProof, row), known)
     except MalformedError as error:
         raise NotAnchoredError(
-            f"this node's proof of what is final is damaged ({error}): it makes another within an HOUR"
+            f"this node's proof of finality is damaged ({error}): it builds a new one within an epoch (one hour on "
+            "mainnet)"
         ) from error
 
 
 def _height(rows: Reading, newest: ChainProof) -> int:
-    """The height of the final checkpoint's block."""
+    """Return the height of the final checkpoint's block."""
     assert newest.finality is not None
     row = rows.get("heights", (newest.finality.point.block,))
     if row is None:
         raise NotAnchoredError(
-            "this node's chain and its proof of what is final do not belong together: ask again in an HOUR"
+            "this node's chain does not match its proof of finality: try again in an epoch (one hour on mainnet)"
         )
     return int.from_bytes(row, "big")
 
@@ -170,14 +179,14 @@ def _height(rows: Reading, newest: ChainProof) -> int:
 def _block(rows: Reading, height: int) -> Digest:
     row = rows.get("chain", (key_of(height),))
     if row is None:
-        raise NotAnchoredError(f"this node has no block {height}: it began at a later checkpoint")
+        raise NotAnchoredError(f"this node has no block {height}: it started from a later checkpoint")
     return Digest(row)
 
 
 def _kept_block(rows: Reading, height: int) -> Block:
     data = rows.get("blocks", (_block(rows, height),))
     if data is None:
-        raise NotAnchoredError(f"this node has no block {height}: it began at a later checkpoint")
+        raise NotAnchoredError(f"this node has no block {height}: it started from a later checkpoint")
     return read_block(data)
 
 

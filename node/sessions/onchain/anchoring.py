@@ -1,11 +1,11 @@
-"""What of a home's sessions goes on the chain: each is opened, followed by a head every five slots, closed, and its chunks committed to.
+"""Anchoring of sessions on the chain: an open call, a head every five slots, chunk commitments, and a close call.
 
-    opening kept ──→ open     a newer head, 5 slots after the last ──→ head     replicas known ──→ commit     manifest ──→ close
-                                            all of them wanted of the outbox, once each, by (session, what, number)
+    opening stored ──→ open                           replica roots known ──→ commit
+    newer head, 5 slots after the last ──→ head       manifest stored ──→ close
 
-What is wanted follows from the records alone, so whatever dies in between finds it again. A home that was restored has the records
-and not the calls, so the chain is asked first what it has of an older session. Only sessions of this account and this network can be
-anchored. Source: docs/architecture.md.
+Each call is queued in the outbox once, under the key (session, kind, number). The calls follow from the records alone,
+so a restart derives them again. A restored node has the records but not the calls, so for an older session the chain is
+queried first. Only sessions of this node's accounts and network can be anchored. See docs/architecture.md.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -33,18 +33,18 @@ from pipeline.proofs.manifest import Head, Manifest, identity
 
 HEAD_SLOTS: Final = 5
 ABANDONED_HOURS: Final = 24
-"""Without a head a session that was opened and not closed is given up."""
+"""The number of epochs without a head after which an open session counts as abandoned."""
 BEHIND_HOURS: Final = 2
-"""A node whose newest block is older has not caught up: votes alone fill one in each HOUR."""
+"""A node whose newest block is more than this many epochs old has not caught up: votes alone fill a block per epoch."""
 
 
 def call_key(session: bytes, what: str, number: int = 0) -> Key:
-    """What the outbox knows a call of a session by."""
+    """Return the outbox key of a session's call."""
     return session, what, number
 
 
 class Anchoring:
-    """The sessions of one home, on one network's chain."""
+    """The task that anchors the sessions of one data directory on its network's chain."""
 
     def __init__(
         self,
@@ -59,24 +59,24 @@ class Anchoring:
         self._store, self.outbox, self._committing = store, outboxes[-1], Committing(store, replication)
         replication.on_rooted = self.stir
         self.outboxes = {one.address: one for one in outboxes}
-        """Of the accounts that opened sessions, and last of the one that does now."""
+        """The outbox of each account that has opened sessions; the current account is last."""
         for one in outboxes:
             one.on_refused = self._doubt
         self._chain, self._began = chain, clock.now()
         self._is_known: dict[SessionId, bool] = {}
-        """Whether the outbox has all that the chain has of a session; so it is of those that began in this life."""
+        """Whether the outbox has all of a session's on-chain calls. That holds for sessions started during this run."""
         self._later: set[SessionId] = set()
-        """Those of which the chain is asked when this node has caught up."""
+        """The sessions to look up on the chain once this node has caught up."""
         self._calendar, self._network, self._clock = calendar, network, clock
         self._stirred = trio.Event()
         self._new: set[SessionId] = set()
         self._headed: dict[SessionId, int] = {}
-        """The slot in which a head was wanted last, or the opening."""
+        """The slot in which each session's last head, or its opening, was queued."""
         self._open: dict[SessionId, None] = {}
-        """Those that go on: what is wanted of them follows from the time as well."""
+        """The open sessions, whose next calls also depend on the time."""
 
     def stir(self, session: SessionId) -> None:
-        """Take note that there are new records of a session."""
+        """Schedule a check of a session that has new records."""
         self._new.add(session)
         self._stirred.set()
 
@@ -90,7 +90,10 @@ class Anchoring:
         return self._calendar.slot(self._clock.now()) - self._chain.head_slot > BEHIND_HOURS * self._calendar.hour_slots
 
     async def run(self) -> None:
-        """Want what is due until cancelled. A slot ends the waiting, and no look: one that is cut off has forgotten what it wrote."""
+        """Queue the calls that are due, until cancelled.
+
+        The end of a slot interrupts only the wait, never a check: a cancelled check would lose track of its writes.
+        """
         await self._take_stock()
         while True:
             if self._later and not self._is_behind:
@@ -106,7 +109,7 @@ class Anchoring:
                     await self._stirred.wait()
 
     async def _take_stock(self) -> None:
-        """Find the sessions of which something is not wanted yet."""
+        """Find the sessions that have calls still to be queued."""
         async for key, value in self._store.scan(summaries.TABLE):
             of = read_row(key, value)
             if of is None or (of.network == self._network and not await self._is_settled(of)):
@@ -122,7 +125,7 @@ class Anchoring:
     async def _look(self, session: SessionId) -> None:
         try:
             await self._want(session)
-        except MalformedError:  # `verify` tells of damaged records; the other sessions go on the chain all the same
+        except MalformedError:  # `verify` reports damaged records; the other sessions are still anchored
             self._open.pop(session, None)
 
     async def _want(self, session: SessionId) -> None:
@@ -157,14 +160,14 @@ class Anchoring:
             self._committing.forget(session)
 
     async def _recall(self, kept: Kept, outbox: Outbox) -> bool:
-        """Give the outbox the calls that the chain has of a session; whether others may be wanted now."""
+        """Import a session's on-chain calls into the outbox, and return whether further calls may be queued now."""
         session = kept.opening.session
         if self._is_behind:
             self._later.add(session)
             return outbox.wants(call_key(session, OPEN))
         self._is_known[session] = True
         calls, is_closed = await self._chain.executor.calls_for(session)
-        if is_closed and not calls:  # in blocks that this node does not have: each call would be refused
+        if is_closed and not calls:  # closed in blocks that this node does not have: every call would be rejected
             self._is_known[session] = False
             return False
         await self._committing.adopt(session, calls)
@@ -176,7 +179,9 @@ class Anchoring:
         return True
 
     def _fits(self, kept: Kept, call: SessionCall) -> bool:
-        """Whether a call says what these records do: a copy of a session that went on has not all of it."""
+        """Return whether a call matches the local records. A copy taken before a session ended has only part of
+        them.
+        """
         if call.kind == HEAD:
             return call.number < len(kept.heads) and call.transaction.data == self._head(kept, call.number).data
         if call.kind == CLOSE:
@@ -190,10 +195,12 @@ class Anchoring:
         name = identity(manifest, self._network)
         return close_session(manifest.session, name, manifest.root, manifest.chunk_count, manifest.heads)
 
-    # ------------------------------------------------------------------ for people
+    # Status
 
     def told(self, sessions: Iterable[bytes] | None = None) -> Mapping[str, Any]:
-        """Every session that is to be on the chain, or of some those that are."""
+        """Return the anchoring status of the given sessions (default: all), omitting those that are not being
+        anchored.
+        """
         if sessions is None:
             subjects = [subject for outbox in self.outboxes.values() for subject in outbox.all_subjects()]
             sessions = [subject for subject in subjects if isinstance(subject, bytes)]
@@ -201,7 +208,7 @@ class Anchoring:
         return {session: status for session, status in found.items() if status is not None}
 
     def status(self, session: bytes) -> Mapping[str, Any] | None:
-        """How far a session is on the chain; None for one that is not to be there."""
+        """Return a session's anchoring status, or None if it is not being anchored."""
         outbox = next((one for one in self.outboxes.values() if one.wants(call_key(session, OPEN))), self.outbox)
         opened = outbox.status(call_key(session, OPEN))
         if opened is None:
@@ -218,7 +225,9 @@ class Anchoring:
 
 
 def told(one: AnchoredSession, now_s: int, patience_s: int) -> Mapping[str, Any]:
-    """A session of anybody's as the chain has it: open, closed, or abandoned, when nothing was heard of it for so long."""
+    """Return the on-chain state of any owner's session: open, closed, or abandoned after `patience_s` without a
+    call.
+    """
     is_over = now_s - one.seen.time_s > patience_s
     return {
         "session": one.session,
@@ -234,7 +243,7 @@ def told(one: AnchoredSession, now_s: int, patience_s: int) -> Mapping[str, Any]
 
 
 def _state(opened: CallStatus, closed: CallStatus | None) -> str:
-    """opening, opened, closing, anchored, final; or failed."""
+    """Return "opening", "opened", "closing", "anchored", "final" or "failed"."""
     if CallState.FAILED in (opened.state, None if closed is None else closed.state):
         return "failed"
     if closed is None:

@@ -1,9 +1,10 @@
-"""Which of a session's chunks are committed to on the chain, in what order, and by which call.
+"""On-chain commitments to a session's chunks: their order, and the call that commits each.
 
-    chunk sealed, roots of its replicas known ── numbered (kept) ──→ one commit call a slot, for those that came since
+    chunk sealed, replica roots known ── numbered (stored) ──→ one commit call per slot, for the new chunks
 
-A chunk's number is the place in which it is committed to: chunks of several streams are sealed in any order. A chunk is
-committed to before the seed is known that draws its holders, so it is done while the session goes on, and not at its end.
+A chunk's number is its position in the commit order, because chunks of several streams are sealed in any order. A chunk
+must be committed before the seed that selects its storage nodes is known, so this happens during the session rather
+than at its end.
 """
 
 from collections.abc import Sequence
@@ -31,28 +32,28 @@ class _Numbered(NamedTuple):
 
     @property
     def row(self) -> bytes:
-        """As it is kept."""
+        """The stored encoding."""
         return self.chunk + self.first.to_bytes(8, "big")
 
 
 class Committing:
-    """The commitments of one home."""
+    """The numbering and submission of one node's chunk commitments."""
 
     def __init__(self, store: Store, replication: Replication) -> None:
         self._store, self._replication = store, replication
         self._numbered: dict[SessionId, list[_Numbered]] = {}
         self._slots: dict[SessionId, int] = {}
-        """The slot in which chunks of an open session were committed to last."""
+        """The slot in which chunks of each open session were last committed."""
 
     async def commit(self, kept: Kept, outbox: Outbox, slot: int, now: Millis) -> bool:
-        """Have those chunks committed to whose replicas' roots are known; whether all of a session are.
+        """Queue commitments for the chunks whose replica roots are known, and return whether that covers all chunks.
 
-        Of an open session once a slot.
+        For an open session this happens at most once per slot.
         """
         session = kept.opening.session
         numbered = await self._known(session)
         for first in dict.fromkeys(one.first for one in numbered):
-            await self._want(session, first, outbox, now)  # it died in between, or is wanted already
+            await self._want(session, first, outbox, now)  # no effect unless a crash prevented queueing it
         known = {one.chunk for one in numbered}
         placements = [self._replication.placement(one.file) for one in kept.chunks if one.file not in known]
         ready = [one for one in placements if one is not None]
@@ -66,13 +67,13 @@ class Committing:
         return len(placements) == 0 or (not ready and None not in placements)
 
     async def is_whole(self, of: Summary, outbox: Outbox) -> bool:
-        """Whether all chunks of a closed session are committed to, or will be without being asked for again."""
+        """Return whether every chunk of a closed session is committed, or queued in the outbox."""
         numbered = await self._known(of.session)
         self.forget(of.session)
         return len(numbered) == len(of.files) and all(outbox.wants((of.session, COMMIT, one.first)) for one in numbered)
 
     async def adopt(self, session: SessionId, calls: Sequence[SessionCall]) -> None:
-        """Number a session's chunks as the chain's calls for it did, where this home has lost that."""
+        """Restore a session's chunk numbering from its on-chain calls, if the local numbering was lost."""
         theirs = [_Numbered(chunk, call.number) for call in calls for chunk in call.chunks]
         ours = await self._known(session)
         if ours[: len(theirs)] != theirs and theirs[0].first == 0:
@@ -89,7 +90,7 @@ class Committing:
         return self._numbered[session]
 
     async def _number(self, session: SessionId, ready: Sequence[Placement]) -> int:
-        """Give chunks their numbers, which are those of one call, for ever; the first of them."""
+        """Permanently number the chunks of one call, and return the first number."""
         numbered = self._numbered[session]
         first = len(numbered)
         made = [_Numbered(one.chunk, first) for one in ready]
@@ -110,10 +111,10 @@ class Committing:
             for one in placements
             if one is not None
         ]
-        assert len(chunks) == len(call), "what was numbered was placed before, and a placement is for ever"
+        assert len(chunks) == len(call), "a numbered chunk always has a placement, and placements are permanent"
         await outbox.want(key, commit_chunks(session, first, chunks), now)
 
     def forget(self, session: SessionId) -> None:
-        """A session whose chunks are all committed to."""
+        """Drop the cached state of a session whose chunks are all committed."""
         self._numbered.pop(session, None)
         self._slots.pop(session, None)

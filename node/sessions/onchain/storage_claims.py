@@ -1,10 +1,11 @@
-"""What a node says on the chain of other people's sessions: that it holds their chunks, and that another holder showed one.
+"""A node's on-chain claims about other owners' sessions.
 
-    head moves ── its storage: sessions that are followed ──┬─→ hold: chunks that we hold, were drawn to and are not named for
-                                                            └─→ probe: a holder that passed our challenge, once a session
+    hold    this node stores these chunks, was selected for them, and is not yet listed for them
+    probe   another storage node passed this node's challenge; sent once per session
 
-What is wanted follows from the head and from what is held, so whatever dies in between finds it again; only challenges are
-remembered from fact to head. Calls are let go of once they are final and their session is followed no more. Source: docs/protocol.md §8.
+The calls are derived whenever the head moves, from the sessions that the chain tracks and the local replicas, so a
+restart derives them again. Only passed challenges are kept in memory until the next head. Calls are dropped once they
+are final and their session is no longer tracked. See docs/protocol.md §8.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,11 +27,11 @@ from node.store import Key
 
 HOLD, PROBE = "hold", "probe"
 SPAN: Final = 8 * BITS_BYTES
-"""Chunks that one call may name."""
+"""The number of chunks that one call may name."""
 
 
 class Vouching:
-    """For one node, with the outbox of each account of its."""
+    """The task that submits one node's storage claims, through the outbox of its registered account."""
 
     def __init__(
         self, me: NodeId, host: Host, chain: Chain, inventory: Inventory, outbox_of: Callable[[Address], Outbox | None]
@@ -38,9 +39,9 @@ class Vouching:
         self._me, self._host, self._chain = me, host, chain
         self._inventory, self._outbox_of = inventory, outbox_of
         self._said: dict[SessionId, set[tuple[int, int]]] = {}
-        """Of each session that is followed: the chunks and replicas that we have said we hold."""
+        """For each tracked session, the (chunk number, replica) pairs that this node has claimed."""
         self._shown: dict[Digest, set[NodeId]] = {}
-        """Of each chunk: the holders that passed a challenge of ours."""
+        """For each chunk, the storage nodes that passed a challenge from this node."""
         host.on_fact(Challenged, self._hear)
 
     def _hear(self, fact: Challenged) -> None:
@@ -48,13 +49,13 @@ class Vouching:
             self._shown.setdefault(fact.chunk, set()).add(fact.holder)
 
     async def run(self) -> None:
-        """Say what is due whenever the head moves, until cancelled."""
+        """Queue the due claims whenever the head moves, until cancelled."""
         while True:
             await self.look()
             await self._chain.moved()
 
     async def look(self) -> None:
-        """Want what is due by the head."""
+        """Queue the claims that are due at the current head."""
         state = self._chain.participant.head()
         registry, sessions = state.checkpoint.registry, state.storage.sessions
         followed_chunks = {one.chunk for session in sessions.values() for one in session.chunks}
@@ -90,7 +91,11 @@ class Vouching:
                 numbers = numbers[len(named) :]
 
     def _answers_for(self, chunk: StoredChunk, j: int) -> bool:
-        """Whether we hold that replica, as its owner committed to it, drawn by the chain's seed, and are not named for it."""
+        """Return whether this node can claim replica j of a chunk.
+
+        It must store the replica as the owner committed it, under the chain's seed, and not be listed for the chunk
+        yet.
+        """
         if not chunk.seed or not chunk.size or self._me in dict(chunk.holders):
             return False
         deposit = self._inventory.deposit(chunk.chunk)
@@ -101,7 +106,7 @@ class Vouching:
         )
 
     async def _probe(self, session: SessionId, followed: StoredSession, registry: Registry, outbox: Outbox) -> None:
-        """Say that a holder passed a challenge of ours, if nobody is known to have passed one yet."""
+        """Report a storage node that passed our challenge, unless the chain has such a report for the session."""
         if followed.passed:
             return
         for number, holder, j in self._passed(followed):
@@ -112,7 +117,7 @@ class Vouching:
                 return
 
     def _passed(self, followed: StoredSession) -> Iterator[tuple[int, NodeId, int]]:
-        """Chunks that we and others hold for a session, each with such another that passed, and its replica."""
+        """Yield (chunk number, node, replica) for each other storage node of our chunks that passed a challenge."""
         for number, chunk in enumerate(followed.chunks):
             holders = dict(chunk.holders)
             if self._me in holders:
@@ -122,7 +127,7 @@ class Vouching:
                         yield number, holder, j
 
     async def _let_go(self, state: State, outbox: Outbox) -> None:
-        """Forget what concerns sessions that are followed no more."""
+        """Drop the state and the calls of sessions that the chain no longer tracks."""
         followed = state.storage.sessions
         self._said = {session: said for session, said in self._said.items() if session in followed}
         for session in outbox.subjects():

@@ -1,6 +1,9 @@
-"""What the chain says of a session that is verified: judged from a bundle's anchors, or from those of this home.
+"""The anchoring level of a verified session, from the anchors in a proof bundle or in the local data directory.
 
-none: nothing is anchored      unchecked: no genesis to check it with      witnessed: opened in a final block      final: closed, too
+none        nothing is anchored
+unchecked   there is no genesis to verify the anchors with
+witnessed   the opening is in a final block
+final       the close is in a final block too
 """
 
 from dataclasses import dataclass
@@ -29,17 +32,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Anchored:
-    """How far a session is on the chain, as far as this verifier can tell."""
+    """The anchoring level of a session, as far as this verifier can establish it."""
 
     level: str
     why: str = ""
-    """Why it is not more than that."""
+    """The reason why the level is not higher."""
     verdict: "AnchorVerdict | None" = None
     fault: Fault | None = None
     network: str | None = None
 
     def facts(self) -> dict[str, Any]:
-        """All of it for programs; bytes stay bytes."""
+        """Return the fields for machine-readable output. Byte strings are not converted."""
         at = self.verdict
         none: dict[str, Any] = dict.fromkeys(("trust_point", "opened", "closed", "heads_anchored", "longest_stretch_s"))
         told = (
@@ -57,12 +60,12 @@ class Anchored:
 
 
 def anchors_of(home: Home, session: SessionId, rows: Reading) -> tuple[bytes | None, str]:
-    """The anchors of a session of this home, as a bundle holds them; or None, and why there are none."""
-    alone = "no node has run in this home, and without one nothing is anchored: `lucid-node run`"
+    """Return a local session's anchors in the bundle encoding, or None and the reason why there are none."""
+    alone = "no node has run in this data directory, so nothing is anchored: start one with `lucid-node run`"
     terms = joined(home)
     if terms is None or not home.chain.exists():
         return None, alone
-    from node.sessions.onchain.anchor_evidence import (  # Ethereum's libraries take a third of a second
+    from node.sessions.onchain.anchor_evidence import (  # the Ethereum libraries take 0.3 s to import
         NotAnchoredError,
         gather,
     )
@@ -79,20 +82,23 @@ def anchors_of(home: Home, session: SessionId, rows: Reading) -> tuple[bytes | N
 def anchored_level(
     verdict: Verdict, terms: NetworkTerms | None, checkpoint: str | Path | None = None, missing: str = ""
 ) -> Anchored:
-    """What the anchors of an intact session show to whoever trusts a network's genesis, or a checkpoint's file.
+    """Verify the anchors of an intact session against a network's genesis or a checkpoint file.
 
-    `missing` says why there are no anchors, if there are none. Raises Usage for a checkpoint that cannot be trusted, Unavailable.
+    `missing` is the reason why there are no anchors, if there are none. Raises UsageError for a checkpoint that cannot
+    be trusted, and UnavailableError.
     """
     opening = verdict.opening
     if verdict.anchors is None or opening is None or not verdict.valid:
         return Anchored("none", missing)
     if terms is None:
         return Anchored(
-            "unchecked", "its anchors take the network's genesis to check: name its file with --network FILE"
+            "unchecked",
+            "verifying its anchors requires the network's genesis: name the network file with --network FILE",
         )
     if terms.network != opening.network:
         return Anchored(
-            "unchecked", f"it belongs to another network than {terms.genesis.name}: --network FILE names its file"
+            "unchecked",
+            f"it belongs to another network than {terms.genesis.name}: name that network's file with --network FILE",
         )
     from node.chain.evidence import begun_at, judge, read_evidence
 
@@ -104,7 +110,7 @@ def anchored_level(
         session = (opening, verdict.heads, verdict.manifest)
         found = judge(evidence, session, trust, chain_law_of(terms), verify_as_is)
     except (MalformedError, InvalidProofError) as error:
-        return Anchored("none", fault=Fault("anchors", f"the anchors do not show what they claim: {error}"))
+        return Anchored("none", fault=Fault("anchors", f"the anchors are invalid: {error}"))
     name = terms.genesis.name
     if found.closed is None:
         return Anchored("witnessed", "its close is not in a final block yet", found, network=name)
@@ -120,10 +126,8 @@ def _trust(terms: NetworkTerms, checkpoint: str | Path | None) -> TrustPoint:
     try:
         offered = accept(law, split(data), verify_as_is)
     except (MalformedError, InvalidProofError) as error:
-        raise UsageError(
-            f"{checkpoint} is no checkpoint of {terms.genesis.name} that can be trusted: {error}"
-        ) from error
+        raise UsageError(f"{checkpoint} is not a valid checkpoint of {terms.genesis.name}: {error}") from error
     trust = checkpoint_trust(law, offered.state.checkpoint)
     if trust is None:
-        raise UsageError(f"at the checkpoint in {checkpoint} those who vote were changing: take another one")
+        raise UsageError(f"the voters were changing at the checkpoint in {checkpoint}: use another checkpoint")
     return trust

@@ -1,1 +1,1 @@
-"""The node's part in replication: its chunks onto holders, others' chunks onto its disk, and the way back."""
+"""Replication: placing the node's chunks on storage nodes, storing other owners' chunks, and fetching chunks back."""

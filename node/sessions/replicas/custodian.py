@@ -1,10 +1,10 @@
-"""What the replication machine asks of its host: replicas fetched, served, shown and thrown away.
+"""The I/O of the replication state machine: fetching, serving, proving and discarding replicas.
 
-    machine ── Fetch, Serve, ReadSegments, Discard ──→ custodian ── Fetched, SegmentsRead ──→ machine
+    state machine ── Fetch, Serve, ReadSegments, Discard ──→ custodian ── Fetched, SegmentsRead ──→ state machine
 
-Whom a replica is served to: whoever the machine said (`Serve`, until its time), and at any time the owner of the chunk,
-who may have lost everything else. An index page is served to any node that knows its root, as the owner's other devices do.
- Source: docs/protocol.md §4, node/overlay/replicas/custody.
+A replica is served to a peer that the state machine has authorised (`Serve`, until it expires), and at any time to the
+chunk's owner, who may have lost everything else. An index page is served to any node that knows its root, as the
+owner's other devices do. See docs/protocol.md §4 and node/overlay/replicas/custody.
 """
 
 from collections.abc import Awaitable, Callable
@@ -28,19 +28,19 @@ from pipeline.stores import NoSpaceError
 
 GRANTS_MAX: Final = 4096
 QUIET_S: Final = 300.0
-"""Without a byte for this long a peer is given up: it has one of the few places for transfers, which may last two hours."""
+"""The idle timeout of a fetch. A transfer occupies one of few slots, and may last two hours."""
 REREAD_S: Final = 0.2
 PACE: Final = 1024
-"""Bytes a second that keep it from being given up: half of the slowest onion worth waiting for."""
+"""The rate in bytes per second that avoids the timeout: half that of the slowest onion service worth waiting for."""
 
 Encoded = Callable[[Digest, int], Readable | None]
-"""Replica j of a chunk of ours, encoded as it is read; None for a chunk that is not ours or is not here."""
+"""A function that returns replica j of one of our chunks, encoded on the fly, or None if the chunk is not here."""
 OwnPage = Callable[[Digest, Digest], Readable | None]
-"""The replica with this root of an index page of ours."""
+"""A function that returns the replica with a given root of one of our index pages."""
 
 
 class Custodian:
-    """Serves one host's replication machine from one folder of replicas; `encoded` gives those of our own chunks."""
+    """The executor of one replication state machine's I/O on a replica directory. `encoded` supplies our own chunks."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class Custodian:
         swarm.serve_streams(survey.PROTOCOL, partial(survey.serve_holdings, inventory), 1)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Do it until cancelled; to be started before the host."""
+        """Run until cancelled. Start this before the host."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             try:
@@ -74,7 +74,9 @@ class Custodian:
                 self._nursery = None  # the host's last commit may still release orders to us
 
     async def sweep(self) -> int:
-        """Throw away what has come of fetches that nobody waits for; how many there were. A whole replica stays."""
+        """Discard partial downloads that are no longer expected, and return their number. Complete replicas are
+        kept.
+        """
         known = self._inventory.roots()
         names = await trio.to_thread.run_sync(self._files.unfinished)
         given_up = [name for name in names if name not in known and not self._files.has(name)]
@@ -92,7 +94,7 @@ class Custodian:
         self._start(self._fetched, order)
 
     async def _fetched(self, order: Fetch) -> None:
-        """Have a replica on the disk by its time, and say what is there."""
+        """Download a replica before its deadline, and report the result to the state machine."""
         found: tuple[Digest, int] | None = None
         what = Replica(order.chunk, order.root, order.size)
         within = max(0, order.until - self._host.clock.now()) / 1000
@@ -111,9 +113,10 @@ class Custodian:
                 await fetch(self._swarm, order.peer, what, have, put)
                 found = await trio.to_thread.run_sync(self._files.finish, order.root)
             except NoSpaceError:
-                await self._discard(Discard(order.chunk, order.root))  # what has come would take room from others
+                # the partial file would use space that others need
+                await self._discard(Discard(order.chunk, order.root))
             except (PeerRejectedError, OSError):
-                pass  # nothing came: the next in the order is asked
+                pass  # the fetch failed, so the next candidate is tried
         root, size = found if found is not None else (None, 0)
         self._host.tell(Fetched(order.ref, root, size))
 
@@ -152,14 +155,14 @@ class Custodian:
 
         return Readable(size, read)
 
-    # Showing and throwing away
+    # Proving and discarding
 
     async def _read(self, order: ReadSegments) -> None:
         def look() -> tuple[tuple[Segment, ...] | None, ...]:
             return tuple(self._files.segments(want.root, want.indexes) for want in order.wants)
 
         found = await trio.to_thread.run_sync(look, limiter=self._reading)
-        if None in found:  # the machine deletes what is reported as damaged, so one failed read is not enough
+        if None in found:  # the state machine deletes a replica that is reported as damaged, so retry a failed read
             await trio.sleep(REREAD_S)
             if not await trio.to_thread.run_sync(self._files.is_reachable):
                 return
@@ -169,5 +172,5 @@ class Custodian:
     async def _discard(self, order: Discard) -> None:
         if self._inventory.answerable(order.root) is not None:
             return  # a failed transfer had the root of a replica that we have signed for
-        with suppress(OSError):  # a disk that fails, or can only be read, keeps what is nobody's business any more
+        with suppress(OSError):  # a failing or read-only disk keeps the unneeded file
             await trio.to_thread.run_sync(self._files.discard, order.root)

@@ -1,7 +1,8 @@
-"""The owner downloads a replica now and then, as a restore would, and replaces a holder that serves it corrupt.
+"""Download audits: the owner occasionally fetches a replica as a restore would, and replaces a node that fails.
 
-A challenge shows that a holder has the bytes, not that it gives them out. Each passed challenge earns the holder credit towards
-a download of a whole replica, so this adds about an eighth to the traffic of full-size challenges. Source: docs/protocol.md §4.
+A challenge shows that a storage node has the bytes, not that it serves them. Each passed challenge earns credit towards
+the download of a whole replica from that node, so audits add about an eighth to the traffic of full-size challenges.
+See docs/protocol.md §4.
 """
 
 from dataclasses import dataclass, field
@@ -21,22 +22,22 @@ from node.overlay.replicas.custody import Challenged, RejectReplica
 from node.overlay.replicas.inventory import Inventory
 
 CREDIT_BYTES: Final = 64 << 10
-"""What a passed challenge adds to the bytes that may be downloaded from its holder."""
+"""The download credit that a passed challenge adds for its storage node."""
 FIRST_CREDIT_BYTES: Final = 1 << 20
 RECENT: Final = 64
 """Chunks that are remembered for each holder. After one failure all of them are downloaded."""
 AUDITS: Final = 4
 """Holders that are audited in an epoch, unless one has failed."""
 DEADLINE_S: Final = 2 * 3600.0
-"""For one download; as long as a holder has to fetch a replica."""
+"""The timeout of one download, equal to the time that a storage node has to fetch a replica."""
 TIMEOUTS: Final = 3
-"""Downloads in a row that do not finish although the holder passes challenges, before that counts as a refusal."""
+"""The number of consecutive timeouts, from a node that passes challenges, that counts as a refusal."""
 
 
 class _Outcome(Enum):
     FINE = "fine"
-    REFUSED = "the holder does not serve it"
-    CORRUPT = "the holder serves other bytes"
+    REFUSED = "the storage node does not serve it"
+    CORRUPT = "the storage node serves corrupt data"
 
 
 @dataclass(slots=True)
@@ -47,7 +48,7 @@ class _Account:
 
 
 class DownloadAudit:
-    """Audits the holders of one owner's chunks."""
+    """The task that audits the storage nodes of one owner's chunks."""
 
     def __init__(
         self, me: NodeId, host: Host, inventory: Inventory, swarm: Swarm, epoch_s: float, log: EventLog
@@ -89,7 +90,7 @@ class DownloadAudit:
                 continue
             was_due, account.credit = True, max(0, account.credit - replica.size)
             outcome = await self._download(node, account, replica)
-            # Twice, so that one garbled or refused transfer replaces nobody.
+            # Download twice, so that one garbled or refused transfer does not replace a node.
             if outcome is not _Outcome.FINE and await self._download(node, account, replica) is outcome:
                 has_failed = True
                 self._log.warning("replica.rejected", holder=node, chunk=chunk, reason=outcome.value)

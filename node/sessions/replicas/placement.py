@@ -1,12 +1,12 @@
-"""What the owner of a chunk committed to, and how many hold it: rows that tell it without a daemon.
+"""The owner's placement records, from which the replication status can be read without a daemon.
 
-table        key             value
-placements   chunk           Placement
-dossiers     session         the Placement of its dossier, once that is pointed to; gone again when a placement in it is
-replicas     "at", chunk     the machine's custody (node/overlay/replicas/custody): who holds it
+    table        key             value
+    placements   chunk           Placement
+    dossiers     session         the Placement of its published metadata archive; removed if a file is placed again
+    replicas     "at", chunk     the nodes that hold it, kept by the state machine (node/overlay/replicas/custody)
 
-A placement is ours and not the machine's: without it the roots would have to be computed anew, and after a crash nobody
-would know what was promised.
+Placements are stored independently of the state machine. Without them the replica roots would have to be recomputed,
+and the owner's commitments would be unknown after a crash.
 """
 
 from collections.abc import Callable
@@ -25,42 +25,48 @@ from node.store import Key
 PLACEMENTS: Final = "placements"
 DOSSIERS: Final = "dossiers"
 UNDRAWN: Final = Digest(bytes(32))
-"""The seed of a placement whose lot is not drawn yet."""
+"""The placeholder seed of a placement whose storage nodes are not selected yet."""
 NEWEST: Final = 7
 
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """What the owner of a chunk committed to: with it and the session's secret every replica can be made and found."""
+    """The owner's commitment to a chunk. With the session's secret it suffices to encode and locate every replica."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
     generation: int
-    """Of the master key that the session's secret follows from."""
+    """The generation of the master key from which the session's secret is derived."""
     chunk: Annotated[Digest, Size(32)]
     size: Annotated[int, Between(1, REPLICA_BYTES_MAX)]
     opened: int
-    """The slot in which the chunk was committed to on the chain, or, where it was not, sealed; `seed` is that of two slots later."""
+    """The slot in which the chunk was committed on the chain or, failing that, sealed. `seed` is from two slots
+    later.
+    """
     seed: Annotated[Digest, Size(32)]
     roots: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(REPLICAS)]
 
     @property
     def is_drawn(self) -> bool:
-        """Whether it is known who shall hold it."""
+        """Whether the seed that selects its storage nodes is known."""
         return self.seed != UNDRAWN
 
     def order(self) -> Place:
-        """The machine's command."""
+        """Return the command that places the chunk."""
         return Place(self.chunk, self.size, self.roots, self.opened, self.seed)
 
 
 def safety(
     of: Summary, dossier: Digest | None, copies: Callable[[Digest], int], here: Callable[[Digest], bool]
 ) -> dict[str, Any]:
-    """How safe a session is, by what is known of each of its sealed files and of its dossier, once that is pointed to.
+    """Return the replication status of a session, from the state of its chunks and its published metadata archive.
 
-    here, missing: chunks on this disk and not; replicated: those with R holders; copies: holders of the chunk that has
-    fewest, at most R; owed: replicas still to be placed. A session is replicated when its dossier is, too.
+        here, missing   the number of chunks that are and are not stored locally
+        replicated      the number of chunks with R replicas
+        copies          the lowest replica count of any chunk, at most R
+        owed            the number of replicas still to be placed
+
+    A session counts as replicated only when its metadata archive is too.
     """
     held = [min(REPLICAS, copies(file)) for file in of.files]
     present = sum(map(here, of.files))
@@ -84,7 +90,7 @@ def safety(
 
 
 def kept_safety(get: Callable[[str, Key], bytes | None], of: Summary, here: Callable[[Digest], bool]) -> dict[str, Any]:
-    """The same from the store alone, by what reads a row of it: as far as the machine has written it down."""
+    """Return a session's replication status from the store alone, as last persisted by the state machine."""
 
     def copies(chunk: Digest) -> int:
         row = get(CUSTODIES, ("at", chunk))

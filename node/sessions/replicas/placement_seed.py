@@ -1,8 +1,10 @@
-"""By which slot and seed the holders of a chunk are drawn.
+"""The slot and seed that select a chunk's storage nodes.
 
-    committed to in a block of slot c ──→ c, the seed of slot c + 2          not committed to in time ──→ the slot in which it was sealed
+    committed in a block of slot c ──→ c, and the seed of slot c + 2
+    not committed in time ──→ the slot in which it was sealed
 
-What is committed to before its seed is known nobody can choose the holders of; only that is paid for. Source: docs/protocol.md §4, §8.
+If a chunk is committed before its seed is known, no one can choose its storage nodes. Only such chunks earn rewards.
+See docs/protocol.md §4 and §8.
 """
 
 from collections.abc import Callable
@@ -23,21 +25,21 @@ class Lot(NamedTuple):
 
 
 class Lots(Protocol):
-    """What a network says of seeds and commitments."""
+    """A network's source of seeds and commitments."""
 
     def seed_at(self, slot: int) -> Digest | None:
-        """The seed of a slot; None where it is not known yet, or no more."""
+        """Return the seed of a slot, or None if it is not known yet or no longer known."""
 
     def committed(self, session: SessionId, chunk: Digest) -> StoredChunk | None:
-        """A session's chunk as the chain has it, while it is followed there."""
+        """Return a chunk's on-chain record, while the chain tracks its session."""
 
     @property
     def follows_us(self) -> bool:
-        """Whether the chain would follow what this node commits to."""
+        """Whether the chain would track this node's commitments."""
 
 
 class InterimLots:
-    """Those of a network without a chain."""
+    """The seed source of a network without a chain."""
 
     follows_us = False
 
@@ -45,21 +47,21 @@ class InterimLots:
         self._network = network
 
     def seed_at(self, slot: int) -> Digest:
-        """The seed of a slot, which everybody knows in advance."""
+        """Return the seed of a slot, which anyone can compute in advance."""
         return interim_seed(self._network, slot)
 
     def committed(self, session: SessionId, chunk: Digest) -> None:
-        """There is nothing to commit to."""
+        """Return None: without a chain there are no commitments."""
 
 
 class ChainLots:
-    """Those of a chain, as its head has them; `present` tells the slot of now."""
+    """The seed source that reads the head of a chain. `present` returns the current slot."""
 
     def __init__(self, participant: ConsensusParticipant, me: NodeId, present: Callable[[], int]) -> None:
         self._participant, self._me, self._present = participant, me, present
 
     def seed_at(self, slot: int) -> Digest | None:
-        """The seed of a slot that is over."""
+        """Return the seed of a past slot."""
         participant = self._participant
         return (
             participant.finalised.seed_of(participant.tree, participant.head(), slot)
@@ -68,12 +70,12 @@ class ChainLots:
         )
 
     def committed(self, session: SessionId, chunk: Digest) -> StoredChunk | None:
-        """A session's chunk as the head's branch has it."""
+        """Return a chunk's record on the head's branch."""
         followed = self._participant.head().storage.sessions.get(session)
         return None if followed is None else next((one for one in followed.chunks if one.chunk == chunk), None)
 
     @property
     def follows_us(self) -> bool:
-        """Whether we are registered, with an account."""
+        """Whether this node is registered with an account."""
         known = self._participant.head().checkpoint.registry.members.get(self._me)
         return known is not None and known.address != NOBODY

@@ -1,9 +1,10 @@
-"""How much room this node has for others' replicas: as much as was promised, no more than the disk has, and none once it leaves.
+"""The space offered for other owners' replicas: the configured capacity, limited by the disk, and none when leaving.
 
-    promised, disk, HOME/leaving ──→ advert in the directory: what others may count on
-                                 └─→ KeepAtMost: what is too much already is handed on (node/overlay/replicas/yielding)
+    capacity, disk, `leaving` file ──→ advert in the peer directory: the space that peers can rely on
+                                   └─→ KeepAtMost: the excess is transferred (node/overlay/replicas/eviction)
 
-While it leaves a node is listed with what it still holds: others believe a replica only from somebody who was to have it.
+A leaving node still advertises the size of its remaining replicas, because peers accept a replica only from a node that
+was eligible to store it.
 """
 
 from importlib.metadata import version
@@ -22,9 +23,9 @@ from node.overlay.replicas.inventory import Inventory
 from node.store.replicas import RESERVE_BYTES, ReplicaFiles
 
 LOOK_S: Final = 60
-"""How often it is looked what the disk has."""
+"""The interval between checks of the free disk space."""
 SETTLING_HOURS: Final = 2
-"""Until a new holder has been challenged and counts."""
+"""The number of epochs until a new storage node has been challenged and counts."""
 
 
 def program_name() -> str:
@@ -33,7 +34,7 @@ def program_name() -> str:
 
 
 class Offering:
-    """The room that one node offers; `capacity` is what its owner promised."""
+    """The task that advertises a node's storage space. `capacity` is the configured amount."""
 
     def __init__(
         self,
@@ -60,7 +61,7 @@ class Offering:
         self.is_leaving = home.leaving.exists()
 
     async def run(self) -> None:
-        """Do it until cancelled; the host runs already."""
+        """Run until cancelled. The host must be running already."""
         self._told = -1
         while True:
             self._stirred = trio.Event()
@@ -78,19 +79,22 @@ class Offering:
         self._presence.advertise(Advert(self.addresses, room, program_name()))
         self._told = room
         if self.is_leaving:
-            self._log.info("node.leaving", left=room, mend="`lucid-node leave` tells when it may be switched off")
+            self._log.info("node.leaving", left=room, mend="`lucid-node leave` shows when the node can be switched off")
         elif room < self._capacity:
             self._log.warning("disk.promised", offered=room, promised=self._capacity, mend="free some space")
 
     async def leave(self, *, for_good: bool) -> None:
-        """Hand on what is held, and take nothing more; or take part again. Raises OSError where that cannot be kept."""
+        """Start leaving (transfer all replicas and accept no new ones), or cancel it.
+
+        Raises OSError if the state cannot be stored.
+        """
         if for_good != self.is_leaving:
             await trio.to_thread.run_sync(self._home.leaving.touch if for_good else self._home.leaving.unlink)
             self.is_leaving = for_good
             self._stirred.set()
 
     def departure(self) -> dict[str, Any]:
-        """How far the leaving is, and what others would lose if this node were off now."""
+        """Return the progress of leaving, and the replicas that would be at risk if this node stopped now."""
         count, size = self._inventory.held()
         arriving = self._inventory.moves().arriving
         last, scarce = self._inventory.relied_on()

@@ -1,4 +1,4 @@
-"""Corrects the rows that are derived from the custodies, before the machine starts."""
+"""Rebuilding of the rows that are derived from custody records, before the state machine starts."""
 
 from collections.abc import Callable
 from typing import Final
@@ -14,11 +14,13 @@ from node.overlay.replicas.custody_index import HOLDINGS, TOTALS, read_totals, r
 
 BATCH: Final = 1024
 ALWAYS_CHUNKS: Final = 2048
-"""So few custodies are recounted at every start."""
+"""Up to this many custody records are recounted at every start."""
 
 
 def follows_older_release(own_entries: Chain) -> bool:
-    """Return whether the last daemon of this home, judged by its directory entry, may have left the derived rows stale."""
+    """Return whether the previous daemon, according to its peer directory entry, may have left the derived rows
+    stale.
+    """
     advert = read_advert(written(own_entries[-1]).body) if own_entries else None
     return advert is None or not advert.is_current
 

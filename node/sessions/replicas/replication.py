@@ -1,11 +1,10 @@
-"""Gets every sealed chunk of this home onto R holders, and knows how far that has come.
+"""Placement of every local sealed chunk on R storage nodes, and tracking of its progress.
 
-    sealed chunk ── roots of its R replicas ──→ placement (kept) ── its lot is drawn (holder_draw) ── Place ──→ machine
-                                                    ↑ a slot of now ── Untimely, nobody took it in time ──┘ └─→ serves each holder its encoding
+    sealed chunk ── roots of its R replicas ──→ stored placement ── seed (placement_seed) ── Place ──→ state machine
+    Untimely (no node accepted it in time) ──→ the placement restarts from the current slot
 
-A chunk waits for its commitment on the chain, but not for long: that it is stored comes before what is paid for it.
-
-Source: docs/protocol.md §4.
+The state machine serves each storage node its own encoding of the chunk. A chunk waits only briefly for its on-chain
+commitment, because storing it matters more than the reward. See docs/protocol.md §4.
 """
 
 import errno
@@ -39,11 +38,11 @@ from pipeline.sealing.replica import BLOCK, encode, replica_secret, roots
 from pipeline.stream import Stream
 
 PATIENCE_SLOTS: Final = 10
-"""How long a chunk waits for its commitment before it is placed without."""
+"""The number of slots that a chunk waits for its commitment before it is placed without one."""
 
 
 class Replication:
-    """The owner's side of replication, for one home."""
+    """The owner's side of replication, for one data directory."""
 
     def __init__(
         self,
@@ -58,20 +57,20 @@ class Replication:
         self._host, self._inventory, self._store, self._chunks = host, inventory, store, chunks
         self._secrets, self._calendar, self._lots = secrets, calendar, lots
         self._undrawn: dict[Digest, int] = {}
-        """How many slots the lot of each may wait for a commitment."""
+        """The chunks without a seed, each with the number of slots that it may wait for a commitment."""
         self._sealed: dict[SessionId, None] = {}
-        """Sessions of which there may be chunks without a placement."""
+        """The sessions that may have chunks without a placement."""
         self._next: dict[tuple[SessionId, Stream], int] = {}
-        """Of those that are open, the chunk of each stream that was not looked at yet."""
+        """For each stream of an open session, the index of the next chunk to examine."""
         self._drawn_in = -1
-        """The slot in which the lots that wait were looked at last."""
+        """The slot in which the chunks without a seed were last checked."""
         self._wanted = trio.Event()
         self.on_placed: Callable[[SessionId], None] = lambda _session: None
-        """Called when the lot of a file of a session was drawn."""
+        """Called when a file of a session has received its placement seed."""
         self.on_rooted: Callable[[SessionId], None] = lambda _session: None
-        """Called when the roots of a chunk's replicas are known, so that they can be committed to."""
+        """Called when the roots of a chunk's replicas are known, so that they can be committed."""
         self.on_forgotten: Callable[[], None] = lambda: None
-        """Called when the machine does not know a placement, so that holders should be asked before it is placed again."""
+        """Called when the state machine does not know a placement: survey the storage nodes before placing it again."""
         self.awaits_survey: dict[SessionId, None] = {}
         """Sessions with such placements."""
         self._is_surveyed = False
@@ -80,7 +79,7 @@ class Replication:
         host.on_fact(Untimely, self._hear)
 
     def resume(self, session: SessionId, files: Iterable[Digest]) -> None:
-        """Take up files of a session that the machine does not know: not placed yet, or placed before a crash or a loss."""
+        """Resume files unknown to the state machine: not placed yet, or placed before a crash or a disk loss."""
         for file in files:
             placement = self.placement(file)
             if placement is None:
@@ -99,18 +98,18 @@ class Replication:
                 self.on_forgotten()
 
     def _is_recent(self, placement: Placement) -> bool:
-        """Return whether offering a chunk again finds its holders: they still stand first in its order."""
+        """Return whether offering a chunk again would reach its storage nodes, because they still rank first for it."""
         return self._slot() - placement.opened < PLACING_HOURS * self._calendar.hour_slots
 
     def surveyed(self) -> None:
-        """Note that the holders have been asked what they keep; what they did not list is placed again."""
+        """Record that the storage nodes have been surveyed; files that they did not list are placed again."""
         self._is_surveyed = True
         self._resumed |= self.awaits_survey
         self.awaits_survey.clear()
         self._wanted.set()
 
     async def _place_again(self, session: SessionId) -> None:
-        """Tell the machine of those placements of a session that it does not know."""
+        """Send the state machine those placements of a session that it does not know."""
         files = [unpack(Row, value).chunk.file async for _, value in self._store.scan("chunks", (session,))]
         placements = [self.drawn(file) for file in files] + self.dossier_placements(session)
         for placement in placements:
@@ -119,33 +118,33 @@ class Replication:
                 await self._host.caught_up()
 
     def dossier_placements(self, session: SessionId) -> list[Placement]:
-        """Return the placements of a session's filed dossier and of its parts."""
+        """Return the placements of a session's published metadata archive and of its parts."""
         if (row := self._store.peek(DOSSIERS, (session,))) is None:
             return []
         filed = unpack(Placement, row)
         return [filed, *filter(None, map(self.drawn, files_of(self._store, filed.chunk)[1:]))]
 
     def sealed(self, session: SessionId) -> None:
-        """Take note that a chunk of a session was sealed, or that it was closed."""
+        """Handle a newly sealed chunk or the closing of a session."""
         self._sealed[session] = None
         self._wanted.set()
 
     def forget(self, chunk: Digest) -> None:
-        """Have nothing more to do with a chunk that was deleted."""
+        """Stop placing a chunk that was deleted."""
         self._undrawn.pop(chunk, None)
 
     def placement(self, chunk: Digest) -> Placement | None:
-        """The replicas of a chunk, whether its lot is drawn or not."""
+        """Return the placement of a chunk, with or without a seed."""
         value = self._store.peek(PLACEMENTS, (chunk,))
         return None if value is None else unpack(Placement, value)
 
     def drawn(self, chunk: Digest) -> Placement | None:
-        """The placement of a chunk whose lot is drawn."""
+        """Return the placement of a chunk if it has a seed."""
         placement = self.placement(chunk)
         return None if placement is None or not placement.is_drawn else placement
 
     def copies(self, chunk: Digest) -> int:
-        """Holders of a chunk that count, at most R."""
+        """Return the number of storage nodes that count for a chunk, at most R."""
         return min(REPLICAS, self._inventory.copies(chunk) or 0)
 
     def _hear(self, fact: Untimely) -> None:
@@ -153,16 +152,14 @@ class Replication:
         self._wanted.set()
 
     async def run(self) -> None:
-        """Place what is sealed, and anew what nobody took in time, until cancelled; the host runs already."""
+        """Place sealed chunks, and retry those that no node accepted in time, until cancelled. The host is running."""
         while True:
             self._wanted = trio.Event()
             while self._untimely:
                 await self._reopen(self._untimely.popitem()[0])
             if self._sealed:
-                with suppress(
-                    MalformedError
-                ):  # `verify` tells of damaged records; the other sessions are placed all the same
-                    await self._place_session(self._sealed.popitem()[0])  # of many the youngest, which nobody else has
+                with suppress(MalformedError):  # `verify` reports damaged records; the other sessions are still placed
+                    await self._place_session(self._sealed.popitem()[0])  # newest first, since it has no replica yet
             elif self._resumed:
                 with suppress(MalformedError):
                     await self._place_again(self._resumed.popitem()[0])
@@ -175,7 +172,7 @@ class Replication:
                     await self._wanted.wait()
 
     async def _place_session(self, session: SessionId) -> None:
-        """Place those chunks of a session that came since this was done last."""
+        """Place the chunks of a session that were added since the last call."""
         opening = await self._store.get("sessions", (session,))
         if opening is None:
             return
@@ -192,9 +189,9 @@ class Replication:
                 self._next.pop((session, stream), None)
 
     async def place(self, session: SessionId, generation: int, file: Digest, patience: int = 0) -> None:
-        """Keep the roots of the replicas of a sealed file of a session, and have them placed; nothing if it is not here.
+        """Compute and store the replica roots of a sealed file, and start placing it. Do nothing if it is not here.
 
-        Its lot waits so many slots for a commitment.
+        The choice of its seed waits up to `patience` slots for a commitment.
         """
         secret = self._secret(generation, session)
 
@@ -217,7 +214,7 @@ class Replication:
         return self._calendar.slot(self._host.clock.now())
 
     async def _draw(self, chunk: Digest) -> None:
-        """Draw a chunk's lot if that can be done, and have it placed."""
+        """Assign a chunk its seed if one is available, and pass it to the state machine."""
         placement = self.placement(chunk)
         if placement is None or placement.is_drawn:
             self._undrawn.pop(chunk, None)
@@ -227,7 +224,7 @@ class Replication:
         later = replace(placement, opened=lot.opened, seed=lot.seed)
         try:
             await self._store.commit([Put(PLACEMENTS, (chunk,), pack(later), pack(placement))])
-        except CommitConflictError:  # deleted meanwhile, or drawn by another task
+        except CommitConflictError:  # deleted in the meantime, or seeded by another task
             return
         if later.is_drawn:
             self._undrawn.pop(chunk, None)
@@ -235,7 +232,9 @@ class Replication:
             self.on_placed(later.session)
 
     def _lot(self, placement: Placement) -> Lot | None:
-        """The slot and seed by which holders are drawn; without a seed for one that begins to wait anew; None to wait on."""
+        """Return the slot and seed for a placement, a slot without a seed to restart the wait, or None to keep
+        waiting.
+        """
         chunk, now = placement.chunk, self._slot()
         known = self._lots.committed(placement.session, chunk)
         if known is not None and known.slot >= placement.opened:
@@ -250,7 +249,10 @@ class Replication:
         return Lot(now, UNDRAWN) if is_forgotten else None
 
     async def _reopen(self, chunk: Digest) -> None:
-        """Have the lot of a chunk that nobody holds drawn anew, from now on; one that is not here may be held after all."""
+        """Restart the placement of a chunk that no node accepted, from the current slot.
+
+        A chunk that is not stored locally is left alone, since storage nodes may hold it after all.
+        """
         placement, slot = self.placement(chunk), self._slot()
         if placement is None or slot <= placement.opened or not self._chunks.has(chunk):
             return
@@ -263,7 +265,7 @@ class Replication:
         return replica_secret(self._secrets.session_secret(generation, session), session)
 
     def encoded(self, chunk: Digest, j: int) -> Readable | None:
-        """Replica j of a chunk of ours, encoded as it is read."""
+        """Return replica j of one of our chunks, encoded on the fly."""
         placement = self.placement(chunk)
         if placement is None or not self._chunks.has(chunk):
             return None

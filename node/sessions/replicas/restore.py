@@ -1,10 +1,10 @@
-"""The way back: sealed chunks fetched from their holders, and sessions from their dossiers, after a disk was lost.
+"""Fetching sealed chunks and metadata archives from storage nodes after a disk loss.
 
-    recorded holders, then every node ── replica j from anywhere ── decoded ──→ sealed bytes ── BLAKE3? ──→ chunk
+    recorded nodes, then every node ── any replica j ── decode ──→ sealed bytes ── BLAKE3 check ──→ chunk
 
-Every replica decodes to the same bytes, so that several holders send stripes of one chunk at once, and one that breaks off
-is followed by the next. If the whole does not hash to its name one of them lied, and each is asked for all of it by itself.
-Source: docs/protocol.md §4, docs/architecture.md.
+Every replica decodes to the same bytes, so several nodes can send stripes of one chunk in parallel, and the next node
+takes over from one that fails. If the result does not match its hash, one node sent corrupt data, and each is then
+asked for the whole chunk. See docs/protocol.md §4 and docs/architecture.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -36,11 +36,11 @@ from pipeline import durable
 from pipeline.sealing.replica import encode, replica_secret
 
 AT_ONCE: Final = 6
-"""Chunks that are fetched at a time."""
+"""The number of chunks that are fetched in parallel."""
 
 
 class ReplicaNotFoundError(LucidError):
-    """Nobody who may hold it has it and can be reached now; try again later, holders come and go."""
+    """No reachable storage node has the file. A later attempt may succeed, because nodes go offline and return."""
 
 
 class Sought(NamedTuple):
@@ -48,14 +48,14 @@ class Sought(NamedTuple):
 
     order: Place
     secret: bytes
-    """From which its replica keys are derived."""
+    """The secret from which its replica keys are derived."""
     is_intact: Callable[[bytes | bytearray], bool]
     hints: Holders
-    """Who held it according to the index."""
+    """Its storage nodes according to the index."""
 
 
 class Restore:
-    """Fetches what is the owner's and not on this disk."""
+    """The client that fetches the owner's missing files from storage nodes."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Restore:
         )
         self._slots = trio.Semaphore(AT_ONCE)
         self._served = set[NodeId]()
-        """Nodes that have sent anything: where one chunk of an age is, others are."""
+        """The nodes that have sent any data. A node with one chunk from a period is likely to have others."""
 
     async def fetch(self, sought: Sought, *, search: bool = True) -> bytes:
         """Return a file from its holders, verified; raises NotFound. With `search`, any node may be asked."""
@@ -95,7 +95,7 @@ class Restore:
         if found is None:
             nodes = len({node for node, _ in asked} - {self.me})
             raise ReplicaNotFoundError(
-                f"none of {nodes} possible holders sent {order.chunk.hex()[:12]}: try again later"
+                f"none of {nodes} possible storage nodes sent {order.chunk.hex()[:12]}: try again later"
             )
         return found
 
@@ -128,7 +128,7 @@ class Restore:
     # Files of sessions
 
     async def hints(self, session: SessionId) -> dict[bytes, list[tuple[NodeId, int]]]:
-        """Return who held the files of a restored session according to the index, by the first bytes of their names."""
+        """Return the storage nodes of a restored session's files according to the index, keyed by digest prefix."""
         hints: dict[bytes, list[tuple[NodeId, int]]] = {}
         async for _, row in self._store.scan(CATALOG, ("holders", session)):
             for prefix, holders in unpack(HolderRecord, row).by_file().items():
@@ -158,7 +158,7 @@ class Restore:
         path = self._chunks.path(file)
 
         def write() -> None:
-            if path.exists() and path.stat().st_size == len(sealed):  # `put` would take it for whole
+            if path.exists() and path.stat().st_size == len(sealed):  # `put` would treat it as complete
                 durable.replace(path, sealed)
             else:
                 self._chunks.put(file, memoryview(sealed))
@@ -168,7 +168,9 @@ class Restore:
     async def missing(
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False
     ) -> list[ReplicaNotFoundError]:
-        """Fetch those files of one session that are missing or damaged; return why any could not be. Raises NoRoom, OSError."""
+        """Fetch those files of one session that are missing or damaged; return why any could not be. Raises NoRoom,
+        OSError.
+        """
         hints = await self.hints(placements[0].session) if placements else {}
         failures: list[ReplicaNotFoundError] = []
         queue = iter(placements)

@@ -1,12 +1,15 @@
-"""An owner asks holders which of its chunks they keep. That finds every replica, however the network has changed since it was placed.
+"""The survey, in which an owner asks storage nodes which of its chunks they hold.
 
-    owner: [root]          holder: [[deposit, signature, receipt, signature], …] for the roots after it, ascending; then [] … null
+This finds every replica, however the network has changed since it was placed.
 
-Each message is a length u32 and canonical CBOR. An empty list says that the holder is still searching, null that it has finished.
-A holder lists only the deposits of the node that asks, and the owner accepts only those with its own signature.
+    owner          [root]
+    storage node   [[deposit, signature, receipt, signature], …] for the roots after it, ascending; then [] … null
+
+Each message is a length u32 and canonical CBOR. An empty list means that the storage node is still searching, and null
+that it has finished. It lists only the deposits of the requester, who accepts only those with its own signature.
 
     table      key     value
-    surveyed   node    empty: it has listed everything once, and its receipts have kept this store informed since
+    surveyed   node    empty: it has listed everything once, and its receipts have kept this store current since
 """
 
 from collections.abc import Callable, Iterable
@@ -33,13 +36,13 @@ BATCH: Final = 128
 """Replicas that the holder reads in one step."""
 MESSAGE_BYTES_MAX: Final = 512 << 10
 SEARCHING_S: Final = 10.0
-"""A holder that has found nothing for so long says that it is still searching."""
+"""The interval after which a storage node that has found nothing reports that it is still searching."""
 SEARCHING_MAX: Final = 360
-"""Such messages in one list: an hour of searching."""
+"""The limit on such messages in one list: an hour of searching."""
 AT_ONCE: Final = 6
 """Holders that are asked at a time; the swarm dials eight."""
 FRESH_S: Final = 3600.0
-"""For so long a holder that has not listed a chunk is taken not to have it."""
+"""The time for which a storage node that did not list a chunk is assumed not to have it."""
 
 
 async def _send(stream: PeerStream, value: Value) -> None:
@@ -53,10 +56,10 @@ async def _receive(stream: PeerStream) -> Value:
     """Read one message; raises Unreachable, Malformed."""
     head = await read_exactly(stream, 4)
     if (length := int.from_bytes(head, "big")) > MESSAGE_BYTES_MAX:
-        raise MalformedError("a list of holdings that is too long")
+        raise MalformedError("the list of holdings is too long")
     data = await read_exactly(stream, length)
     if len(head) < 4 or len(data) < length:
-        raise PeerUnreachableError("the list of holdings broke off")
+        raise PeerUnreachableError("the list of holdings is truncated")
     return decode(data)
 
 
@@ -86,12 +89,12 @@ async def _list(inventory: Inventory, stream: PeerStream, after: bytes) -> None:
 
 
 class Survey:
-    """The owner's side."""
+    """The owner's side of the survey."""
 
     def __init__(self, network: Network, host: Host, swarm: Swarm, store: Store, presence: Presence) -> None:
         self._network, self._host, self._swarm, self._store, self._presence = network, host, swarm, store, presence
         self._positions: dict[NodeId, bytes] = {}
-        """The last root of each list that broke off."""
+        """The last root of each interrupted list."""
         self._finished: dict[NodeId, float] = {}
         self._asking: dict[NodeId, trio.Event] = {}
         self._slots = trio.Semaphore(AT_ONCE)
@@ -165,11 +168,11 @@ class Survey:
                 if searching > SEARCHING_MAX or any(
                     a >= b for a, b in zip([self._positions.get(node, b""), *roots], roots, strict=False)
                 ):
-                    raise MalformedError("a list of holdings that does not advance")
+                    raise MalformedError("the list of holdings does not advance")
                 if roots:
                     adopted = await self._host.ask(AdoptReplicas(node, replicas))
                     if adopted is None:
-                        raise MalformedError("a list of holdings that are not ours")
+                        raise MalformedError("the list of holdings contains another owner's deposits")
                     self.adopted += adopted
                     self._positions[node] = roots[-1]
 
