@@ -1,14 +1,14 @@
-"""The identity of the `store.chunks_to` destination, and which of the homes that share it may remove an object.
+"""The identity of the `store.chunks_to` destination, and which of the data directories sharing it may remove an object.
 
-    DESTINATION/chunk-homes/ID   a marker for each home: JSON, `uses` lists the IDs of the homes whose objects it needs
-    HOME/moved/instance          random bytes; a home's ID is their hash together with this file's inode and mtime
-    HOME/moved/destination       JSON: the marker that this home wrote last, and the setting it was written for
+    DESTINATION/chunk-homes/ID   a marker per data directory: JSON, `uses` lists the IDs whose objects it needs
+    HOME/moved/instance          random bytes; the ID is their hash together with this file's inode and mtime
+    HOME/moved/destination       JSON: the marker that was written last, and the setting it was written for
 
 An empty mount point or the wrong bucket has no marker, so nothing is moved there, removed there or reported as lost.
 
-Object names depend on the home's ID, so homes do not share objects by accident. A copy of a home, such as a restored
-backup, gets a new ID because its files are new, but its notes still point to the original's objects. Its marker says so,
-and neither home removes those objects while the other's marker exists.
+Object names depend on the ID, so data directories do not share objects by accident. A copy of a data directory, such as
+a restored backup, gets a new ID because its files are new, but its notes still point to the original's objects. Its
+marker records this, and neither removes those objects while the other's marker exists.
 """
 
 import json
@@ -33,11 +33,11 @@ _ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class TierMarker(NamedTuple):
-    """A home's marker. `uses` starts with the home's own ID and ends with the ID for objects named without one."""
+    """A data directory's marker. `uses` starts with its own ID and ends with the ID for objects named without one."""
 
     uses: tuple[str, ...]
     destination: str = ""
-    """The setting that it was written for, which only the home stores."""
+    """The setting that the marker was written for, which is only stored locally."""
 
     @property
     def name(self) -> str:
@@ -71,8 +71,9 @@ def _has_marker(marker: TierMarker, chunks: TieredChunks) -> bool:
 
 def _unrecognised(home: Home) -> ChunksUnavailableError:
     return ChunksUnavailableError(
-        f"{home.config().store_chunks_to} has neither this home's marker nor its recordings: mount its disk, or correct "
-        "store.chunks_to. If you replaced or emptied it for good, run `lucid-node store claim-chunks --empty`"
+        f"{home.config().store_chunks_to} has neither this node's marker nor its recordings: mount its disk, or "
+        "correct store.chunks_to. If you replaced or emptied it permanently, "
+        "run `lucid-node store claim-chunks --empty`"
     )
 
 
@@ -94,7 +95,10 @@ def _parse_marker(data: bytes) -> TierMarker | None:
 
 
 class TierRegistration:
-    """A home as a writer at its destination. Blocking; raises ChunksAway, OSError."""
+    """A data directory's registration as a writer at its destination.
+
+    The methods block, and raise ChunksUnavailableError and OSError.
+    """
 
     def __init__(self, home: Home, identity_seed: bytes, chunks: TieredChunks) -> None:
         self._home, self._chunks, self._destination = home, chunks, home.config().store_chunks_to
@@ -147,7 +151,7 @@ class TierRegistration:
         names = {name for name in place.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
         if marker.name not in names:
             raise ChunksUnavailableError(
-                f"the listing of {self._destination} lacks this home's marker, so it is incomplete"
+                f"this node's marker is missing from the listing of {self._destination}, so the listing is incomplete"
             )
         for name in sorted(names - {marker.name}):
             try:
@@ -172,7 +176,7 @@ class TierRegistration:
         copies = self.copies(marker)
         for other in copies:
             self._chunks.elsewhere().remove(other.name)
-        self._home.tier_marker.touch()  # a running daemon then tries the removals that it put off
+        self._home.tier_marker.touch()  # a running daemon then retries its deferred removals
         return len(copies)
 
     def _writer(self, marker: TierMarker, digest: Digest, name: str) -> str | None:

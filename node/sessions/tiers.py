@@ -1,4 +1,4 @@
-"""The sealed chunks of a home for whoever reads them: on its disk, or where `store.chunks_to` has the older ones."""
+"""Access to a node's sealed chunks, on its disk or offloaded to `store.chunks_to`."""
 
 import os
 import time
@@ -15,12 +15,12 @@ from node.store.tiers import ChunksUnavailableError, Elsewhere, RemovalRefusedEr
 from pipeline import durable
 
 AWAY_S: Final = 30.0
-"""For so long a place that did not answer is asked for no other chunk: each would wait as long as the first."""
+"""The time for which an unreachable destination is not contacted again, since every request would wait as long."""
 T = TypeVar("T")
 
 
 class _TierPlace:
-    """What `store.chunks_to` names, by the errors of a disk."""
+    """The object store at `store.chunks_to`, with its errors translated to those of chunk storage."""
 
     def __init__(self, home: Home) -> None:
         from node.objectstore.backends import place_at
@@ -31,7 +31,7 @@ class _TierPlace:
         named, socks = config.store_chunks_to, partial(outside_by, home, config)
         if not named:
             raise ChunksUnavailableError(
-                f"recordings of {home.path} are elsewhere, and store.chunks_to does not say where: put it back"
+                f"recordings of {home.path} were offloaded, but store.chunks_to is not set: restore that setting"
             )
         self._folder = Path(named) if named.startswith("/") else None
         s3 = {"region": config.store_chunks_region, "addressing": config.store_chunks_addressing}
@@ -39,7 +39,7 @@ class _TierPlace:
             self._place = place_at(named, config.store_chunks_keys_file, socks, **s3)
         except CommandError as error:
             raise ChunksUnavailableError(str(error)) from error
-        weakref.finalize(self, self._place.close)  # with the last chunk that anybody reads through it
+        weakref.finalize(self, self._place.close)  # close the connections when the last reader is gone
 
     def names(self, prefix: str) -> dict[str, int]:
         return self._tried(partial(self._place.names, prefix), "store.chunks_to cannot be listed")
@@ -62,24 +62,27 @@ class _TierPlace:
             raise
 
     def put(self, name: str, data: bytes) -> None:
-        # There the objects would look like this home's own chunks without a record, which `delete` can remove.
+        # There the objects would look like local chunks without a record, which `delete` can remove.
         if self._folder and (self._folder / "chunks").resolve().is_relative_to(self._home.chunks.resolve()):
             raise ChunksUnavailableError(
-                f"store.chunks_to leads into {self._home.chunks}: name a folder on another disk"
+                f"store.chunks_to leads into {self._home.chunks}: name a directory on another disk"
             )
         self._tried(partial(self._place.put, name, data), "store.chunks_to cannot be written")
         if self._folder:
             self._tried(partial(_flush, self._folder, name), f"{self._folder} cannot be synced")
 
     def remove(self, name: str) -> None:
-        self._tried(partial(self._place.remove, name), "a deleted chunk stays at store.chunks_to")
+        self._tried(partial(self._place.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
 
     def warnings(self) -> list[str]:
         from node.objectstore.backends import warnings_of
 
         if self._folder and self._folder.stat().st_dev == self._home.chunks.stat().st_dev:
             return [
-                f"{self._folder} is on the same file system as the home, so moving frees nothing: is its disk mounted?"
+                (
+                    f"{self._folder} is on the same file system as the data directory, so moving frees nothing: "
+                    "is its disk mounted?"
+                )
             ]
         return warnings_of(self._place)
 
@@ -96,7 +99,7 @@ class _TierPlace:
 
 
 def _flush(root: Path, name: str) -> None:
-    """Make the folders above a synced file durable, and evict the file from the page cache so that it is read from the disk."""
+    """Sync the directories above a synced file, and evict it from the page cache so that it is read from the disk."""
     for folder in Path(name).parents[1:]:
         durable.sync(root / folder)
     with (root / name).open("rb") as file:
@@ -104,7 +107,7 @@ def _flush(root: Path, name: str) -> None:
 
 
 def chunks_of(home: Home, *, quota_bytes: int = 0) -> TieredChunks:
-    """The sealed chunks of a home, on its disk or elsewhere."""
+    """Return the chunk store of a data directory, including offloaded chunks."""
     place: Callable[[], Elsewhere] = cache(partial(_TierPlace, home))
     return TieredChunks(home.chunks, home.moved, place, quota_bytes=quota_bytes, identify=partial(identify, home))
 

@@ -1,4 +1,6 @@
-"""Whether a session of this home, or a proof bundle, is what it says, and since when; offline, without a secret."""
+"""Offline verification of a local session or a proof bundle: its integrity and its anchoring times. It needs no
+secret.
+"""
 
 import os
 import threading
@@ -29,23 +31,23 @@ WORKERS: Final = 2
 READ_BYTES_MAX: Final = PLAIN_BYTES_MAX + OVERHEAD
 
 Progress = Callable[[int, int], None]
-"""Told how many bytes were checked, and of how many."""
+"""A progress callback: bytes checked, and bytes in total."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """All that was found out."""
+    """The result of a verification."""
 
     verdict: Verdict
     anchored: Anchored
     is_trusted: bool
-    """Whether the signer is the one whose key was named."""
+    """Whether the signer is the one that the caller trusts."""
     required: str | None
-    """What had to hold besides: "signer", "chunks", "witnessed" or "final"."""
+    """The additional requirement, if any: "signer", "chunks", "witnessed" or "final"."""
 
     @property
     def is_met(self) -> bool:
-        """Whether what was required holds."""
+        """Whether the additional requirement is met."""
         match self.required:
             case None:
                 return True
@@ -58,17 +60,17 @@ class Verified:
 
     @property
     def is_good(self) -> bool:
-        """Whether it is intact, and what was required holds."""
+        """Whether the session is intact and the additional requirement is met."""
         return self.verdict.valid and self.is_met
 
     @property
     def proven(self) -> tuple[str, ...]:
-        """All that is proven, of the records and by the chain."""
+        """The statements that the records and the chain prove."""
         return self.verdict.proven + (self.anchored.verdict.proven if self.anchored.verdict else ())
 
     @property
     def not_proven(self) -> tuple[str, ...]:
-        """What is not."""
+        """The statements that remain unproven."""
         chain = self.anchored.verdict
         settled = {NO_SIGNER} if self.is_trusted else set[str]()
         if chain is not None:
@@ -77,7 +79,7 @@ class Verified:
         return rest + (chain.not_proven if chain else ())
 
     def facts(self) -> dict[str, Any]:
-        """What `verify --json` tells; bytes stay bytes."""
+        """Return the fields of `verify --json`. Byte strings are not converted."""
         verdict, opening, manifest = self.verdict, self.verdict.opening, self.verdict.manifest
         return {
             "valid": verdict.valid,
@@ -116,13 +118,13 @@ def verified(
     require: str | None = None,
     progress: Progress = lambda _done, _total: None,
 ) -> Verified:
-    """Check a closed session of the home, or the bytes of a bundle. Raises Unavailable, Refuted, Usage.
+    """Verify a closed local session, or the bytes of a bundle.
 
-    Its anchors are checked against a network, or else the one that the home has joined: from its genesis on, or from the
-    checkpoint in a file. `signer` is the key that the caller trusts, in hex.
+    The anchors are verified against `network` (default: the joined network), from its genesis or from the `checkpoint`
+    file. `signer` is the key that the caller trusts, in hex. Raises UnavailableError, CheckFailedError, UsageError.
     """
     if isinstance(of, memoryview):
-        verdict, missing = verify_bundle(of, side_by_side), "the bundle holds none"
+        verdict, missing = verify_bundle(of, side_by_side), "the bundle contains no anchors"
     else:
         verdict, missing = _verify_session(of, home, progress)
     if network is None and verdict.valid and verdict.anchors is not None:
@@ -135,13 +137,13 @@ def verified(
 
 
 def side_by_side(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterable[Fault | None]:
-    """Chunks checked by several threads, in order."""
+    """Check chunks in several threads, and return the results in order."""
     with ThreadPoolExecutor(WORKERS) as pool:
         return list(pool.map(check, chunks))
 
 
 def _verify_session(session: SessionId, home: Home, progress: Progress) -> tuple[Verdict, str]:
-    """The verdict, with the anchors of this home, or why there are none."""
+    """Return the verdict with the local anchors, and the reason if there are no anchors."""
     with reading(home) as reader:
         try:
             kept = closed_session(reader, session)
@@ -151,14 +153,16 @@ def _verify_session(session: SessionId, home: Home, progress: Progress) -> tuple
             return Verdict((Fault("store", f"the records of session {session.hex()} are damaged: {error}"),)), ""
         anchors, missing = anchors_of(home, session, reader)
         deletion = reader.get(DELETIONS, (session,))
-    if deletion is not None:  # there is nothing else left to check
+    if deletion is not None:  # the chunks are gone, so only the records can be checked
         return with_deletion(replace(verify(evidence), anchors=anchors), deletion), missing
     read = _reader(chunks_of(home), lambda done: progress(done, total))
     return replace(verify(replace(evidence, read=read), side_by_side), anchors=anchors), missing
 
 
 def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
-    """Reads a chunk into a buffer that its thread reuses: fresh memory for each would cost more than the hashing."""
+    """Return a chunk reader that reuses one buffer per thread: allocating for each chunk would cost more than
+    hashing.
+    """
     local, done = threading.local(), [0]
 
     def read(chunk: Chunk) -> memoryview | None:
@@ -168,7 +172,7 @@ def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
             with open(files.path(chunk.file), "rb", buffering=0) as file:
                 length = os.fstat(file.fileno()).st_size
                 if length > READ_BYTES_MAX:
-                    return memoryview(b"")  # no sealer wrote it: a fault, and no reason to take its memory
+                    return memoryview(b"")  # too large for a valid chunk: report a fault without reading it
                 if len(getattr(local, "buffer", b"")) < length:
                     local.buffer = bytearray(length)
                 view = memoryview(local.buffer)[:length]
@@ -178,7 +182,7 @@ def _reader(files: ChunkFiles, progress: Callable[[int], None]) -> Read:
                 return view[:filled]
         except FileNotFoundError:
             try:
-                return memoryview(files.read(chunk.file))  # it may be elsewhere
+                return memoryview(files.read(chunk.file))  # it may have been offloaded
             except KeyError:
                 return None
 

@@ -1,8 +1,9 @@
-"""Rows of the chain in LMDB, for the process that executes it: no trio, one writer, a block in one durable transaction.
+"""The execution layer's rows in LMDB: no trio, a single writer, and one durable transaction per block.
 
-Unlike `node.store.lmdb` keys are bytes as they are (hashes, mostly), and a commit returns when it is on the disk.
+Unlike in `node.store.lmdb`, keys are raw bytes (mostly hashes), and a commit blocks until it is on disk.
 
-    begin_successor ── succeed_with: rows that stay, some at a time; commits go on ── end_successor ──→ nothing else is there any more
+Pruning copies the rows to keep into a successor database while commits continue: `begin_successor` creates it,
+`succeed_with` adds rows in batches, and `end_successor` replaces the current database with it.
 """
 
 import errno
@@ -20,15 +21,15 @@ from node.store.integrity import DATA
 from node.store.residency import Residency
 
 MAP_BYTES: Final = 64 << 30
-"""Address space that is mapped beyond the rows, not disk: 46 GiB are a year of 50 transactions a block."""
+"""The address space mapped beyond the rows; it uses no disk. A year of 50 transactions per block takes 46 GiB."""
 
 
 SWEEP: Final = 64
-"""Commits from one look for readers that were killed to the next."""
+"""The number of commits between checks for readers that were killed."""
 
 
 class LmdbRows:
-    """Get it from `open_rows`; what a commit wrote is there after any end of the process."""
+    """The chain's key-value database, opened by `open_rows`. A commit survives any termination of the process."""
 
     def __init__(self, path: Path, options: dict[str, Any]) -> None:
         self._path, self._options = path, options
@@ -37,40 +38,40 @@ class LmdbRows:
         self._lock: int | None = None
         self._next: lmdb.Environment | None = None
         self._since: dict[bytes, bytes | None] = {}
-        """What was committed since the successor was begun."""
+        """The changes committed since the successor was started."""
 
     def close(self) -> None:
-        """Let go of the files."""
+        """Close the files."""
         self.drop_successor()
         self._env.close()
         if self._lock is not None:
             os.close(self._lock)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of a key, None when there is none."""
+        """Return the value of a key, or None."""
         self._residency.touched(1)
         with self._env.begin() as txn:
             return txn.get(key)
 
     def size(self) -> int:
-        """Bytes of pages that hold rows."""
+        """Return the size in bytes of the pages that hold rows."""
         found = self._env.stat()
         pages: int = found["branch_pages"] + found["leaf_pages"] + found["overflow_pages"]
         return pages * int(found["psize"])
 
     def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Set rows, and remove those of None: all of them durably, or none. Raises OSError where the disk takes no more."""
+        """Set rows atomically and durably, removing those whose value is None. Raises OSError if the disk is full."""
         given = [*rows]
         if self._env.info()["last_txnid"] % SWEEP == 0:
-            self._env.reader_check()  # one that was killed pins all that is freed since
+            self._env.reader_check()  # a killed reader pins every page freed since
         _write(self._env, given, self._options)
         if self._next is not None:
             self._since.update(given)
 
-    # ------------------------------------------------------------------ fewer rows
+    # Pruning
 
     def begin_successor(self, expected: int) -> bool:
-        """Begin with rows that will be in the place of these, so many bytes; false where the disk has no room for them."""
+        """Start a successor database of about `expected` bytes. Return False if the disk has no space for it."""
         self.drop_successor()
         if not has_room(self._path, expected):
             return False
@@ -78,26 +79,26 @@ class LmdbRows:
         return True
 
     def succeed_with(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Rows that stay; raises OSError, also while there is still a little room: others need it."""
+        """Add rows to the successor. Raises OSError already when space is low, because other writers need the rest."""
         assert self._next is not None
         if not has_room(self._path, 0):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
         _write(self._next, rows, self._options)
 
     def has_succeeded(self, key: bytes) -> bool:
-        """Whether a row is among those that stay."""
+        """Return whether a row is in the successor."""
         assert self._next is not None
         with self._next.begin() as txn:
             return txn.get(key) is not None
 
     def catch_up(self) -> None:
-        """Have what was committed meanwhile among the rows that stay; raises OSError."""
+        """Apply the commits made in the meantime to the successor. Raises OSError."""
         assert self._next is not None
         _write(self._next, self._since.items(), self._options)
         self._since = {}
 
     def end_successor(self) -> bool:
-        """Have the rows that stay in the place of all; false, and nothing is changed, while another process reads these."""
+        """Replace the database with its successor. Return False and change nothing while another process reads it."""
         assert self._next is not None
         self.catch_up()
         self._next.sync(True)
@@ -115,7 +116,7 @@ class LmdbRows:
         return self._next is None
 
     def drop_successor(self) -> None:
-        """All rows stay."""
+        """Discard the successor, keeping all current rows."""
         if self._next is not None:
             self._next.close()
         self._next, self._since = None, {}
@@ -138,14 +139,14 @@ def _write(env: lmdb.Environment, rows: Iterable[tuple[bytes, bytes | None]], op
 
 @contextmanager
 def read_rows(path: Path) -> Iterator[LmdbRows]:
-    """The rows in a folder, to be read only, beside the process that writes them. Raises OSError where there are none."""
-    with _opened(path, readonly=True, create=False, map_size=MAP_BYTES) as rows:  # which grow while they are read
+    """Open the rows in a directory read-only, beside the writing process. Raises OSError if there are none."""
+    with _opened(path, readonly=True, create=False, map_size=MAP_BYTES) as rows:  # they may grow while being read
         yield rows
 
 
 @contextmanager
 def open_rows(path: Path, *, map_bytes: int = MAP_BYTES) -> Iterator[LmdbRows]:
-    """The rows in a folder, made if need be. Raises OSError where it cannot be opened."""
+    """Open the rows in a directory, creating it if necessary. Raises OSError."""
     path.mkdir(mode=0o700, exist_ok=True)
     with _opened(path, map_size=map_bytes, mode=0o600) as rows:
         yield rows

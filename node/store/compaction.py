@@ -1,8 +1,8 @@
-"""A file of LMDB takes the place of a store's own: so a store that has freed much of its room gives it back to the disk.
+"""Compaction of an LMDB store: its file is replaced with a smaller one, which returns free pages to the file system.
 
-    rows, or a compact copy ──→ DIR/next/data.mdb, synced ── `take_place` ──→ DIR/data.mdb
+    rows, or a compact copy ──→ DIR/next/data.mdb, synced ── rename ──→ DIR/data.mdb
 
-A file that is not whole is never in that place, and what a crash left in `next` goes with the next attempt.
+An incomplete file never replaces the store. The next attempt removes anything that a crash left in `next`.
 """
 
 import errno
@@ -20,13 +20,13 @@ from pipeline.durable import sync
 
 LOCK: Final = "lock.mdb"
 WORTH_BYTES: Final = 64 << 20
-"""Of free pages in a file, before a copy is worth its while; they have to be half of it, too."""
+"""The minimum size of the free pages that justifies compaction. They must also be at least half of the file."""
 SPARE_BYTES: Final = 256 << 20
-"""What the disk has to have free beside a copy."""
+"""The disk space that must remain free in addition to the copy."""
 
 
 def successor_of(path: Path) -> Path:
-    """The folder, empty, in which the successor of a store's file is written."""
+    """Create and return the empty directory in which a store's replacement file is written."""
     folder = path / "next"
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(mode=0o700)
@@ -34,22 +34,22 @@ def successor_of(path: Path) -> Path:
 
 
 def has_room(path: Path, wanted: int) -> bool:
-    """Whether the disk takes so many bytes more and stays usable."""
+    """Return whether the disk has `wanted` bytes free in addition to the spare space."""
     disk = os.statvfs(path)
     return disk.f_bavail * disk.f_frsize >= wanted + SPARE_BYTES
 
 
 def take_place(path: Path) -> int | None:
-    """Put the whole file in `next` in the place of a closed store's; None, and nothing is changed, while others read that store.
+    """Replace a closed store's file with the complete one in `next`. Return None and change nothing if it has readers.
 
-    Gives a descriptor, to be closed once the store is: until then who opens it here is the only one, as LMDB sees it, and tells the
-    newest commit by the file and not by what the lock file says of the one before. Raises OSError.
+    Otherwise return a lock descriptor, to be closed once the store is. While it is open, LMDB treats this process as
+    the only user, and takes the newest commit from the data file instead of the stale lock file. Raises OSError.
     """
     folder = path / "next"
     sync(folder / DATA)
     lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB, 1)  # where LMDB's readers have theirs
+        fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB, 1)  # the byte that LMDB's readers lock
         (folder / DATA).replace(path / DATA)
         sync(path)
     except OSError as error:
@@ -62,9 +62,9 @@ def take_place(path: Path) -> int | None:
 
 
 def compacted(path: Path) -> int | None:
-    """Have a closed store give its free room back to the disk, where that is worth it and the disk has room for a copy.
+    """Compact a closed store if that is worthwhile and the disk has space for a copy.
 
-    Gives what `take_place` gives; None where nothing was done.
+    Return a lock descriptor, to be closed once the store is, or None if nothing was done.
     """
     shutil.rmtree(path / "next", ignore_errors=True)
     file = path / DATA
@@ -81,5 +81,5 @@ def compacted(path: Path) -> int | None:
 
 
 def is_worth_it(size: int, free: int) -> bool:
-    """Whether a store of that size is copied for its free room, the next time that its node starts."""
+    """Return whether a store with this size and free space is compacted when its node next starts."""
     return free >= max(WORTH_BYTES, size // 2)

@@ -1,7 +1,8 @@
-"""A store on a disk that runs full: first a reserve is given up, then commits wait for room.
+"""Handling of a full disk: the store first releases a reserve, and then commits wait for space.
 
-`HOME/ballast` takes room while there is some, so that there is a little when there is none: for the records that close a
-recording, that delete one, or that let a volunteer's node go on. It is made again once its owner has made room.
+The file `ballast` in the data directory reserves space while there is some. Releasing it leaves enough for the records
+that close or delete a recording, or that keep a volunteer node running. It is created again once the owner has freed
+space.
 """
 
 import os
@@ -18,12 +19,12 @@ from pipeline.stores import NoSpaceError, free_bytes
 
 BALLAST_BYTES: Final = 32 << 20
 LEAST_BYTES: Final = 1 << 20
-"""Less is of no use; it is a sixteenth of what is free at the most."""
+"""The smallest useful reserve. The reserve is at most a sixteenth of the free space."""
 WAIT_S: Final = 5.0
 
 
 def take_ballast(file: Path) -> None:
-    """Set the reserve aside where there is room and none is set aside yet; without it is no error."""
+    """Create the reserve file if it is missing and there is enough space. Failure is ignored."""
     free = free_bytes(file.parent)
     size = min(BALLAST_BYTES, free // 16)
     if file.exists() or size < LEAST_BYTES:
@@ -37,18 +38,23 @@ def take_ballast(file: Path) -> None:
 
 
 class PatientStore(LoggedStore):
-    """A store whose commits do not fail for lack of room while the reserve lasts; with `on_full` they never do."""
+    """A store whose commits survive a full disk while the reserve lasts. With `on_full` they then wait instead of
+    failing.
+    """
 
     _ballast = Path()
     _on_full: Callable[[str], None] | None = None
-    """Told when commits begin to wait."""
+    """Called when commits start waiting for space."""
     _is_full = False
 
     @classmethod
     async def patient(
         cls, store: Store, redo: Path, ballast: Path, on_full: Callable[[str], None] | None = None
     ) -> Self:
-        """The store, brought up to date from the file beside it; raises NoRoom where not even that can be done, OSError."""
+        """Open the store and bring it up to date from the redo log.
+
+        Raises NoSpaceError if even the reserve is not enough for that, and OSError.
+        """
         try:
             opened = await cls.open(store, redo)
         except NoSpaceError:
@@ -61,7 +67,7 @@ class PatientStore(LoggedStore):
         return opened
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
-        """As `Store.commit`, but for a full disk."""
+        """Commit like `Store.commit`, releasing the reserve or waiting for space if the disk is full."""
         while True:
             try:
                 done = await super().commit(ops)

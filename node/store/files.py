@@ -1,12 +1,13 @@
-"""Sealed chunks as files named by the BLAKE3 of their bytes: `ab/ab…` under a folder, 64 hex digits.
+"""Sealed chunks as files named by the BLAKE3 of their bytes: `ab/ab…` under a directory, in 64 hex digits.
 
-Rule: a chunk is visible only when it is whole and durable. Its bytes go to a temporary file, which is synced, then
-renamed, then the folder is synced; measured under SIGKILL, writing in place left 12 of 531 visible files corrupt and
-this none. Blocking, safe in many threads, no trio: the workers that seal call it, and so does `verify`.
+Invariant: a chunk is visible only when it is complete and durable. It is written to a temporary file, which is synced
+and renamed, and then the directory is synced. Under SIGKILL, writing in place left 12 of 531 visible files corrupt, and
+this method none. The code blocks, is thread-safe and does not use trio, because the sealing workers and `verify` call
+it.
 
-Chunks are written past the page cache (O_DIRECT) where the filesystem and the buffer's alignment allow it, about twice
-as fast where the disk is, and without evicting what others read. Only whole blocks can go that way, so the flag is
-cleared for the tail, as it is for everything once the kernel answers EINVAL: the same loop then writes through the cache.
+Chunks bypass the page cache (O_DIRECT) where the file system and the buffer's alignment allow it. That is about twice
+as fast on a fast disk, and evicts no other data. Only whole blocks can be written directly, so the flag is cleared for
+the tail, and for everything once the kernel returns EINVAL. The same loop then writes through the cache.
 """
 
 import contextlib
@@ -29,13 +30,13 @@ from pipeline.durable import sync
 from pipeline.stores import NoSpaceError, free_bytes, said_full
 
 RESERVE_BYTES: Final = 64 << 20
-"""Left free on the disk: what it takes to wind up a recording, the store's own records, and others' needs."""
+"""The disk space left free for closing a recording, for the store's records, and for other programs."""
 
 _BLOCK: Final = 4096
-"""What offset and length of a direct write are multiples of; no disk in use asks for more."""
+"""The alignment of the offset and length of a direct write. No disk in use requires more."""
 
 _SCRUB_BYTES: Final = 256 << 10
-"""A piece that stays in the processor's cache between reading and hashing: 2.4 GB/s, against 1.9 with 1 MiB."""
+"""A read size that stays in the CPU cache between reading and hashing: 2.4 GB/s, against 1.9 with 1 MiB."""
 
 _NAME: Final = re.compile(r"[0-9a-f]{64}")
 _FOLDER: Final = re.compile(r"[0-9a-f]{2}")
@@ -43,7 +44,7 @@ _FOLDER: Final = re.compile(r"[0-9a-f]{2}")
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """A file among the chunks that is not what it should be; no digest when its name is none."""
+    """A faulty file in the chunk directory. `digest` is None if its name is not a chunk's name."""
 
     path: Path
     digest: Digest | None
@@ -51,26 +52,28 @@ class Damage:
 
 
 class ChunkFiles:
-    """A Chunks in a folder, which is made with the first chunk.
+    """An implementation of `Chunks` in a directory, which is created with the first chunk.
 
-    `quota_bytes` bounds the sum of all chunks, 0 for no bound; `reserve_bytes` stay free on the disk, except for what is
-    put with `reserve`. The sum is counted once and then kept up, so one object at a time may put chunks there.
+    `quota_bytes` limits the total size of the chunks (0: no limit). `reserve_bytes` stay free on the disk, except for
+    chunks written with `reserve`. The total is counted once and then updated, so only one instance at a time may write
+    to the directory.
     """
 
     def __init__(self, root: Path, *, quota_bytes: int = 0, reserve_bytes: int = RESERVE_BYTES) -> None:
         self._root = root
         self._quota_bytes = quota_bytes
         self._reserve_bytes = reserve_bytes
-        self._lock = threading.Lock()  # guards all below, and every rename and removal
+        self._lock = threading.Lock()  # guards the fields below, and every rename and removal
         self._used: int | None = None
         self._pending = 0
         self._held: frozenset[Digest] = frozenset()
         self._folders: set[Path] = set()
 
     def put(self, digest: Digest, sealed: memoryview, *, reserve: bool = False) -> None:
-        """As `ChunkSink.put` says; fastest from a buffer that begins at a page. A chunk that is there is not rewritten.
+        """Store a chunk as `ChunkSink.put` specifies. It is fastest from a page-aligned buffer.
 
-        One of another length than ours is: the file was damaged. The content of others is left to `scrub`.
+        An existing file is rewritten only if its length differs, which means that it is damaged. `scrub` checks the
+        content of the others.
         """
         data = sealed.cast("B")
         path = self.path(digest)
@@ -84,71 +87,73 @@ class ChunkFiles:
             if not present:
                 with self._admitted(len(data), reserve):
                     self._write(path, data)
-            # Also when it is present: whoever renamed it may have died, or be waiting, before this line.
+            # Sync even if the file was present: the writer that renamed it may have died or not reached this line yet.
             sync(path.parent)
             self._keep_folder(path.parent)
 
     def read(self, digest: Digest) -> bytes:
-        """As `ChunkSource.read` says. Raises OSError when the disk fails."""
+        """Return a chunk's bytes. Raises KeyError if it is absent, and OSError if the disk fails."""
         try:
             return self.path(digest).read_bytes()
         except FileNotFoundError:
             raise KeyError(digest) from None
 
     def opened(self, digest: Digest) -> BinaryIO:
-        """The chunk as a file; raises FileNotFoundError when absent."""
+        """Open a chunk for reading. Raises FileNotFoundError if it is absent."""
         return self.path(digest).open("rb", buffering=0)
 
     def written(self, digest: Digest) -> float:
-        """When it was written, in seconds; raises FileNotFoundError when absent."""
+        """Return the time in seconds when a chunk was written. Raises FileNotFoundError if it is absent."""
         return self.path(digest).stat().st_mtime
 
     def path(self, digest: Digest) -> Path:
-        """The file that holds the chunk, or would."""
+        """Return the path of a chunk's file, whether or not it exists."""
         name = digest.hex()
         return self._root / name[:2] / name
 
     def has(self, digest: Digest) -> bool:
-        """Whether the chunk is kept, whatever its content has become."""
+        """Return whether the chunk is stored, without checking its content."""
         name = digest.hex()
-        return os.path.exists(f"{self._root}/{name[:2]}/{name}")  # a list asks it of everything ever sealed
+        return os.path.exists(f"{self._root}/{name[:2]}/{name}")  # avoids Path: a listing calls this for every chunk
 
     def size(self, digest: Digest) -> int:
-        """Bytes kept under the digest. Raises KeyError when absent."""
+        """Return the stored size of a chunk. Raises KeyError if it is absent."""
         length = file_size(self.path(digest))
         if length is None:
             raise KeyError(digest)
         return length
 
     def delete(self, digest: Digest) -> None:
-        """Frees the chunk's room; one that is not there is no error. Raises Held."""
+        """Delete a chunk if it exists. Raises LegalHoldError."""
         with self._lock:
             self._remove(digest)
 
     def hold(self, digests: Collection[Digest]) -> None:
-        """As `Chunks.hold` says."""
+        """Protect these chunks from removal, replacing the previous set."""
         with self._lock:
             self._held = frozenset(digests)
 
     def digests(self) -> Iterator[Digest]:
-        """The chunks kept, in ascending order."""
+        """Iterate over the stored chunks in ascending order."""
         return (digest for folder in fanout.folders(self._root) for digest in fanout.digests_in(folder))
 
     def usage(self) -> int:
-        """Bytes of all chunks kept, as the quota counts them."""
+        """Return the total size of the stored chunks, as counted for the quota."""
         with self._lock:
             return self._usage()
 
     def room(self) -> tuple[int, str]:
-        """How many bytes can be put without the reserve, below 0 for none; and whether "disk" or "quota" has the least."""
+        """Return the bytes that can be stored without the reserve (negative if over), and the limit: "disk" or
+        "quota".
+        """
         free = free_bytes(self._root) - self._reserve_bytes
         left = self._quota_bytes - self.usage() if self._quota_bytes else free
         return (left, "quota") if left < free else (free, "disk")
 
     def sweep(self) -> int:
-        """Removes what writers that died have left half-written; returns how many files.
+        """Remove the partial files of writers that have died, and return their number.
 
-        To be called at the start, by the process that holds the store's lock: a live writer's file would go as well.
+        Call this at startup, in the process that holds the store's lock: it would also remove a running writer's file.
         """
         orphans = [path for path in _listed(self._root) if path.name.startswith(".") and path.name.endswith(".tmp")]
         for path in orphans:
@@ -156,10 +161,10 @@ class ChunkFiles:
         return len(orphans)
 
     def scrub(self, progress: Callable[[int, int], None] | None = None) -> Iterator[Damage]:
-        """Reads every chunk and gives those whose content, name or readability is at fault, as it finds them.
+        """Read every chunk, and yield the files that have wrong content or a wrong name, or cannot be read.
 
-        `progress` is called after each file with the bytes read and the bytes of all. Memory stays under 1 MB: pieces
-        are read, not mapped, because a bad sector under a map kills the process instead of failing the read.
+        `progress` is called after each file with the bytes read and the total. Memory stays under 1 MB. Files are read
+        instead of mapped, because a bad sector under a memory map kills the process instead of failing the read.
         """
         with self._lock:
             total = self._used = fanout.total_bytes(self._root, recount=True)
@@ -183,10 +188,10 @@ class ChunkFiles:
             if progress is not None:
                 progress(done, total)
             if hasher.digest() != digest:
-                yield Damage(path, digest, f"content is {hasher.hexdigest()}, not its name")
+                yield Damage(path, digest, f"its content hashes to {hasher.hexdigest()}, which does not match its name")
 
     def _files(self) -> Iterator[tuple[Path, Digest | None]]:
-        """Every file in order, without digest if it does not lie where a chunk of its name would."""
+        """Yield every file in order, with its digest, or with None if its path is not a valid chunk path."""
         for folder in _listed(self._root):
             if folder.name.endswith(".tmp"):
                 continue
@@ -203,9 +208,11 @@ class ChunkFiles:
         return self._used
 
     def _keep_folder(self, folder: Path) -> None:
-        """Make the folder's own name durable: once in our life also if it was there, since its maker may have died before.
+        """Make a subdirectory's entry durable, once per process even if it existed, since its creator may have died
+        first.
 
-        After the chunk's own syncs, which leave it little to do, and outside the lock, on which other writers wait.
+        This runs after the chunk's own syncs, which leave it little to do, and outside the lock that other writers
+        need.
         """
         if folder not in self._folders:
             sync(self._root)
@@ -215,11 +222,13 @@ class ChunkFiles:
 
     @contextlib.contextmanager
     def _admitted(self, size: int, reserve: bool) -> Iterator[None]:
-        """Sets the bytes aside while they are written. Raises NoRoom when quota or disk have no room for them."""
+        """Reserve space for a write in progress. Raises NoSpaceError if the quota or the disk has too little."""
         with self._lock:
             taken = self._usage() + self._pending if self._quota_bytes else 0
             if self._quota_bytes and taken + size > self._quota_bytes and not reserve:
-                raise NoSpaceError(f"chunks take {taken} of {self._quota_bytes} bytes: raise the quota or free some")
+                raise NoSpaceError(
+                    f"chunks use {taken} of {self._quota_bytes} bytes: raise the quota or free some space"
+                )
             disk = os.statvfs(self._root)
             free = disk.f_bavail * disk.f_frsize - self._pending
             if free - size < (0 if reserve else self._reserve_bytes):
@@ -265,7 +274,7 @@ class ChunkFiles:
 
 
 def _write_all(descriptor: int, data: memoryview) -> None:
-    """Writes everything, directly as far as that works; the kernel may take fewer bytes than it is given."""
+    """Write all data, with direct I/O as far as possible. The kernel may accept fewer bytes than it is given."""
     blocks = len(data) - len(data) % _BLOCK
     direct = blocks > 0 and _set_direct(descriptor, True)
     done = 0
@@ -281,7 +290,7 @@ def _write_all(descriptor: int, data: memoryview) -> None:
 
 
 def _set_direct(descriptor: int, wanted: bool) -> bool:
-    """Whether writes go past the page cache from now on; a filesystem that cannot do that says EINVAL."""
+    """Switch direct I/O on or off, and return whether it is on. A file system without it returns EINVAL."""
     try:
         fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_DIRECT if wanted else 0)
     except OSError as error:
@@ -292,7 +301,7 @@ def _set_direct(descriptor: int, wanted: bool) -> bool:
 
 
 def file_size(path: Path) -> int | None:
-    """The bytes of a file, None for none."""
+    """Return the size of a file, or None if it does not exist."""
     try:
         return path.stat().st_size
     except FileNotFoundError:

@@ -1,31 +1,34 @@
-"""The owner's session index: what its devices say of sessions, merged in any order, and sealed wherever it leaves a process.
+"""The owner's session index: a CRDT of session annotations, merged in any order and encrypted outside the process.
 
-    body = 02 ‖ key id 8 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, CBOR [heads, covers, Yjs update], ad = label ‖ head)
-    key id ‖ key ‖ nonce key = Expand(Extract(label, master key), label)          nonce = BLAKE3-keyed(nonce key, plain)
+    body = 02 ‖ key id 8 ‖ nonce 24 ‖ XChaCha20-Poly1305(key, nonce, plain, ad = label ‖ head)
+    plain = CBOR [heads, covers, Yjs update]
+    key id ‖ key ‖ nonce key = Expand(Extract(label, master key), label)
+    nonce = BLAKE3-keyed(nonce key, plain)
 
-A body is a transaction of one device, or the whole document. Strangers keep bodies for the owner and read nothing of them.
-Yjs updates carry no authentication (a fifth of 20,000 mutated ones was accepted), so none reaches pycrdt that was not sealed
-under a master key of the owner. The key is named by an id that follows from it: after a rotation older bodies still open.
+A body is one transaction of one device, or the whole document. Untrusted peers store bodies for the owner and cannot
+read them. Yjs updates are not authenticated (a fifth of 20,000 mutated ones were accepted), so only updates sealed
+under one of the owner's master keys reach pycrdt. A body names its key by a derived ID, so older bodies still decrypt
+after a rotation.
 
-Bodies come in any order, and are merged in one that keeps causes before effects: each names, by 8 bytes of BLAKE3, the
-`heads` that its device had merged when it wrote, and waits until they are there; the whole document names all that it
-`covers` and waits for nothing. Left to themselves Yjs and yrs lose map keys when an update comes before what it builds on
-(yjs #461, y-crdt #413; with pycrdt 0.14.13 in 6 % of 20,000 random histories, with causes first in none of 40,000).
+Bodies arrive in any order and are merged in causal order. Each names, by 8 bytes of BLAKE3, the `heads` that its device
+had merged, and waits until those are present. A whole document names everything that it `covers` and waits for nothing.
+Without this ordering, Yjs and yrs lose map keys when an update precedes its dependencies (yjs #461, y-crdt #413). With
+pycrdt 0.14.13 that happened in 6 % of 20,000 random histories, and in none of 40,000 with causal order.
 
-Each opening writes under a client id of its own. One that is kept would write two histories once a disk is restored
-from a backup; a fresh one costs some 15 bytes.
+Each Index instance writes under a new client ID, which costs about 15 bytes. A persistent ID would produce two
+conflicting histories after a disk is restored from a backup.
 
-    root        key               value, canonical CBOR
-    labels      session           text                       the last one wins
-    started     session           ms
-    dossiers    session           bytes, the caller's
-    notes       session/id        [ms, text]                 all that were added
-    holds       session/id        [ms, reason]               a release takes away the holds that its device knew of
-    deletions   session           bytes, the caller's        signed; nothing takes them away
-    devices     node              [ms, name], and third the offer by which it was paired (node/wallet/pairing)
+    root        key          value (canonical CBOR)
+    labels      session      text                 the last write wins
+    started     session      ms
+    dossiers    session      opaque bytes
+    notes       session/id   [ms, text]           all notes are kept
+    holds       session/id   [ms, reason]         a release removes the holds that its device knew of
+    deletions   session      opaque bytes         signed, and never removed
+    devices     node         [ms, name, offer]    the pairing offer is optional (node/wallet/pairing)
 
-Roots are flat: a map made for a session on two devices at once would be one device's only. Holds are a set, since a hold
-that was set while another device released an older one has to last. Source: docs/architecture.md.
+The roots are flat, because if two devices concurrently created a nested map for a session, only one would survive.
+Holds are a set, so that a hold survives the concurrent release of an older one. See docs/architecture.md.
 """
 
 import os
@@ -49,7 +52,7 @@ from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey
 
 KIND: Final = b"\x02"
 TEXT_MAX: Final = 2000
-"""Characters of a label, a note or a reason."""
+"""The maximum number of characters in a label, a note or a reason."""
 DOSSIER_BYTES_MAX: Final = 2048
 DELETION_BYTES_MAX: Final = 4096
 NAME_MAX: Final = 64
@@ -64,7 +67,7 @@ _Values: TypeAlias = "Map[bytes]"
 
 
 class Device(NamedTuple):
-    """A device of the owner; no offer for one that was there before."""
+    """One of the owner's devices. `offer` is empty for a device that was not added by pairing."""
 
     at: Millis
     node: NodeId
@@ -73,7 +76,7 @@ class Device(NamedTuple):
 
 
 class Index:
-    """The index as one device knows it; an edit returns the body that tells the others, None when it changed nothing."""
+    """One device's replica of the index. An edit returns the body to send to the others, or None if nothing changed."""
 
     def __init__(
         self, masters: Sequence[bytes], client: int | None = None, one_use: Callable[[], bytes] = lambda: os.urandom(8)
@@ -113,12 +116,12 @@ class Index:
     def _note_update(self, event: TransactionEvent) -> None:
         self._updates.append(bytes(event.update))
 
-    # What others said
+    # Merging
 
     def take(self, body: bytes) -> bool:
-        """Merge a body, now or when what it builds on has come; False for another kind, or a key that this vault lacks.
+        """Merge a body, now or once its dependencies have arrived. Return False for another kind or an unknown key.
 
-        Raises Malformed for every body that the owner's devices did not seal as it is.
+        Raises MalformedError for a body that the owner's devices did not seal, or that was modified.
         """
         if body[:1] != KIND:
             return False
@@ -147,12 +150,12 @@ class Index:
     def _open(self, body: bytes) -> "_Said | None":
         head = body[:_HEAD]
         if len(body) < _HEAD + RecordKey.OVERHEAD:
-            raise MalformedError("an index body that was cut short")
+            raise MalformedError("an index body is truncated")
         key = self._keys.get(head[1:])
         try:
             return None if key is None else _Said.read(key.open(body[_HEAD:], LABEL + head))
         except ChunkAuthenticationError:
-            raise MalformedError("an index body that was changed") from None
+            raise MalformedError("an index body was modified") from None
 
     def is_redundant(self, body: bytes) -> bool:
         """Return whether a body was taken before, or is a whole document of which every transaction is merged."""
@@ -168,7 +171,7 @@ class Index:
         try:
             self._doc.apply_update(said.update)
         except ValueError as error:
-            raise MalformedError(f"an index body that this program does not read: {error}") from error
+            raise MalformedError(f"an index body cannot be read by this version: {error}") from error
         if said.covers is not None:
             left = [one for one in self._heads if one not in said.covers or one in said.heads]
             self._heads = dict.fromkeys([*left, *sorted(self._unmerged(said.heads))])
@@ -186,18 +189,18 @@ class Index:
         self._merged[name] = self._heads[name] = None
 
     def merged(self, body: bytes) -> bool:
-        """Whether all that a body says is known; one that waits for another is not."""
+        """Return whether a body has been merged. One that is waiting for its dependencies has not."""
         return named(body) in self._merged
 
     @property
     def waiting(self) -> int:
-        """How many bodies were taken and build on others that have not come."""
+        """The number of bodies that are waiting for their dependencies."""
         return len(self._waiting)
 
-    # What is known
+    # Queries
 
     def entries(self) -> dict[SessionId, IndexEntry]:
-        """Every session of which something is said, in the order of ids; what a newer program wrote differently is left out."""
+        """Return the entries of all sessions, ordered by ID. Data in a newer, unknown format is omitted."""
         places = (
             _place(key, 2 if root in _REMARKS else 1)
             for root in _ROOTS
@@ -208,7 +211,7 @@ class Index:
         return {entry.session: entry for entry in found if entry is not None}
 
     def entry(self, session: SessionId) -> IndexEntry | None:
-        """Return what is said of one session, or None."""
+        """Return the entry of one session, or None."""
         fields: dict[str, object] = {}
         single = (("labels", "label", str), ("started", "started", int), ("dossiers", "dossier", bytes))
         for root, name, kind in (*single, ("deletions", "deletion", bytes)):
@@ -237,7 +240,7 @@ class Index:
             return None
 
     def devices(self) -> list[Device]:
-        """The owner's devices in the order in which they were added; empty for one that was never paired."""
+        """Return the owner's devices in the order in which they were added; empty if none was ever paired."""
         found = []
         for key in self._keys_of("devices"):
             match _place(key, 1), self._value("devices", key):
@@ -249,23 +252,26 @@ class Index:
                     pass
         return sorted(found)
 
-    # What this device says
+    # Edits
 
     def whole(self, *, as_merged: bool = False) -> Body:
-        """Everything that is merged, as one body. With `as_merged` that body counts as merged, so the next whole replaces it."""
+        """Return everything that is merged as one body.
+
+        With `as_merged` that body counts as merged, so the next whole document replaces it.
+        """
         body = self._seal(_Said(frozenset(self._heads), frozenset(self._merged), self._doc.get_update()))
         if as_merged:
             self._merged[named(body)] = None
         return body
 
     def label(self, session: SessionId, text: str) -> Body | None:
-        """Call a session so; an empty text takes the label away. Raises ValueError for a text that is too long."""
+        """Set a session's label, or remove it with an empty text. Raises ValueError for a text that is too long."""
         return self._set("labels", session.hex(), _checked(text) or None)
 
     def start(self, session: SessionId, started: Millis, dossier: bytes | None = None) -> Body | None:
-        """Say when a session was started, and where its dossier lies; raises ValueError for one over 2 KiB."""
+        """Record a session's start time and the location of its metadata archive. Raises ValueError above 2 KiB."""
         if dossier is not None and len(dossier) > DOSSIER_BYTES_MAX:
-            raise ValueError(f"a dossier's place has {DOSSIER_BYTES_MAX} bytes at most")
+            raise ValueError(f"the location of a metadata archive has at most {DOSSIER_BYTES_MAX} bytes")
         with self._transaction() as said:
             self._put("started", session.hex(), int(started))
             if dossier is not None:
@@ -281,20 +287,20 @@ class Index:
         return self._set("holds", self._fresh(session), [int(at), _checked(reason)])
 
     def release(self, session: SessionId) -> Body | None:
-        """Take away all holds on a session that this device knows of."""
+        """Remove all holds on a session that this device knows of."""
         with self._transaction() as said:
             for key in self._remarks.get(("holds", session), ()):
                 self._put("holds", key, None)
         return said()
 
     def delete(self, session: SessionId, deletion: bytes) -> Body | None:
-        """Say that a session's chunks were deleted, by the signed record; raises ValueError for one over 4 KiB."""
+        """Record the signed deletion of a session's chunks. Raises ValueError if it exceeds 4 KiB."""
         if len(deletion) > DELETION_BYTES_MAX:
             raise ValueError(f"a deletion has {DELETION_BYTES_MAX} bytes at most")
         return self._set("deletions", session.hex(), deletion)
 
     def add_device(self, node: NodeId, at: Millis, name: str, offer: bytes = b"") -> Body | None:
-        """List a device of the owner, and by which offer it came; raises ValueError for a name that is too long."""
+        """Add one of the owner's devices, with its pairing offer. Raises ValueError for a name that is too long."""
         value: list[Value] = [int(at), _checked(name, most=NAME_MAX)]
         return self._set("devices", node.hex(), [*value, offer] if offer else value)
 
@@ -317,12 +323,12 @@ class Index:
 
     @contextmanager
     def _transaction(self) -> Iterator[Callable[[], Body | None]]:
-        self._updates.clear()  # those of bodies that were taken
+        self._updates.clear()  # discard the updates caused by merged bodies
         with self._doc.transaction():
             yield self._said
 
     def _said(self) -> Body | None:
-        """The body of the transaction that has just ended."""
+        """Return the body of the transaction that has just ended, or None if it changed nothing."""
         if not self._updates:
             return None
         heads = frozenset(self._heads)
@@ -336,7 +342,7 @@ class Index:
 
 
 def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
-    """The index that bodies add up to, without those that no device of the owner sealed."""
+    """Build an index from bodies, ignoring those that no device of the owner sealed."""
     index = Index(masters)
     for body in bodies:
         taken(index, body)
@@ -344,7 +350,7 @@ def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
 
 
 def taken(index: Index, body: bytes) -> bool:
-    """Whether a body is the owner's; it is merged then."""
+    """Merge a body if it is the owner's, and return whether it is."""
     try:
         return index.take(body)
     except MalformedError:
@@ -353,7 +359,7 @@ def taken(index: Index, body: bytes) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Said:
-    """What is sealed in a body; `covers` is None unless it is the whole document."""
+    """The plaintext of a body. `covers` is None unless it is the whole document."""
 
     heads: frozenset[bytes]
     covers: frozenset[bytes] | None
@@ -368,7 +374,7 @@ class _Said:
             case [list(heads), list() | None as covers, bytes(update)]:
                 return cls(_names(heads), None if covers is None else _names(covers), update)
             case _:
-                raise MalformedError("an index body of a newer program")
+                raise MalformedError("an index body was written by a newer version")
 
 
 def _place(key: str, parts: int) -> list[bytes] | None:
@@ -387,12 +393,12 @@ def _listed(names: frozenset[bytes]) -> list[Value]:
 def _names(values: list[Value]) -> frozenset[bytes]:
     names = [one for one in values if isinstance(one, bytes) and len(one) == _NAME]
     if len(names) < len(values):
-        raise MalformedError("an index body of a newer program")
+        raise MalformedError("an index body was written by a newer version")
     return frozenset(names)
 
 
 def named(body: bytes) -> bytes:
-    """What others call a body by: 8 bytes of its BLAKE3."""
+    """Return the name by which other bodies refer to a body: 8 bytes of its BLAKE3."""
     return blake3(body).digest(length=_NAME)
 
 
@@ -400,5 +406,5 @@ def _checked(text: str, *, least: int = 0, most: int = TEXT_MAX) -> str:
     if not least <= len(text) <= most:
         raise ValueError(f"the text must have {f'{least} to' if least else 'at most'} {most} characters")
     if not all(line.isprintable() for line in text.split("\n")):
-        raise ValueError("a text has no control characters")
+        raise ValueError("the text must not contain control characters")
     return text

@@ -20,7 +20,7 @@ class Remark:
 
 @dataclass(frozen=True, slots=True)
 class IndexEntry:
-    """What the owner's devices say of one session."""
+    """The merged annotations of one session."""
 
     session: SessionId
     label: str = ""
@@ -33,12 +33,12 @@ class IndexEntry:
 
     @property
     def legal_hold(self) -> bool:
-        """Whether any device holds it."""
+        """Whether any device has put the session on legal hold."""
         return bool(self.holds)
 
 
 def told(entry: IndexEntry) -> dict[str, Any]:
-    """What is said of a session, as --json tells it."""
+    """Return a session's annotations for --json."""
     return {
         "session": entry.session.hex(),
         "started": entry.started,
@@ -51,7 +51,7 @@ def told(entry: IndexEntry) -> dict[str, Any]:
 
 
 def derive_key(master: bytes) -> tuple[bytes, RecordKey]:
-    """Return the id and the key that a master key gives the index."""
+    """Derive the key ID and the index key from a master key."""
     whole = expand(extract(LABEL, master), LABEL, KEY_ID_BYTES + 64)
     return whole[:KEY_ID_BYTES], RecordKey(whole[KEY_ID_BYTES : KEY_ID_BYTES + 32], whole[KEY_ID_BYTES + 32 :])
 

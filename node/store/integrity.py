@@ -1,7 +1,8 @@
-"""Whether a store is behind its redo file, and whether it can be read.
+"""Checks of whether a store is behind its redo log, and whether it can be read.
 
-LMDB ends the process that meets a page which is cut off or torn. So a process of its own reads every row: `python -m
-node.store.integrity DIR` ends with 0 if it could. Anything else, a signal included, means that the store cannot be read.
+LMDB kills a process that reads a truncated or torn page, so a separate process reads every row: `python -m
+node.store.integrity DIR` exits with 0 on success. Any other status, including a signal, means that the store cannot be
+read.
 """
 
 import os
@@ -23,12 +24,12 @@ MEND: Final = "`lucid-node recover` restores it"
 
 
 def redo_position(head: bytes, size: int) -> bytes:
-    """What the store's row says of a redo file that begins so, and is so long."""
+    """Return the value of the store's position row for a redo file with this header and size."""
     return head[len(REDO_MAGIC) :] + size.to_bytes(8, "big")
 
 
 def is_behind(get: Callable[[str, Key], bytes | None], file: Path) -> bool:
-    """Whether a store lacks what the file beside it has; while somebody commits this may be so for a moment."""
+    """Return whether a store's position differs from its redo file. This is briefly true during each commit."""
     try:
         with file.open("rb") as log:
             now = redo_position(log.read(len(REDO_MAGIC) + REDO_ID_BYTES), os.fstat(log.fileno()).st_size)
@@ -38,22 +39,22 @@ def is_behind(get: Callable[[str, Key], bytes | None], file: Path) -> bool:
 
 
 def cut_short(env: lmdb.Environment, path: Path) -> bool:
-    """Whether the file lacks pages that the newest commit had."""
+    """Return whether the file is too short for the pages of the newest commit."""
     return os.stat(path / DATA).st_size < (env.info()["last_pgno"] + 1) * env.stat()["psize"]
 
 
 def is_readable(path: Path) -> bool:
-    """Whether every row of the store in a directory can be read, by a process of its own; true where there is none."""
+    """Return whether a child process can read every row of the store in a directory; True if there is no store."""
     if not (path / DATA).exists() or not (path / DATA).stat().st_size:
         return True
-    import subprocess  # which readers, that look at this module alone, start without
+    import subprocess  # imported late to keep the startup of read-only commands fast
 
     command = [sys.executable, "-P", "-m", "node.store.integrity", str(path)]
     return subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False).returncode == 0
 
 
 def set_aside(path: Path) -> Path:
-    """Rename a store's file, so that another is begun; nothing of it is lost. Its new name. Raises OSError."""
+    """Rename a store's file so that a new one is created, and return its new path. Raises OSError."""
     number = 1
     while (aside := path / f"{DATA}.damaged-{number}").exists():
         number += 1

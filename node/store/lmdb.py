@@ -1,12 +1,13 @@
-"""The embedded engine of a Store: LMDB, copy-on-write and synced, with one writer task that groups commits.
+"""The embedded Store engine: LMDB, copy-on-write and synced, with one writer task that groups commits.
 
-Rule: a commit that has returned survives SIGKILL and a power cut. So LMDB syncs its data and then the page that names
-the newest root; leaving that page to the next sync would be a quarter faster and could lose the last commit.
+Invariant: a commit that has returned survives SIGKILL and a power failure. LMDB therefore syncs its data and then the
+meta page that names the newest root. Deferring that page to the next sync would be a quarter faster, but could lose the
+last commit.
 
-One disk flush costs the same for one row as for a thousand, so whatever commits arrive while a transaction is being
-written form the next one: 50 callers then get about ten times the durable commits of one. A read takes microseconds and
-is done inline; a hop to a thread would cost a hundred. All tables lie in LMDB's one unnamed database
-under (table, *key), which spares opening, and racing to open, a handle for each.
+A disk flush costs the same for one row as for a thousand, so the commits that arrive during a transaction form the next
+one: 50 callers get about ten times the durable commits of one. A read takes microseconds and runs inline, whereas a
+switch to a thread would cost a hundred. All tables are stored in LMDB's unnamed database under (table, *key), which
+avoids opening, and racing to open, a handle for each.
 """
 
 import contextlib
@@ -38,29 +39,29 @@ from pipeline.stores import FULL, NoSpaceError
 T = TypeVar("T")
 
 MAP_BYTES: Final = 1 << 30
-"""Address space at the start, not disk: the map doubles whenever the rows outgrow it."""
+"""The initial address space of the map; it uses no disk. The map doubles whenever the rows outgrow it."""
 
 QUEUE: Final = 1024
-"""Commits that wait for the writer before further callers wait for the queue."""
+"""The number of commits that can be queued for the writer before further callers block."""
 
 BATCH_ROWS: Final = 4096
-"""A transaction takes no further commits once it has so many changes: it bounds what one failure concerns."""
+"""A transaction accepts no further commits once it has this many changes, which limits the effect of one failure."""
 
 PATIENCE_S: Final = 5.0
-"""How long an opener waits for others that have the store open for the length of a commit or a command."""
+"""The timeout for opening a store that another process holds briefly, for a commit or a command."""
 
 SWEEP: Final = 64
-"""Transactions from one look for readers that were killed to the next: until then the file grows by all that is written."""
+"""The number of transactions between checks for killed readers. Until the check, the file grows by every write."""
 
 _LOOK_S: Final = 0.01
 
 _SCARCE: Final = 1 << 20
-"""Bytes; a disk that has just cut a write short has next to none left."""
+"""A disk that has just truncated a write counts as full if it has fewer free bytes than this."""
 
 
 @dataclass(slots=True, eq=False)
 class _Waiting:
-    """One caller's commit on its way through the writer."""
+    """A commit that is queued for the writer."""
 
     changes: Sequence[Change]
     done: trio.Event = field(default_factory=trio.Event)
@@ -68,7 +69,7 @@ class _Waiting:
 
 
 class LmdbStore:
-    """A Store in a directory; get it from `LmdbStore.open`."""
+    """A Store in a directory, opened by `LmdbStore.open`."""
 
     def __init__(self, path: Path, env: lmdb.Environment) -> None:
         self._path = path
@@ -76,7 +77,7 @@ class LmdbStore:
         self._send, self._receive = trio.open_memory_channel[_Waiting](QUEUE)
         self._drained = trio.Event()
         self._closed = False
-        # Held while another thread reads through the map, which must not move or go then.
+        # Held while another thread reads through the map, which must not be moved or closed in the meantime.
         self._mapped = trio.Lock()
         self._residency = Residency(path / DATA)
 
@@ -85,10 +86,11 @@ class LmdbStore:
     async def open(
         cls, path: Path, *, map_bytes: int = MAP_BYTES, stays: bool = False, patience_s: float = PATIENCE_S
     ) -> AsyncIterator[Self]:
-        """The store in the directory, made if need be, until the block ends; commits under way are then finished.
+        """Open the store in a directory, creating it if necessary. Pending commits are finished on exit.
 
-        Whoever has it open for a moment is waited for; one that `stays`, as a daemon does, is not. Raises Busy then, and
-        when the patience ends, OSError when it cannot be opened. Who stays gives the disk back what the store has freed.
+        `stays` marks a long-running owner such as the daemon, and also compacts the store first. The call waits up to
+        `patience_s` for a short-lived owner, but not for a long-running one, and then raises StoreBusyError. Raises
+        OSError if the store cannot be opened.
         """
         lock, held = await trio.to_thread.run_sync(_claim, path, patience_s, stays), None
         try:
@@ -101,13 +103,13 @@ class LmdbStore:
                     try:
                         with contextlib.suppress(
                             NoSpaceError
-                        ):  # a store on a full disk has to open; counting is slower then
+                        ):  # a store on a full disk must still open; counting is then slower
                             await store._growing(store._update_counts)
                         yield store
                     finally:
                         await store.aclose()
             except BaseExceptionGroup as group:
-                # The writer is nobody's business: what the block raised leaves it as it was raised.
+                # The writer task is an implementation detail, so unwrap the exception that the caller's block raised.
                 if len(group.exceptions) > 1:
                     raise
                 raise group.exceptions[0] from group.exceptions[0].__cause__
@@ -118,7 +120,7 @@ class LmdbStore:
 
     @property
     def transactions(self) -> int:
-        """LMDB transactions written in the store's life; far fewer than commits when callers are many."""
+        """The number of LMDB transactions since the store was created; with many callers, far fewer than commits."""
         return self._env.info()["last_txnid"]
 
     async def get(self, table: str, key: Key) -> bytes | None:
@@ -164,7 +166,7 @@ class LmdbStore:
         raise waiting.outcome
 
     def raw(self, key: bytes) -> bytes | None:
-        """What is kept under the bytes of a key."""
+        """Return the value under an encoded key, or None."""
         self._residency.touched(1)
         with self._env.begin() as txn:
             return txn.get(key)
@@ -183,7 +185,9 @@ class LmdbStore:
         return rows, END
 
     async def write_raw(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Set rows, or remove them, which is no commit; before anybody else has the store. Raises NoRoom, OSError."""
+        """Set or remove rows without a commit number, before other tasks use the store. Raises NoSpaceError,
+        OSError.
+        """
 
         def write() -> None:
             with self._env.begin(write=True) as txn:
@@ -197,7 +201,7 @@ class LmdbStore:
         await self._growing(write)
 
     async def backup(self, dest: Path) -> None:
-        """As `Store.backup` says; the copy is compact, and commits go on unless the map has to grow meanwhile."""
+        """Write a compact copy as `Store.backup` specifies. Commits continue unless the map has to grow meanwhile."""
         async with self._mapped:
             self._check_open()
             await trio.to_thread.run_sync(_copy, self._env, dest)
@@ -233,7 +237,9 @@ class LmdbStore:
             store_counts(txn, counts)
 
     async def _write(self) -> None:
-        """Writes commits until the channel is closed and empty; shielded, because callers wait for their outcome."""
+        """Write commits until the channel is closed and empty. This is shielded, because callers await their
+        outcome.
+        """
         try:
             with trio.CancelScope(shield=True):
                 async for first in self._receive:
@@ -251,7 +257,7 @@ class LmdbStore:
             self._drained.set()
 
     async def _outcomes(self, batch: Sequence[_Waiting]) -> Sequence[int | Exception]:
-        """What became of each commit of the batch: its number, or what its caller is to be told."""
+        """Write a batch, and return for each commit its number or the exception for its caller."""
         try:
             await self._prepare()
             return await self._growing(partial(self._transact, batch))
@@ -259,12 +265,12 @@ class LmdbStore:
             return [error for _ in batch]
 
     async def _growing(self, write: Callable[[], T]) -> T:
-        """What a transaction in a thread returns, which is tried again in a larger map where it was full; raises NoRoom, OSError."""
+        """Run a transaction in a thread, retrying with a larger map if it is full. Raises NoSpaceError, OSError."""
         full = False
         while True:
             try:
                 if full:
-                    # Here and not in the thread: no task of this process reads while trio's loop is in this line.
+                    # Resize in the event loop, not in the thread, so that no task of this process reads meanwhile.
                     async with self._mapped:
                         self._env.set_mapsize(2 * self._env.info()["map_size"])
                 return await trio.to_thread.run_sync(write)
@@ -300,14 +306,17 @@ class LmdbStore:
         return outcomes
 
     async def _prepare(self) -> None:
-        """Called before each transaction; raises what its commits are told."""
+        """Run before each transaction, as a hook for subclasses. An exception fails all of its commits."""
 
     def _agree(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
-        """Called in the thread before a transaction is kept, with its changes and the new number of rows; raising undoes it."""
+        """Run in the thread before a transaction is committed, as a hook for subclasses. An exception aborts it.
+
+        `rows` contains the transaction's changes, and `total` is the new number of rows.
+        """
 
 
 def _claim(path: Path, patience_s: float, stays: bool) -> int:
-    """A descriptor that holds the directory's lock until it is closed, also by the death of the process."""
+    """Lock the directory, and return a descriptor that holds the lock until it is closed or the process dies."""
     path.mkdir(mode=0o700, exist_ok=True)
     lock, until = os.open(path / "owner", os.O_RDWR | os.O_CREAT, 0o600), time.monotonic() + patience_s
     while True:
@@ -317,19 +326,23 @@ def _claim(path: Path, patience_s: float, stays: bool) -> int:
         except BlockingIOError:
             pid, _, others_stay = os.pread(lock, 32, 0).strip().partition(b" ")
         owner = int(pid) if pid.isdigit() else None
-        # Who wrote its name last may have died since, and the one that has the lock now not have written yet.
+        # The process named in the file may have died, and the current holder may not have written its PID yet.
         if time.monotonic() >= until or (others_stay and Path(f"/proc/{owner}").exists()):
             os.close(lock)
             raise StoreBusyError(path, owner)
         time.sleep(_LOOK_S)
-    with contextlib.suppress(OSError):  # on a full disk Busy cannot name us, but the store must open to be freed
+    # on a full disk the PID is not recorded, but the store must open so that space can be freed
+    with contextlib.suppress(OSError):
         os.pwrite(lock, b"%10d %-5b\n" % (os.getpid(), b"stays" if stays else b""), 0)
     return lock
 
 
 def set_damaged_aside(path: Path) -> Path | None:
-    """Where a store's file went that could not be read, so that another is begun; None for one that can. Raises Busy."""
-    lock = _claim(path, PATIENCE_S, stays=False)  # what another process is writing would look damaged
+    """Rename an unreadable store's file so that a new one is created, and return its new path.
+
+    Return None if the store is readable. Raises StoreBusyError.
+    """
+    lock = _claim(path, PATIENCE_S, stays=False)  # a store that another process is writing would look damaged
     try:
         return None if is_readable(path) else set_aside(path)
     finally:
@@ -337,7 +350,7 @@ def set_damaged_aside(path: Path) -> Path | None:
 
 
 def _smaller(path: Path) -> int | None:
-    """What `compacted` gives; a store that cannot be read, or copied, is opened as it is, which tells what is wrong with it."""
+    """Try to compact the store. If it cannot be read or copied, it is opened as it is, which reports the problem."""
     try:
         return compacted(path)
     except (lmdb.Error, OSError):
@@ -352,13 +365,13 @@ def _environment(path: Path, map_bytes: int) -> lmdb.Environment:
         raise OSError(error.code, f"the store in {path} cannot be opened ({error}): {MEND}") from error
     if cut_short(env, path):
         env.close()
-        raise OSError(errno.EBADMSG, f"the store in {path} was cut short: {MEND}")
+        raise OSError(errno.EBADMSG, f"the store in {path} is truncated: {MEND}")
     return env
 
 
 def _copy(env: lmdb.Environment, dest: Path) -> None:
     if dest.exists():
-        raise FileExistsError(errno.EEXIST, "a backup needs a name that is not taken", str(dest))
+        raise FileExistsError(errno.EEXIST, "the backup destination already exists", str(dest))
     partial_copy = dest.with_name(f"{dest.name}.partial")
     shutil.rmtree(partial_copy, ignore_errors=True)
     try:
@@ -376,9 +389,9 @@ def _copy(env: lmdb.Environment, dest: Path) -> None:
 
 
 def _blame(error: lmdb.Error | OSError, folder: Path) -> Exception:
-    """The same failure in the words of Store; the folder is where it happened."""
+    """Translate an error in `folder` into one of the exceptions that Store specifies."""
     code = error.errno if isinstance(error, OSError) else error.code
-    # LMDB says EIO when the disk takes only part of a write, which is how most disks run full.
+    # LMDB reports EIO for a partial write, which is how most disks fill up.
     if code in FULL or (code == errno.EIO and _free(folder) < _SCARCE):
         return NoSpaceError(f"the disk that holds {folder} is full: free some space on it")
     return error if isinstance(error, OSError) else OSError(code, f"the store in {folder} cannot be written: {error}")

@@ -1,6 +1,6 @@
-"""The fakes of Store and Chunks: the same behaviour, proved by the same tests, and nothing survives the process.
+"""An in-memory Store, which behaves like the persistent engines and passes the same tests.
 
-For tests of what stands on a store, and for nodes that exist only in a simulation.
+It serves tests of code that uses a store, and nodes that exist only in a simulation.
 """
 
 import errno
@@ -19,7 +19,7 @@ from pipeline.stores import NoSpaceError
 
 
 class MemoryStore:
-    """A Store in a dictionary and the sorted list of its keys."""
+    """A Store in a dictionary, with a sorted list of its keys."""
 
     def __init__(self) -> None:
         self._values: dict[bytes, bytes] = {}
@@ -29,7 +29,7 @@ class MemoryStore:
 
     @classmethod
     def restored(cls, copy: Path) -> Self:
-        """A store with the rows of a file that `backup` wrote."""
+        """Load a store from a file that `backup` wrote."""
         store = cls()
         lines = iter(copy.read_text(encoding="ascii").splitlines())
         store._sequence = int(next(lines))
@@ -79,11 +79,11 @@ class MemoryStore:
         return self._sequence
 
     async def backup(self, dest: Path) -> None:
-        """Writes the rows as lines of hex, after a line with the number of the last commit."""
+        """Write the rows as lines of hex, after a line with the number of the last commit."""
         await trio.lowlevel.checkpoint()
         self._check_open()
         if dest.exists():
-            raise FileExistsError(errno.EEXIST, "a backup needs a name that is not taken", str(dest))
+            raise FileExistsError(errno.EEXIST, "the backup destination already exists", str(dest))
         rows = (f"{key.hex()}:{self._values[key].hex()}\n" for key in self._keys)
         dest.write_text(f"{self._sequence}\n{''.join(rows)}", encoding="ascii")
 
@@ -105,7 +105,7 @@ class MemoryStore:
 
 
 class MemoryChunks:
-    """A Chunks in a dictionary, full at the quota (bytes, 0 for none)."""
+    """An implementation of `Chunks` in a dictionary, limited to `quota_bytes` (0: no limit)."""
 
     def __init__(self, *, quota_bytes: int = 0) -> None:
         self._quota_bytes = quota_bytes
@@ -118,7 +118,7 @@ class MemoryChunks:
             kept = len(self._sealed.get(digest, b""))
             if self._quota_bytes and not reserve and self._used() - kept + sealed.nbytes > self._quota_bytes:
                 raise NoSpaceError(
-                    f"chunks take {self._used()} of {self._quota_bytes} bytes: raise the quota or free some"
+                    f"chunks use {self._used()} of {self._quota_bytes} bytes: raise the quota or free some space"
                 )
             if digest not in self._sealed or kept != sealed.nbytes:
                 self._sealed[digest] = bytes(sealed)

@@ -1,7 +1,9 @@
-"""Compares the rows of two engines page by page, and copies the differences; after a crash it continues where they differ.
+"""Page-by-page comparison of the rows of two engines, copying the differences. After a crash it resumes where they
+differ.
 
-The engines sort keys differently: LMDB by their bytes, MongoDB by their length first. So each side is walked in its own order and
-its keys are looked up on the other side. No step relies on the two orders being the same.
+The engines sort keys differently: LMDB by their bytes, MongoDB by their length first. Each side is therefore walked in
+its own order, and its keys are looked up on the other side. No step relies on the two orders being the same.
+
 Source: MongoDB manual, "Comparison/Sort Order", BinData.
 """
 
@@ -14,13 +16,15 @@ import trio
 from node.exits import UnavailableError
 
 STORE_ID: Final = b"\0mongo"
-"""Row of an LMDB that copies MongoDB: the id by which the rows there are taken; no key of `rows` begins so."""
+"""The row of a local copy that holds the ID of its MongoDB store. No table's key starts with this byte."""
 COMPARED: Final = b"\0compared"
-"""Row of such a copy, set once all rows have been compared. A copy that an earlier release wrote may be missing rows."""
+"""Row of such a copy, set once all rows have been compared. A copy that an earlier release wrote may be missing
+rows.
+"""
 UNKNOWN_COMMITS: Final = (1 << 64) - 1
 """The commit number of a copy during `store adopt`: all of its rows have to be fetched."""
 BEGIN: Final = b"\0\xff"
-"""Below every row's key in both orders, and above what an engine notes for itself."""
+"""A key below every row's key in both orders, and above the engine's own rows."""
 END: Final = b"\xff" * 8
 """Returned in place of a key after the last page. In LMDB it is above every row's key."""
 PAGE_ROWS: Final = 4096
@@ -33,7 +37,7 @@ RowProgress = Callable[[int], None]
 
 
 class ClusterUnavailableError(UnavailableError, OSError):
-    """The cluster does not answer, or has no primary: what is to be written waits, or is tried again."""
+    """The cluster is unreachable or has no primary. A write waits or is retried."""
 
 
 class Paged(Protocol):
@@ -76,7 +80,10 @@ async def compare(
     resolve: Callable[[Differences], Awaitable[None]],
     progress: RowProgress = ignore_progress,
 ) -> int:
-    """Pass every difference to `resolve`, a page at a time, and return their number. `resolve` may change those rows on either side."""
+    """Pass every difference to `resolve`, a page at a time, and return their number.
+
+    `resolve` may change those rows on either side.
+    """
     unmatched, differing, examined, after = local.total(), 0, 0, BEGIN
 
     async def report(rows: int, found: Differences) -> None:
@@ -112,7 +119,10 @@ async def upload(remote: RemoteRows, found: Differences) -> None:
 
 
 async def bring(local: LocalRows, remote: RemoteRows, progress: RowProgress = ignore_progress) -> int:
-    """Make the remote rows equal to the local ones, read them all back, and return how many were written. Raises Unavailable."""
+    """Make the remote rows equal to the local ones, read them all back, and return how many were written.
+
+    Raises UnavailableError.
+    """
     brought = await compare(local, remote, partial(upload, remote), progress)
     if brought:
         await compare(local, remote, _refuse, progress)
@@ -121,6 +131,7 @@ async def bring(local: LocalRows, remote: RemoteRows, progress: RowProgress = ig
 
 async def _refuse(_found: Differences) -> None:
     raise UnavailableError(
-        "the records that were read back from MongoDB differ from those that were written: make sure that nothing else writes "
+        "the records that were read back from MongoDB differ from those that were written: "
+        "make sure that nothing else writes "
         "to that database, then run `lucid-node store move` again"
     )

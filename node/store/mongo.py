@@ -1,12 +1,14 @@
-"""A Store whose rows lie in MongoDB: a commit counts once the cluster has it, and is written to an LMDB here as well.
+"""A Store in MongoDB: a commit counts once the cluster has it, and is also written to a local LMDB copy.
 
-Everybody in the program reads rows inline, some hundred for a block or a page. LMDB answers in a microsecond, MongoDB in some
-hundred (`./lucid bench store`). So all reading is done in the copy, also by commands beside a daemon, which need no cluster.
-The copy is never ahead: LMDB keeps a transaction after MongoDB has. It is at most one behind, after a crash, and the head in
-MongoDB names what it lacks then.
+The whole program reads rows inline, a few hundred per block or page. A read takes a microsecond in LMDB and a few
+hundred in MongoDB (`./lucid bench store`). All reads therefore use the copy, and commands that run beside a daemon need
+no cluster.
 
-A row is removed from the copy only when MongoDB has later commits and as many rows as its head states. A database that was
-restored from an older dump, or that has lost rows, is refused instead.
+The copy is never ahead, because LMDB commits a transaction after MongoDB has. After a crash it is at most one
+transaction behind, and the head in MongoDB lists the missing keys.
+
+A row is removed from the copy only when MongoDB has later commits and as many rows as its head states. A database that
+was restored from an older dump, or that has lost rows, is refused instead.
 """
 
 import contextlib
@@ -47,17 +49,18 @@ class ClusterMismatchError(LucidError, OSError):
 def mismatch(title: str, head: MongoHead | None, store: bytes | None, commits: int) -> OSError | None:
     """Return why a copy with this id and commit number cannot follow the database, or None if it can."""
     if head is None:
-        return OtherWriterError(0, f"{title} has no records: `lucid-node store move` brings them there")
+        return OtherWriterError(0, f"{title} has no records: `lucid-node store move` moves them there")
     if head.store != store:
         if not head.commits:
             return OtherWriterError(
                 0, f"a move to {title} is not finished: run `lucid-node store move` where it started"
             )
-        return OtherWriterError(0, f"{title} has the records of another home or machine: {ADOPT}")
+        return OtherWriterError(0, f"{title} has the records of another node or machine: {ADOPT}")
     if head.commits < commits != UNKNOWN_COMMITS:
         return ClusterMismatchError(
             0,
-            f"{title} is older than this machine's copy ({head.commits:,} commits against {commits:,}), as after a restore: "
+            f"{title} is older than this machine's copy ({head.commits:,} commits against {commits:,}), "
+            "as after a restore: "
             "`lucid-node store move` updates it from the copy",
         )
     return None
@@ -69,12 +72,14 @@ def incomplete(title: str, missing: int, remedy: str) -> OSError:
 
 
 class MongoStore(LmdbStore):
-    """Get it from `MongoStore.over`."""
+    """A Store in MongoDB with a local LMDB copy, opened by `MongoStore.over`."""
 
     _rows: MongoRows
     _id = b""
     _sent = 0
-    """MongoDB has so many commits, or one transaction less; where the copy has fewer, something broke off in between."""
+    """The last commit number sent to MongoDB, whose last transaction may have failed. If the copy has a lower one, a
+    write was interrupted.
+    """
     repaired = 0
     """Rows that only one side had, and that were copied to the other."""
 
@@ -91,9 +96,9 @@ class MongoStore(LmdbStore):
         whole: bool = False,
         progress: RowProgress = ignore_progress,
     ) -> AsyncIterator[Self]:
-        """The rows with their copy in a directory, until the block ends. With `whole`, every row is compared first.
+        """Open the rows with their local copy in a directory. With `whole`, every row is compared first.
 
-        Raises as `LmdbStore.open`, and OtherWriter, ClusterMismatchError.
+        Raises the errors of `LmdbStore.open`, OtherWriterError and ClusterMismatchError.
         """
         async with cls.open(path, map_bytes=map_bytes, stays=stays, patience_s=patience_s) as store:
             store._rows = rows
@@ -101,14 +106,16 @@ class MongoStore(LmdbStore):
             yield store
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
-        """As `Store.commit`. A value that MongoDB cannot hold fails its own commit, and not the others of its transaction."""
+        """Commit like `Store.commit`. A value too large for MongoDB fails only its own commit, not the whole
+        transaction.
+        """
         for op in ops:
             if isinstance(op, Put):
                 check_size(op.table, op.value)
         return await super().commit(ops)
 
     async def _catch_up(self, *, whole: bool = False, progress: RowProgress = ignore_progress) -> None:
-        """Have in the copy what MongoDB has."""
+        """Bring the local copy up to date with MongoDB."""
         rows, have = self._rows, self.commits()
         self._id = self.raw(STORE_ID) or b""
         head = await trio.to_thread.run_sync(rows.take, self._id) or await trio.to_thread.run_sync(rows.head)
@@ -138,7 +145,9 @@ class MongoStore(LmdbStore):
         await compare(self, self._rows, take, progress)
 
     async def _merge(self, progress: RowProgress) -> None:
-        """Compare two sides with the same commits. A row that one side is missing was lost there, and is copied back."""
+        """Compare two sides with the same commits. A row that one side is missing was lost there, and is copied
+        back.
+        """
         has_downloaded = False
 
         async def restore(found: Differences) -> None:
@@ -153,7 +162,8 @@ class MongoStore(LmdbStore):
                 await self.write_raw(lost)
 
         self.repaired += await compare(self, self._rows, restore, progress)
-        # The redo log may have been written from the incomplete copy. Without its position it is rewritten at the next opening.
+        # The redo log may have been written from the incomplete copy. Without its position it is rewritten at the next
+        # opening.
         await self.write_raw({COMPARED: b"", **({row_key(REDO, ()): None} if has_downloaded else {})})
 
     async def _prepare(self) -> None:
@@ -162,7 +172,7 @@ class MongoStore(LmdbStore):
 
     def _agree(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
         needed = sum(_LEAF + len(value or b"") for value in rows.values())
-        if free_bytes(self._path) < _LEAST + needed:  # afterwards it would be too late
+        if free_bytes(self._path) < _LEAST + needed:  # check first: once MongoDB has committed, it is too late
             raise NoSpaceError(f"the disk that holds {self._path} is full: free some space on it")
         self._sent = sequence
         self._rows.commit(self._id, last, sequence, rows, total)

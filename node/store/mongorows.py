@@ -1,13 +1,16 @@
-"""The rows of one store in a database of MongoDB: a replica set, or a sharded cluster behind mongos. Blocking, one writer.
+"""The rows of one store in a MongoDB replica set, or in a sharded cluster behind mongos. Blocking, with one writer.
 
     rows     {_id: row's key, value}
     head     {_id: "head", store, commits, before, keys, sum, session, rows, rows_at, released}
 
-Each transaction changes rows and the head together, and is kept by the majority's journals before it counts. The head has to say
-what its writer believes: which store this is, and how many commits it has. So of two machines only the one that was given the
-records last can write, and one that was killed learns what became of its last transaction. Its own session, which the head
-names, is ended first, or the rows of a transaction that nobody ends would stay locked for a minute.
-Source: MongoDB manual, "Transactions", "killSessions", "hello"; MongoDB specifications, "Convenient API for Transactions".
+Each transaction changes the rows and the head together, and counts once a majority has journaled it. It succeeds only
+if the head has the store ID and commit number that the writer expects. Of two machines, only the one that received the
+records last can therefore write, and a writer that was killed can determine the outcome of its last transaction. It
+first ends its former session, which the head names, because an abandoned transaction would keep its rows locked for a
+minute.
+
+Source: MongoDB manual, "Transactions", "killSessions", "hello"; MongoDB specifications, "Convenient API for
+Transactions".
 """
 
 import os
@@ -39,19 +42,19 @@ from node.store.mongourl import InvalidClusterUrlError, checked_url, database_of
 from node.store.rows import decode
 
 Rows = Mapping[bytes, bytes | None]
-"""What to set, and with None what to remove, by the keys of node/store/rows."""
+"""Changes by encoded key (node/store/rows): a value sets the row, and None removes it."""
 PATIENCE_S: Final = 60.0
-"""For one call of a daemon, in which a cluster may elect another primary."""
+"""The timeout of one call by a daemon, long enough for a cluster to elect a new primary."""
 STORE_ID_BYTES: Final = 16
 KEYS_MAX: Final = 16_384
-"""Of 511 bytes at most: half of what a document may have."""
+"""The number of keys that the head can list. At up to 511 bytes each, they fill half of a document's size limit."""
 VALUE_BYTES_MAX: Final = (16 << 20) - 1024
 """MongoDB's limit for a document, less the key and the field names."""
 BULK_PATIENCE_S: Final = 120.0
-"""For a call that reads or writes a page of rows, or counts them all, on a busy Raspberry Pi."""
+"""The timeout of a call that reads or writes a page of rows, or counts them all, on a busy Raspberry Pi."""
 _BULK_ROWS: Final = 256
 _BULK_BYTES: Final = 1 << 20
-"""A transaction with more than either gets BULK_PATIENCE_S."""
+"""A transaction that exceeds either limit gets the bulk timeout."""
 _DURABLE: Final = WriteConcern(w="majority", j=True)
 _HEAD: Final = {"_id": "head"}
 _AUTH: Final = {13, 18}
@@ -64,17 +67,21 @@ class OtherWriterError(LucidError, OSError):
 
 @dataclass(frozen=True, slots=True)
 class MongoHead:
-    """How far the rows are: after so many commits, the last transaction changed these keys of what `before` commits had made."""
+    """The head document: the last transaction changed `keys`, and advanced the commit number from `before` to
+    `commits`.
+    """
 
     store: bytes
     commits: int
     before: int
     keys: tuple[bytes, ...] | None
-    """None where they were too many to be named."""
+    """The changed keys, or None if there were too many to list."""
     rows: int | None = None
-    """How many rows there have to be; None after a transaction of a release that did not count them."""
+    """The expected number of rows; None after a transaction of a release that did not count them."""
     is_released: bool | None = None
-    """Whether `store move --back` has taken these very rows home; None if only releases that did not record this used them."""
+    """Whether `store move --back` has moved exactly these rows back; None if only releases that did not record this
+    used them.
+    """
 
 
 def check_size(table: str, value: bytes) -> None:
@@ -83,12 +90,12 @@ def check_size(table: str, value: bytes) -> None:
         raise OSError(
             0,
             f"a record in {table} has {len(value):,} bytes, and MongoDB stores at most {VALUE_BYTES_MAX:,}: "
-            "keep the records of this home in its own store",
+            "keep this node's records in its local store",
         )
 
 
 def orders(url: str) -> list[str]:
-    """What mongosh has to be told, once, before a cluster spreads the rows at a URL over its shards."""
+    """Return the mongosh commands, to be run once, that shard the rows at a URL."""
     name = database_of(url)
     return [
         f'sh.enableSharding("{name}")',
@@ -98,22 +105,24 @@ def orders(url: str) -> list[str]:
 
 
 def _check(hello: Mapping[str, Any], title: str) -> None:
-    """Refuse a server by what it says of itself; a client would go on to the members by the names that it gives them."""
+    """Reject a server that is standalone, or whose `hello` names remote members, to which the client would connect."""
     if "setName" not in hello and hello.get("msg") != "isdbgrid":
         raise InvalidClusterUrlError(
-            f"{title} stands alone, and has neither transactions nor a second copy: make it a replica set, of one member at "
-            'least: mongod --replSet NAME, then in mongosh rs.initiate({_id: "NAME", members: [{_id: 0, host: "127.0.0.1:27017"}]})'
+            f"{title} is a standalone server, which has neither transactions nor a second copy: make it a replica set "
+            f'with at least one member: mongod --replSet NAME, then in mongosh rs.initiate({{_id: "NAME", members: '
+            f'[{{_id: 0, host: "127.0.0.1:27017"}}]}})'
         )
     members = [member for kind in ("hosts", "passives", "arbiters") for member in hello.get(kind, ())]
     if others := [member for member in members if not is_here(member)]:
         raise InvalidClusterUrlError(
-            f"{title} has members that are called {', '.join(others)}, and a node looks no names up: with rs.reconfig in mongosh "
-            "name them by 127.0.0.1 and their ports, or start a mongos on this machine for a cluster that is elsewhere"
+            f"{title} has members named {', '.join(others)}, and a node does not resolve host names: rename them to "
+            "127.0.0.1 and their ports with rs.reconfig in mongosh, "
+            "or start a mongos on this machine for a remote cluster"
         )
 
 
 class MongoRows:
-    """Get it from `MongoRows.at`."""
+    """The rows and the head of one store in MongoDB, opened by `MongoRows.at`."""
 
     def __init__(self, client: "MongoClient[dict[str, Any]]", title: str, database: str) -> None:
         self._client, self.title = client, title
@@ -128,7 +137,10 @@ class MongoRows:
 
     @classmethod
     def at(cls, url: str, password: str | None = None, patience_s: float = PATIENCE_S) -> Self:
-        """The rows at the URL of a replica set or a mongos, to be closed; raises NoSuchCluster, OSError where it does not answer."""
+        """Connect to a replica set or a mongos. The caller closes the result.
+
+        Raises InvalidClusterUrlError, and OSError if the cluster is unreachable.
+        """
         wait_ms = int(patience_s * 1000)
         checked_url(url)
         try:
@@ -141,7 +153,7 @@ class MongoRows:
                 connect=False,  # not before the members' names are checked
             )
         except (InvalidURI, ConfigurationError, ValueError) as error:
-            raise InvalidClusterUrlError(f"{url} names no cluster: {error}") from error
+            raise InvalidClusterUrlError(f"{url} is not a valid cluster URL: {error}") from error
         database, hosts = database_of(url), unquote(urlsplit(url).netloc.rpartition("@")[2])
         rows = cls(client, f"MongoDB at {hosts}/{database}", database)
         with ExitStack() as stack:
@@ -152,40 +164,42 @@ class MongoRows:
         return rows
 
     def close(self) -> None:
-        """Let go of the connections."""
+        """Close the connections."""
         self.release()
         self._client.close()
 
     @contextmanager
     def told(self, *, is_bulk: bool = False) -> Iterator[None]:
-        """What MongoDB's client raises as OSError with a sentence."""
+        """Translate PyMongo's exceptions into OSError with a readable message."""
         try:
             with pymongo.timeout(BULK_PATIENCE_S) if is_bulk else nullcontext():
                 yield
         except PyMongoError as error:
             if isinstance(error, OperationFailure) and not error.timeout:
-                mend = ": see the name in store.at, and store.password_file" if error.code in _AUTH else ""
-                raise OSError(0, f"{self.title} refuses ({_reason(error)}){mend}") from error
+                mend = ": check the user name in store.at, and store.password_file" if error.code in _AUTH else ""
+                raise OSError(0, f"{self.title} rejects the request ({_reason(error)}){mend}") from error
             why = re.split(", Timeout:| \\(configured timeouts", str(error))[0][:300]
             if isinstance(error, (ConfigurationError, InvalidOperation)):
                 raise OSError(0, f"{self.title} cannot be used ({why})") from error
             raise ClusterUnavailableError(
-                f"{self.title} does not answer ({why}): start it, or look at its members' logs"
+                f"{self.title} does not respond ({why}): start it, or check its members' logs"
             ) from error
 
     def head(self) -> MongoHead | None:
-        """How far the rows are; None where none were ever kept."""
+        """Return the head, or None if the database has never held a store."""
         with self.told():
             found = self._heads.find_one(_HEAD)
         return None if found is None else _read(found)
 
     def take(self, store: bytes) -> MongoHead | None:
-        """Be the one writer of a store, after whoever had it open and died; None where the head names another store."""
+        """Become the only writer of a store, ending the previous writer's session. Return None if the head names
+        another.
+        """
         with self.told():
             return self._taken({**_HEAD, "store": store}, {})
 
     def adopt(self, former: bytes) -> bytes:
-        """Give a store another id, under which its writer so far writes no more. Raises OtherWriter if it has one already."""
+        """Give a store a new ID, which locks out its previous writer. Raises OtherWriterError if the ID has changed."""
         store = os.urandom(STORE_ID_BYTES)
         with self.told():
             if self._taken({**_HEAD, "store": former}, {"store": store}) is None:
@@ -208,18 +222,19 @@ class MongoRows:
         return None if taken is None else _read(taken)
 
     def release(self) -> None:
-        """Write no more."""
+        """End the writer's session."""
         if self._session is not None:
             self._session.end_session()
             self._session = None
 
     def commit(self, store: bytes, last: int, sequence: int, rows: Rows, total: int) -> None:
-        """Have all of it, as the commits after `last` up to `sequence`, or nothing; done twice it is done once.
+        """Apply changes atomically and idempotently, as the commits after `last` up to `sequence`.
 
-        `total` is the number of rows afterwards. Raises OtherWriter where others have written, OSError where nobody knows whether it is kept.
+        `total` is the number of rows afterwards. Raises OtherWriterError if another machine has written, and OSError if
+        the outcome is unknown.
         """
         session = self._session
-        assert session is not None, "take comes first"
+        assert session is not None, "take() must be called first"
         said = blake3(last.to_bytes(8, "big"))
         for key, value in rows.items():
             said.update(b"%d %d " % (len(key), -1 if value is None else len(value)) + key + (value or b""))
@@ -248,7 +263,7 @@ class MongoRows:
             raise OtherWriterError(0, f"{self.title} was written by another machine: {ADOPT}")
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
-        """What some rows hold, None for those that are not there."""
+        """Return the values of rows, with None for those that do not exist."""
         found: dict[bytes, bytes | None] = dict.fromkeys(keys)
         with self.told(is_bulk=True):
             for one in self._rows.find({"_id": {"$in": list(keys)}}):
@@ -256,7 +271,9 @@ class MongoRows:
         return found
 
     def page(self, after: bytes) -> tuple[dict[bytes, bytes], bytes]:
-        """Return the rows after a key in MongoDB's order, shorter keys first, and the key to continue after; END after the last."""
+        """Return the rows after a key in MongoDB's order, shorter keys first, and the key to continue after; END after
+        the last.
+        """
         found, room = dict[bytes, bytes](), PAGE_BYTES
         query = self._rows.find({"_id": {"$gt": after}}, sort=[("_id", 1)], limit=PAGE_ROWS)
         with self.told(is_bulk=True), query as cursor:
@@ -278,14 +295,16 @@ class MongoRows:
             return self._rows.count_documents({}, hint="_id_")
 
     def missing(self) -> int:
-        """Return how many rows fewer there are than the head states; 0 if it states none, or if a writer commits meanwhile."""
+        """Return how many rows fewer there are than the head states; 0 if it states none, or if a writer commits
+        meanwhile.
+        """
         head = self.head()
         if head is None or head.rows is None:
             return 0
         found = self.count()
         return max(0, head.rows - found) if self.head() == head else 0
 
-    # A move
+    # Migration
 
     def fill(self, rows: Rows) -> None:
         """Set rows that no head counts yet."""
@@ -301,12 +320,12 @@ class MongoRows:
             self._rows.insert_many([{"_id": key, "value": value} for key, value in rows.items()], ordered=False)
 
     def begin(self, store: bytes, commits: int, total: int | None = None) -> None:
-        """Make the rows a store of that id, which has so many commits and rows."""
+        """Write a head that makes the rows a store with this ID, commit number and row count."""
         with self.told():
             self._heads.replace_one(_HEAD, _new_head(store, commits, total), upsert=True)
 
     def replace(self, seen: MongoHead | None, store: bytes, commits: int = 0, total: int | None = None) -> None:
-        """Do what `begin` does, provided that the head is still the one that was seen. Raises OtherWriter otherwise."""
+        """Replace the head, provided that it still equals `seen`. Raises OtherWriterError otherwise."""
         self._swap(seen, _new_head(store, commits, total))
 
     def _swap(self, seen: MongoHead | None, head: Mapping[str, Any]) -> None:
@@ -320,13 +339,15 @@ class MongoRows:
             raise self._changed()
 
     def mark_released(self, store: bytes, commits: int) -> None:
-        """Record that a home has taken these rows back and needs them no more; nothing if they have changed since."""
+        """Record that a node has moved these rows back and no longer needs them, unless they have changed since."""
         with self.told():
             same = {**_HEAD, "store": store, "commits": commits}
             self._heads.update_one(same, {"$set": {"released": _version(store, commits)}})
 
     def spread(self) -> None:
-        """Do what `orders` says. The keys of one session begin alike: by their hashes its rows come to all shards."""
+        """Shard the rows by hashed key. The keys of one session share a prefix, so hashing spreads them over all
+        shards.
+        """
         name = self._rows.database.name
         with self.told():
             self._client.admin.command("enableSharding", name)
@@ -334,12 +355,12 @@ class MongoRows:
             self._client.admin.command("shardCollection", self._rows.full_name, key={"_id": "hashed"})
 
     def clear(self) -> None:
-        """Remove what rows there are, and keep the collection as it was set up."""
+        """Remove all rows, but keep the collection and its configuration."""
         with self.told():
             self._rows.delete_many({})
 
     def condemn(self, seen: MongoHead | None) -> None:
-        """Prepare `drop`: from now on nobody writes or adopts the rows, and a drop that is interrupted can be repeated."""
+        """Prepare `drop`: no one can write or adopt the rows afterwards, and an interrupted drop can be repeated."""
         nobody = os.urandom(STORE_ID_BYTES)
         self._swap(seen, {**_new_head(nobody, 0, None), "released": _version(nobody, 0)})
 
@@ -350,7 +371,7 @@ class MongoRows:
             self._heads.drop()
 
 
-ADOPT: Final = "`lucid-node store adopt` takes the records over for this one"
+ADOPT: Final = "`lucid-node store adopt` takes the records over for this node"
 
 
 def _changes(rows: Rows) -> "list[ReplaceOne[dict[str, Any]] | DeleteOne]":
@@ -377,7 +398,9 @@ def _new_head(store: bytes, commits: int, total: int | None) -> dict[str, Any]:
 
 
 def _read(found: Mapping[str, Any]) -> MongoHead:
-    """An earlier release leaves `rows` and `released` as they are, so both count only for the commit that they name."""
+    """Parse a head. An earlier release does not update `rows` and `released`, so both count only for the commit they
+    name.
+    """
     keys = None if found["keys"] is None else tuple(map(bytes, found["keys"]))
     store, commits = bytes(found["store"]), int(found["commits"])
     rows = found.get("rows") if found.get("rows_at") == commits else None

@@ -23,7 +23,7 @@ _LOCAL_MECHANISMS: Final = ("DEFAULT", "SCRAM-SHA-1", "SCRAM-SHA-256", "MONGODB-
 
 
 class InvalidClusterUrlError(LucidError, ValueError):
-    """The place of a cluster is none that a node may use; the message says why, and what to write instead."""
+    """A cluster URL is invalid or not allowed; the message gives the reason and the fix."""
 
 
 def database_of(url: str) -> str:
@@ -32,34 +32,38 @@ def database_of(url: str) -> str:
 
 
 def checked_url(url: str) -> str:
-    """The URL of a cluster that this machine reaches by itself, without a password; raises NoSuchCluster."""
+    """Return the URL if it names only this machine and contains no password. Raises InvalidClusterUrlError
+    otherwise.
+    """
     if url.lower().startswith("mongodb+srv:"):
         raise InvalidClusterUrlError(
-            "mongodb+srv:// asks the DNS who is in the cluster, past tor: write mongodb:// and its machines"
+            "mongodb+srv:// looks up the cluster's members in DNS, bypassing tor: write mongodb:// and list the hosts"
         )
     try:
         parts = urlsplit(url)
     except ValueError as error:
-        raise InvalidClusterUrlError(f"{url} names no cluster: {error}") from error
+        raise InvalidClusterUrlError(f"{url} is not a valid cluster URL: {error}") from error
     if parts.scheme.lower() != "mongodb" or not parts.netloc or re.search(r"\s", url):
         raise InvalidClusterUrlError(
-            f"{url} names no cluster: write mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
+            f"{url} is not a valid cluster URL: write mongodb://127.0.0.1:27017/DATABASE?replicaSet=NAME"
         )
     login, _, hosts = parts.netloc.rpartition("@")
     if ":" in login:
         raise InvalidClusterUrlError(
-            "a password in the URL shows in lists and logs: leave it out, and name a file with store.password_file"
+            "a password in the URL would appear in process lists and logs: remove it, "
+            "and name a file with store.password_file"
         )
     for host in hosts.split(","):
         if not is_here(host):
             raise InvalidClusterUrlError(
-                f"{unquote(host)} is not on this machine, and what leaves a node leaves it through tor: start a mongos or a "
-                "tunnel to one on this machine, and name its port on 127.0.0.1 here"
+                f"{unquote(host)} is not on this machine, and a node connects to other machines only through tor: "
+                "start a mongos or a tunnel to one on this machine, and use its port on 127.0.0.1"
             )
     for name, value in _options(parts.query):
         if name.lower() == "authmechanism" and unquote(value).upper() not in _LOCAL_MECHANISMS:
             raise InvalidClusterUrlError(
-                f"authMechanism={value} is unknown or contacts other servers outside tor: use SCRAM-SHA-256 or MONGODB-X509"
+                f"authMechanism={value} is unknown or contacts other servers outside tor: "
+                "use SCRAM-SHA-256 or MONGODB-X509"
             )
     return url
 
@@ -69,7 +73,9 @@ def _options(query: str) -> list[tuple[str, str]]:
 
 
 def is_here(host: str) -> bool:
-    """Return whether a host is this machine. The resolver would look up a malformed address like 127.0.0.256 as a name."""
+    """Return whether a host is this machine. The resolver would look up a malformed address like 127.0.0.256 as a
+    name.
+    """
     if (found := _HERE.fullmatch(host)) is None:
         return False
     try:
@@ -79,7 +85,7 @@ def is_here(host: str) -> bool:
 
 
 def first_hello(url: str, patience_s: float) -> dict[str, Any]:
-    """What the first server says that answers, of those that the URL names."""
+    """Return the `hello` response of the first server in the URL that responds."""
     parts, until = urlsplit(url), time.monotonic() + patience_s
     seeds = parts.netloc.rpartition("@")[2].split(",")
     if not any(map(_listens, seeds)):
@@ -96,11 +102,11 @@ def first_hello(url: str, patience_s: float) -> dict[str, Any]:
             except ServerSelectionTimeoutError:
                 if time.monotonic() > until:
                     raise
-    raise AssertionError("a URL names a server")
+    raise AssertionError("a valid URL has at least one server")
 
 
 def _listens(seed: str) -> bool:
-    """Whether a server of this machine takes connections; one that is busy is none that is away."""
+    """Return whether a local server accepts connections, which distinguishes a busy server from a stopped one."""
     path, (host, _, port) = unquote(seed), seed.rpartition(":") if re.search(r":\d+$", seed) else (seed, "", "27017")
     try:
         if path.endswith(".sock"):

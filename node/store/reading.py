@@ -1,7 +1,7 @@
-"""Reading an LMDB store without trio and without owning it: for commands that must start at once, beside a recorder.
+"""Read-only access to an LMDB store without trio or ownership, for commands that must start quickly beside a writer.
 
-LMDB's readers need no lock of ours: each sees the last durable commit, and a writer never waits for them. A page of a
-scan is one short read transaction, since an open one pins every page that the writer frees meanwhile.
+LMDB's readers need no additional lock: each sees the last durable commit, and a writer never waits for them. Each page
+of a scan is one short read transaction, because an open one pins every page that the writer frees in the meantime.
 """
 
 import contextlib
@@ -21,11 +21,11 @@ from node.store.rows import KEY_BYTES_MAX, Interval, decode, interval, row_key
 
 PAGE_ROWS: Final = 512
 PAGE_BYTES: Final = 1 << 20
-"""A page ends with the row that reaches one of these: about a millisecond when its pages are in memory."""
+"""A page ends with the row that reaches one of these limits. It takes about a millisecond if the data is in memory."""
 
 
 def page(txn: "lmdb.Transaction[bytes]", span: Interval, most: int | None) -> list[tuple[bytes, bytes]]:
-    """The first rows of an interval in its direction, at most `most` of them; none when nothing is left there."""
+    """Return up to `most` rows from the start of an interval, in its direction; an empty list at its end."""
     cursor = txn.cursor()
     if span.reverse:
         found = cursor.set_range(span.high[:KEY_BYTES_MAX])
@@ -46,25 +46,25 @@ def page(txn: "lmdb.Transaction[bytes]", span: Interval, most: int | None) -> li
 
 
 def free_bytes(env: "lmdb.Environment") -> int:
-    """Bytes of a store's file that hold no row: what was freed is used again, and never given back."""
+    """Return the unused bytes in a store's file. LMDB reuses freed pages, but never returns them to the file system."""
     stat, last = env.stat(), env.info()["last_pgno"]
     held = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
     return max(0, (last + 1 - held) * stat["psize"])
 
 
 class StoreDamagedError(LucidError):
-    """LMDB met pages that it did not write: the records cannot be read."""
+    """LMDB found corrupt pages, so the records cannot be read."""
 
 
 class Reader:
-    """The reading half of a Store, blocking; get it from `read_only`."""
+    """The blocking, read-only interface of a Store, opened by `read_only`."""
 
     def __init__(self, env: lmdb.Environment) -> None:
         self._env = env
         self._residency = Residency(Path(env.path()) / DATA)
 
     def get(self, table: str, key: Key) -> bytes | None:
-        """The value of a row as of the last commit, None when there is none."""
+        """Return the value of a row as of the last commit, or None."""
         return self.raw(row_key(table, key))
 
     def raw(self, key: bytes) -> bytes | None:
@@ -79,7 +79,7 @@ class Reader:
     def scan(
         self, table: str, prefix: Key = (), start: Key | None = None, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[Key, bytes]]:
-        """The same rows as `Store.scan` gives."""
+        """Iterate over rows like `Store.scan`."""
         left = interval(table, prefix, start, reverse)
         while limit is None or limit > 0:
             with self._begin() as txn, _told():
@@ -93,22 +93,22 @@ class Reader:
                 yield _key(key)[1:], value
 
     def count(self, table: str) -> int:
-        """As `Store.count`."""
+        """Return the number of rows in a table."""
         with self._begin() as txn, _told():
             return counted(txn, table, self._residency.touched)
 
     def rows(self) -> int:
-        """How many rows all tables have together."""
+        """Return the number of rows in all tables."""
         with self._begin() as txn, _told():
             return total_rows(txn)
 
     def room(self) -> tuple[int, int]:
-        """Bytes of the store's file, and how many of them hold no row."""
+        """Return the size of the store's file, and how many of its bytes are unused."""
         info, stat = self._env.info(), self._env.stat()
         return (info["last_pgno"] + 1) * stat["psize"], free_bytes(self._env)
 
     def moment(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
-        """The rows of some tables as they are kept, all as of one commit. Until the last one the store grows by what is written."""
+        """Yield the encoded rows of some tables from one snapshot. Until it ends, the store grows by every write."""
         with self._begin() as txn, _told():
             for table in tables:
                 left = interval(table, (), None, reverse=False)
@@ -141,18 +141,18 @@ def _told() -> Iterator[None]:
 
 
 def has_store(path: Path) -> bool:
-    """Whether there is a store in a directory."""
+    """Return whether a directory contains a store."""
     return (path / DATA).exists()
 
 
 @contextlib.contextmanager
 def read_only(path: Path) -> Iterator[Reader]:
-    """A reader of the store in a directory, whether or not a process has it open; but not the process that has.
+    """Open the store in a directory for reading. Another process may have it open for writing, but not this one.
 
-    Raises FileNotFoundError when there is no store, OSError when it cannot be read.
+    Raises FileNotFoundError if there is no store, and OSError if it cannot be read.
     """
     if not has_store(path):
-        raise FileNotFoundError(f"there is no store in {path}: nothing was recorded with this home yet")
+        raise FileNotFoundError(f"there is no store in {path}: nothing was recorded in this data directory yet")
     if not (path / DATA).stat().st_size:
         raise OSError(errno.EBADMSG, f"the store in {path} was emptied")
     try:
@@ -161,7 +161,7 @@ def read_only(path: Path) -> Iterator[Reader]:
         raise OSError(error.code, f"the store in {path} cannot be read: {error}") from error
     try:
         if cut_short(env, path):
-            raise OSError(errno.EBADMSG, f"the store in {path} was cut short")
+            raise OSError(errno.EBADMSG, f"the store in {path} is truncated")
         yield Reader(env)
     finally:
         env.close()

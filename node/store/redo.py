@@ -1,15 +1,19 @@
-"""What must not be lost with the store, written once more beside it: an older, emptied or lost store is brought up to date from here.
+"""The redo log: a second copy of the irreplaceable rows, from which an outdated, emptied or lost store is restored.
 
-    file                  entries of changes (node/store/redofile), outside the store's directory, which people copy and put back
-    ("redo", ())          in the store: the file's id ‖ its length with the entry of the same commit
-    ("redo", ("live",))   in the store: u64, about how many bytes of the file are rows that are still current
+    file                  entries of changes (node/store/redofile)
+    ("redo", ())          in the store: the file's ID ‖ its length including the entry of the same commit
+    ("redo", ("live",))   in the store: u64, roughly how many bytes of the file are rows that are still current
 
-An entry is durable before its commit is. So the store is behind exactly where its row names another id or length, which
-costs one lookup. If the id matches, only the entries after that length are replayed: a crash costs one entry, however long the
-file is. What a commit refused is cut off again; where a crash left it in, a record was kept that its author did not know to be kept.
+The file is outside the store's directory, because users copy that directory and put it back.
 
-A file that has grown to several times its current rows is rewritten. Rows that were removed stay named in it, or an older store
-would bring them back. Replay and rewrite work in batches, so their memory does not depend on the size of the store.
+An entry is durable before its commit is. The store is therefore behind exactly when its row has another ID or length,
+which costs one lookup. If the ID matches, only the entries after that length are replayed, so a crash costs one entry
+however long the file is. The entry of a failed commit is truncated away. If a crash prevents that, a record is stored
+that was never acknowledged.
+
+A file that has grown to several times the size of its current rows is rewritten. Removed rows stay listed in it, or an
+older store would bring them back. Replay and rewrite work in batches, so their memory use does not depend on the size
+of the store.
 """
 
 import os
@@ -34,22 +38,22 @@ LOGGED: Final = frozenset(
         *("sessions", "chunks", "files", "heads", "manifests", "placements", "dossiers"),
         *("deletions", "deleting", "leaving"),
         *("index", "owed", "holds", "catalog"),
-        *("evidence", "earned"),  # what blocks showed that are gone
-        *("replicas", "holdings"),  # what this node has signed for: without it, it would not know whose they are
-        "tron",  # what it has sent: with an older one it could pay twice
-        "journal",  # what it has voted for: with an older one it would contradict itself
+        *("evidence", "earned"),  # data derived from blocks that have been pruned
+        *("replicas", "holdings"),  # the replicas this node has signed for, and their owners
+        "tron",  # sent payments: with stale rows the node could pay twice
+        "journal",  # cast votes: with stale rows the node could equivocate
     }
 )
-"""The tables of which every change is kept; blocks, logs and directories are had from peers."""
+"""The tables whose changes are logged. Blocks, logs and the peer directory can be fetched from peers again."""
 GROWN_BYTES: Final = 16 << 20
 GROWN_TIMES: Final = 4
 _LIVE: Final = ("live",)
 _ENTRY_ROWS: Final = 1000
-"""In one entry of a rewritten file: all of them are lost if that entry is damaged."""
+"""The number of rows per entry in a rewritten file. All of them are lost if that entry is damaged."""
 
 
 class LoggedStore:
-    """A Store that writes the changes of LOGGED tables into a file as well; get it from `LoggedStore.open`."""
+    """A Store that also writes the changes of LOGGED tables to the redo log, opened by `LoggedStore.open`."""
 
     def __init__(self, store: Store, file: Path, tables: frozenset[str] = LOGGED) -> None:
         self._store, self._file, self._tables = store, file, tables
@@ -61,7 +65,7 @@ class LoggedStore:
 
     @classmethod
     async def open(cls, store: Store, file: Path, tables: frozenset[str] = LOGGED) -> Self:
-        """The store, brought up to date if it is behind; raises NoRoom, OSError."""
+        """Wrap a store, first bringing it up to date if it is behind. Raises NoSpaceError, OSError."""
         logged = cls(store, file, tables)
         logged._head, size = redofile.header_and_size(file)
         if not logged._head.startswith(REDO_MAGIC) or size < HEADER_BYTES:
@@ -77,7 +81,8 @@ class LoggedStore:
             await logged._replay(applied, resumable=True)
             await store.commit(logged._bookmark(size))
             return logged
-        # The store may have rows that the file lacks. An older copy of the same file has nothing new, and would undo later commits.
+        # The store may have rows that are not in the file. An older copy of the same file has nothing new, and would
+        # undo later commits.
         if not is_same_file:
             await logged._replay(HEADER_BYTES, resumable=False)
         await logged._rewrite()
@@ -89,7 +94,9 @@ class LoggedStore:
         return [Put(REDO, (), redo_position(self._head, length)), Put(REDO, _LIVE, live.to_bytes(8, "big"))]
 
     async def _replay(self, start: int, *, resumable: bool) -> None:
-        """Apply the entries from an offset on. An interrupted replay continues after its last batch if it is `resumable`."""
+        """Apply the entries from an offset on. An interrupted replay continues after its last batch if it is
+        `resumable`.
+        """
         while True:
             changes, start = await trio.to_thread.run_sync(redofile.read_batch, self._file, start)
             if not changes:
@@ -104,7 +111,9 @@ class LoggedStore:
                 await self._store.commit([*ops, *(self._bookmark(start) if resumable else ())])
 
     async def _rewrite(self) -> None:
-        """Replace the file by one with the current rows and all removals; the old file stays until the new one is complete."""
+        """Replace the file by one with the current rows and all removals; the old file stays until the new one is
+        complete.
+        """
         head, beside = REDO_MAGIC + os.urandom(REDO_ID_BYTES), self._file.with_name(f".{self._file.name}.tmp")
         try:
             with said_full(self._file), _create(beside) as out:
@@ -149,35 +158,35 @@ class LoggedStore:
             await _write_entry(out, head, rows)
 
     async def get(self, table: str, key: Key) -> bytes | None:
-        """As `Store.get`."""
+        """Return the value of a row; see `Store.get`."""
         return await self._store.get(table, key)
 
     def peek(self, table: str, key: Key) -> bytes | None:
-        """As `Store.peek`."""
+        """Return the value of a row without awaiting; see `Store.peek`."""
         return self._store.peek(table, key)
 
     def peek_rows(self, table: str, prefix: Key, after: Key | None, limit: int) -> list[tuple[Key, bytes]]:
-        """As `Store.peek_rows`."""
+        """Return the next rows without awaiting; see `Store.peek_rows`."""
         return self._store.peek_rows(table, prefix, after, limit)
 
     def scan(
         self, table: str, prefix: Key = (), start: Key | None = None, reverse: bool = False, limit: int | None = None
     ) -> AsyncIterator[tuple[Key, bytes]]:
-        """As `Store.scan`."""
+        """Iterate over rows; see `Store.scan`."""
         return self._store.scan(table, prefix, start, reverse, limit)
 
     def count(self, table: str) -> int:
-        """As `Store.count`."""
+        """Return the number of rows in a table; see `Store.count`."""
         return self._store.count(table)
 
     async def commit(self, ops: Sequence[Put | Delete]) -> int:
-        """As `Store.commit`; changes of LOGGED tables cost another flush, and are committed one after the other."""
+        """Commit like `Store.commit`. Commits that change LOGGED tables cost an extra flush and are serialised."""
         logged = {row_key(op.table, op.key): _value(op) for op in ops if op.table in self._tables}
         if not logged:
             return await self._store.commit(ops)
         async with self._lock:
-            with trio.CancelScope(shield=True):  # the file and the store have to agree on what became of it
-                if not self._file.exists():  # somebody removed it under us
+            with trio.CancelScope(shield=True):  # the file and the store must agree on the outcome
+                if not self._file.exists():  # it was removed while the store was open
                     await self._rewrite()
                 growth = sum(self._growth(op) for op in ops if op.table in self._tables)
                 before, after = await trio.to_thread.run_sync(redofile.append, self._file, self._head, logged)
@@ -202,11 +211,11 @@ class LoggedStore:
         return (0 if new is None else len(key) + len(new)) - (0 if old is None else len(key) + len(old))
 
     async def backup(self, dest: Path) -> None:
-        """As `Store.backup`."""
+        """Write a copy of the store; see `Store.backup`."""
         await self._store.backup(dest)
 
     async def aclose(self) -> None:
-        """As `Store.aclose`."""
+        """Close the store; see `Store.aclose`."""
         await self._store.aclose()
 
 

@@ -3,7 +3,8 @@
     file     "LUCRLOG1" ‖ id 16 B, then entries
     entry    "LUCR"  length u32  check 8 B ‖ body        CBOR [[row's key, value or null], …]; null: the row was removed
 
-Damage costs only the entry that it hit: the next entry is found by its first bytes and its check. Everything here blocks.
+Damage costs only the entry that it hit: the next entry is found by its first bytes and its check. Everything here
+blocks.
 """
 
 import os
@@ -65,7 +66,9 @@ def append(file: Path, header: bytes, rows: RowChanges) -> tuple[int, int]:
 
 
 def read_batch(file: Path, start: int) -> tuple[RowChanges, int]:
-    """Return the combined changes of the next entries from an offset on, and the offset after them. No changes: the end."""
+    """Return the combined changes of the next entries from an offset on, and the offset after them. No changes: the
+    end.
+    """
     changes = dict[bytes, bytes | None]()
     end = start
     with file.open("rb") as log:
@@ -114,4 +117,4 @@ def _decode_entry(body: bytes) -> Iterator[tuple[bytes, bytes | None]]:
             case [bytes(key), bytes() | None as value]:
                 yield key, value
             case _:
-                raise MalformedError("an entry of a newer program")
+                raise MalformedError("a redo log entry was written by a newer version")

@@ -1,11 +1,11 @@
-"""Replicas of other people's chunks on this disk, by their roots: fetched piece by piece, shown segment by segment.
+"""Local replicas of other owners' chunks, named by their Merkle roots: downloaded in pieces and proved by segment.
 
-    ab/ab….part       what has come so far; a fetch that broke off goes on behind it
-    ab/ab….replica    whole, and its root recomputed from the disk before it got this name
-    ab/ab….leaves     32 bytes a segment: what proofs are made of, so that a challenge reads 512 KiB and not 16 MB
+    ab/ab….part       a partial download; an interrupted fetch resumes at its end
+    ab/ab….replica    a complete replica, whose root was recomputed from the disk before it got this name
+    ab/ab….leaves     32 bytes per segment, from which proofs are built, so that a challenge reads 512 KiB, not 16 MB
 
-A leaf is believed only with its segment: what rotted on the disk is found when it is asked for, and told as missing.
-Blocking, for worker threads. Source: docs/protocol.md §4.
+A leaf is trusted only together with its segment, so bit rot is detected when a segment is requested, and reported as
+missing. The methods block, and are meant for worker threads. See docs/protocol.md §4.
 """
 
 import os
@@ -23,31 +23,33 @@ from pipeline.durable import sync
 from pipeline.stores import NoSpaceError, free_bytes
 
 RESERVE_BYTES: Final = 256 << 20
-"""Left free on the disk, whatever was promised: a node whose disk is full loses what it records and says nothing more."""
+"""The disk space left free regardless of the configured capacity. With a full disk a node cannot record or publish."""
 
 _READ_BYTES: Final = 64 * SEGMENT
 
 
 class ReplicaFiles:
-    """The replicas in a folder, which is made with the first."""
+    """The replicas in a directory, which is created with the first one."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def spare(self) -> int:
-        """How many bytes are free beyond the reserve; below 0 so many are lacking."""
+        """Return the free bytes beyond the reserve; a negative number is the shortfall."""
         return free_bytes(self._folder) - RESERVE_BYTES
 
     def room(self) -> int:
-        """How many bytes more the disk can take."""
+        """Return the number of bytes available for further replicas."""
         return max(0, self.spare())
 
     def disk(self) -> dict[str, int]:
-        """What the disk has free, and what of that may become replicas, for `status`."""
+        """Return the free disk space, and the part of it available for replicas, for `status`."""
         return {"disk_free": free_bytes(self._folder), "replica_room": self.room()}
 
     def is_reachable(self) -> bool:
-        """Return False if the folder cannot be opened at all, as with a link to an unmounted disk or no free descriptors."""
+        """Return False if the directory cannot be opened, as with a link to an unmounted disk or no free
+        descriptors.
+        """
         try:
             os.close(os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
         except FileNotFoundError:
@@ -57,7 +59,7 @@ class ReplicaFiles:
         return True
 
     def has_room(self, size: int) -> bool:
-        """Whether the disk can take so many bytes more."""
+        """Return whether there is space for `size` more bytes."""
         return size < self.room()
 
     def _path(self, name: Digest, kind: str) -> Path:
@@ -65,18 +67,20 @@ class ReplicaFiles:
         return self._folder / text[:2] / f"{text}.{kind}"
 
     def has(self, name: Digest) -> bool:
-        """Whether a replica is here, whole when it came."""
+        """Return whether a replica is stored. It was verified when it arrived."""
         return self._path(name, "replica").exists()
 
     def size(self, name: Digest) -> int:
-        """The bytes of a replica that is here; raises KeyError."""
+        """Return the size of a stored replica. Raises KeyError."""
         try:
             return self._path(name, "replica").stat().st_size
         except FileNotFoundError:
             raise KeyError(name) from None
 
     def read(self, name: Digest, offset: int, most: int) -> bytes:
-        """Up to so many bytes from an offset; raises KeyError when it is not here, OSError when the disk fails."""
+        """Read up to `most` bytes from an offset. Raises KeyError if the replica is absent, OSError if the disk
+        fails.
+        """
         try:
             fd = os.open(self._path(name, "replica"), os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -87,9 +91,9 @@ class ReplicaFiles:
             os.close(fd)
 
     def segments(self, name: Digest, indexes: Sequence[int]) -> tuple[Segment, ...] | None:
-        """Segments with their proofs, ascending; None when any of them is not what it was, or cannot be read.
+        """Return segments with their proofs, in ascending order, or None if any is damaged or unreadable.
 
-        Costs one read a segment and a tree over the leaves: about 5 ms for 32 of 16 MB.
+        This costs one read per segment and a tree over the leaves: about 5 ms for 32 segments of a 16 MB replica.
         """
         try:
             leaves = self._path(name, "leaves").read_bytes()
@@ -104,19 +108,19 @@ class ReplicaFiles:
         proofs = prove_all(hashes)
         return tuple(Segment(index, part, proofs[index]) for index, part in zip(indexes, parts, strict=True))
 
-    # What is on its way
+    # Downloads
 
     def arrived(self, name: Digest) -> int:
-        """Bytes of an unfinished replica that are here."""
+        """Return the number of bytes of a partial download."""
         try:
             return self._path(name, "part").stat().st_size
         except FileNotFoundError:
             return 0
 
     def append(self, name: Digest, offset: int, data: bytes) -> None:
-        """Put what came at its place, behind what is here; raises NoRoom when the disk is nearly full, OSError."""
+        """Write received data at its offset. Raises NoSpaceError if the disk is nearly full, and OSError."""
         if not self.has_room(len(data)):
-            raise NoSpaceError(f"the disk that holds {self._folder} is nearly full: no replica is taken")
+            raise NoSpaceError(f"the disk that holds {self._folder} is nearly full, so no replicas are accepted")
         path = self._path(name, "part")
         for place in (self._folder, path.parent):
             place.mkdir(mode=0o700, exist_ok=True)
@@ -130,9 +134,10 @@ class ReplicaFiles:
             os.close(fd)
 
     def finish(self, name: Digest) -> tuple[Digest, int]:
-        """Make what has come a replica, if it is the one of that name; else it is gone. Its true root and size.
+        """Turn a download into a replica if it matches its name, and otherwise delete it. Return its actual root and
+        size.
 
-        Durable when it returns: the holder signs for it next.
+        The replica is durable on return, because the node signs a receipt for it next.
         """
         part = self._path(name, "part")
         leaves, size = bytearray(), 0
@@ -156,22 +161,22 @@ class ReplicaFiles:
         return found, size
 
     def discard(self, name: Digest) -> None:
-        """Free what is here of a replica; nothing is no error."""
+        """Delete all files of a replica, if there are any."""
         for kind in ("replica", "leaves", "part"):
             self._path(name, kind).unlink(missing_ok=True)
 
     def names(self) -> list[Digest]:
-        """The replicas that are here, and those on their way."""
+        """Return the roots of the complete and partial replicas."""
         if not self._folder.exists():
             return []
         files = [path for path in sorted(self._folder.glob("??/*")) if path.suffix in {".replica", ".part"}]
         return [Digest(bytes.fromhex(path.stem)) for path in files if len(path.stem) == 64]
 
     def unfinished(self) -> list[Digest]:
-        """Return the replicas that are on their way, without holding the names of all others in memory."""
+        """Return the roots of the partial downloads, without holding the names of all replicas in memory."""
         parts = [name for _, _, names in os.walk(self._folder) for name in names if name.endswith(".part")]
         return [Digest(bytes.fromhex(name[:64])) for name in parts if re.fullmatch("[0-9a-f]{64}.part", name)]
 
     def usage(self) -> int:
-        """Bytes of everything here."""
+        """Return the total size of the files in the directory."""
         return sum(path.stat().st_size for path in self._folder.glob("??/*")) if self._folder.exists() else 0

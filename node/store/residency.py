@@ -1,9 +1,9 @@
 """A bound on how much of an LMDB file a process keeps mapped.
 
-LMDB reads through a memory map. Every page that was read once stays in the process's resident set until the kernel runs short of
-memory, so one scan of a large store would leave an idle daemon at the size of the file. MADV_DONTNEED removes the pages from the
-process and leaves them in the page cache. The map is shared and read-only, so this is safe while other threads read through it.
-Source: madvise(2), proc_pid_statm(5), proc_pid_maps(5).
+LMDB reads through a memory map. Every page that was read once stays in the process's resident set until the kernel runs
+short of memory, so one scan of a large store would leave an idle daemon at the size of the file. MADV_DONTNEED removes
+the pages from the process and leaves them in the page cache. The map is shared and read-only, so this is safe while
+other threads read through it. Source: madvise(2), proc_pid_statm(5), proc_pid_maps(5).
 """
 
 import mmap
@@ -19,7 +19,7 @@ CHECK_EVERY: Final = 64
 
 
 class Residency:
-    """Tracks the reads of one LMDB file, and releases its mapped pages when too many are resident."""
+    """A tracker of the reads of one LMDB file, which releases its mapped pages when too many are resident."""
 
     def __init__(self, file: Path) -> None:
         self._name = b" " + os.fsencode(os.path.realpath(file)).replace(b"\n", rb"\012") + b"\n"
@@ -27,7 +27,9 @@ class Residency:
         self._floor = _file_backed_bytes()
 
     def touched(self, lookups: int = CHECK_EVERY) -> None:
-        """Note that the map was read. Without an argument, check at once. The map must not move or close during the call."""
+        """Note that the map was read. Without an argument, check at once. The map must not move or close during the
+        call.
+        """
         self._lookups += lookups
         if self._lookups < CHECK_EVERY:
             return

@@ -1,15 +1,15 @@
-r"""What every engine of a Store shares: keys as bytes, the interval that a scan walks, and the check of a commit.
+r"""The code that all Store engines share: key encoding, scan intervals, and the validation of commits.
 
-Keys are ordered component by component: integers before bytes before text; integers by value, bytes and text by byte
-and by code point; a key before those that extend it. The encoding sorts the same way under memcmp:
+Keys are ordered component by component: integers before bytes before text; integers by value, bytes by byte, and text
+by code point. A key sorts before the keys that extend it. The encoding sorts the same way under memcmp:
 
     integer   05 ‖ u64 be
     bytes     06 ‖ the bytes, each 00 written 00 ff ‖ 00 00
     text      07 ‖ its UTF-8, likewise
 
-No component's form is the beginning of another's, and forms are simply joined, encode(a + b) = encode(a) ‖ encode(b);
-so the keys that begin with a prefix p are exactly those in [encode(p), encode(p) ‖ ff). One terminating 00 would be
-shorter, but then b"a" would be the beginning of b"a\0". A row's key is that of (table, *key).
+No encoded component is a prefix of another, and components are concatenated: encode(a + b) = encode(a) ‖ encode(b). The
+keys with a prefix p are therefore exactly those in [encode(p), encode(p) ‖ ff). A single terminating 00 would be
+shorter, but then b"a" would be a prefix of b"a\0". A row's key is the encoding of (table, *key).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -19,7 +19,7 @@ from typing import Final
 from node.store import CommitConflictError, Delete, Expect, Key, Put
 
 KEY_BYTES_MAX: Final = 511
-"""LMDB's limit, and so everybody's."""
+"""LMDB's limit on the key length, which therefore applies to every engine."""
 
 _INTEGER, _BYTES, _TEXT = 5, 6, 7
 _ABOVE: Final = b"\xff"
@@ -27,7 +27,10 @@ _ABOVE: Final = b"\xff"
 
 
 def encode(key: Key) -> bytes:
-    """The key as bytes that sort as keys do. Raises ValueError for an integer out of range, TypeError for other types."""
+    """Encode a key as bytes that sort in key order.
+
+    Raises ValueError for an integer out of range, and TypeError for a component of another type.
+    """
     parts = bytearray()
     for part in key:
         if isinstance(part, int) and not isinstance(part, bool):
@@ -44,7 +47,7 @@ def encode(key: Key) -> bytes:
 
 
 def decode(encoded: bytes) -> Key:
-    """The key that encodes to these bytes. Raises ValueError when none does: the store is damaged."""
+    """Decode a key. Raises ValueError for an invalid encoding, which means that the store is damaged."""
     parts: list[int | str | bytes] = []
     at = 0
     while at < len(encoded):
@@ -57,27 +60,30 @@ def decode(encoded: bytes) -> Key:
             body = encoded[at : max(end, at)]
             plain = body.replace(b"\0\xff", b"\0")
             if end < 0 or plain.replace(b"\0", b"\0\xff") != body:
-                raise ValueError(f"{encoded.hex()} is no key: text or bytes in it do not end")
+                raise ValueError(f"{encoded.hex()} is not a valid key: a text or bytes component is not terminated")
             parts.append(plain if tag == _BYTES else plain.decode())
             at = end + 2
         else:
-            raise ValueError(f"{encoded.hex()} is no key: it has no component at byte {at - 1}")
+            raise ValueError(f"{encoded.hex()} is not a valid key: it has no component at byte {at - 1}")
     return tuple(parts)
 
 
 def row_key(table: str, key: Key) -> bytes:
-    """The bytes under which an engine keeps the row, at most 511. Raises ValueError beyond that."""
+    """Return the encoded key of a row. Raises ValueError if it exceeds 511 bytes."""
     encoded = encode((table, *key))
     if len(encoded) > KEY_BYTES_MAX:
-        raise ValueError(f"a key in {table} takes {len(encoded)} bytes, {KEY_BYTES_MAX} at most: put a digest in it")
+        raise ValueError(
+            f"a key in {table} has {len(encoded)} bytes, but the limit is {KEY_BYTES_MAX}: "
+            "use a digest in the key instead"
+        )
     return encoded
 
 
 @dataclass(frozen=True, slots=True)
 class Interval:
-    """Row keys from `low` up to but without `high`, to be walked upwards or downwards.
+    """The row keys from `low` up to but excluding `high`, with a direction.
 
-    Either end may be longer than any key: engines compare with it and never look it up.
+    Either bound may be longer than any key: engines compare with it and never look it up.
     """
 
     low: bytes
@@ -85,12 +91,12 @@ class Interval:
     reverse: bool
 
     def beyond(self, key: bytes) -> "Interval":
-        """What is left once the walk has passed the row key."""
+        """Return the rest of the interval after a row key."""
         return replace(self, high=key) if self.reverse else replace(self, low=key + b"\0")
 
 
 def interval(table: str, prefix: Key, start: Key | None, reverse: bool) -> Interval:
-    """Where the rows lie that a scan with these arguments gives; see `Store.scan`."""
+    """Return the interval of the rows that a scan with these arguments reads; see `Store.scan`."""
     low = encode((table, *prefix))
     high = low + _ABOVE
     if start is not None:
@@ -106,9 +112,9 @@ def interval_after(table: str, prefix: Key, after: Key | None) -> Interval:
 
 
 class Scan:
-    """Walks an interval page by page: `page(interval, most)` gives its next rows, at most so many, and none at its end.
+    """An iterator over an interval. `page(interval, most)` returns up to `most` further rows, and none at the end.
 
-    A class and not an asynchronous generator, because one that is left early must be closed by hand.
+    This is a class because an asynchronous generator that is abandoned early must be closed explicitly.
     """
 
     def __init__(
@@ -140,7 +146,7 @@ class Scan:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A Put or Delete whose key is encoded; no value means that the row goes."""
+    """A Put or Delete with its encoded key. A value of None removes the row."""
 
     key: bytes
     value: bytes | None
@@ -148,7 +154,7 @@ class Change:
 
 
 def changes(ops: Sequence[Put | Delete]) -> tuple[Change, ...]:
-    """The changes of one commit. Raises ValueError for a key that no row can have or that repeats."""
+    """Encode the changes of one commit. Raises ValueError for a key that is invalid or repeated."""
     encoded = tuple(Change(row_key(op.table, op.key), op.value if isinstance(op, Put) else None, op) for op in ops)
     if len({change.key for change in encoded}) < len(encoded):
         raise ValueError("a commit changes the same row twice: join the two changes into one")
@@ -156,7 +162,7 @@ def changes(ops: Sequence[Put | Delete]) -> tuple[Change, ...]:
 
 
 def conflict(wanted: Sequence[Change], get: Callable[[bytes], bytes | None]) -> CommitConflictError | None:
-    """The first expectation that the rows, read with `get`, do not meet; None when a commit may go ahead."""
+    """Return the error for the first precondition that the rows, read with `get`, violate, or None if all hold."""
     for change in wanted:
         expect = change.op.expect
         if expect is Expect.ANY:

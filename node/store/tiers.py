@@ -1,12 +1,12 @@
-"""Sealed chunks of which some are stored elsewhere, such as in an S3 bucket, because this disk has no room for them.
+"""Sealed chunks of which some are offloaded, for example to an S3 bucket, because the local disk is too small.
 
-    HOME/moved/ab/ab…           a note for each chunk that is elsewhere: its size, and the name of its object there
+    HOME/moved/ab/ab…           a note for each offloaded chunk: its size, and the name of its object
     HOME/moved/ab/ab….sending   the same for an upload that has not been verified
     HOME/moved/ab/ab….gone      the same for a deleted chunk whose object is still to be removed
 
-Questions about many chunks, such as whether they exist, are answered from the notes. Only their bytes are fetched. A
-chunk is read back from the destination before it is noted, and noted before it is deleted here. After a crash in
-between it is in both places, and the local copy counts.
+Metadata queries, such as whether chunks exist, use the notes; only reading a chunk contacts the destination. A chunk is
+read back from the destination before its note is written, and the note is written before the local file is deleted.
+After a crash in between, the chunk exists in both locations and the local copy is used.
 """
 
 import errno
@@ -30,14 +30,14 @@ from node.store.files import ChunkFiles, Damage, file_size
 from pipeline import durable
 
 RECENT: Final = 2
-"""Chunks that were fetched last: parts of one are asked for one after the other."""
+"""The number of fetched chunks that are cached, because the parts of one chunk are requested in sequence."""
 FETCH_ATTEMPTS: Final = 3
 _GONE: Final = ".gone"
 _SENDING: Final = ".sending"
 
 
 class ChunksUnavailableError(UnavailableError):
-    """A recording is elsewhere, and that place cannot be reached now: no fault of the recording."""
+    """An offloaded chunk's destination is unreachable at the moment. The recording itself is not damaged."""
 
 
 class RemovalRefusedError(ChunksUnavailableError):
@@ -49,33 +49,33 @@ class DamagedNoteError(ChunksUnavailableError):
 
 
 class Elsewhere(Protocol):
-    """Objects by name; raises ChunksAway."""
+    """The object store that holds offloaded chunks. Its methods raise ChunksUnavailableError."""
 
     def names(self, prefix: str) -> dict[str, int]:
-        """List the objects in a folder, with their sizes."""
+        """List the objects below a prefix, with their sizes."""
 
     def get(self, name: str) -> bytes:
-        """An object's bytes; raises KeyError."""
+        """Return an object's contents. Raises KeyError."""
 
     def put(self, name: str, data: bytes) -> None:
-        """Have it there, durable."""
+        """Store an object durably."""
 
     def remove(self, name: str) -> None:
-        """Have none there; raises RemovalRefusedError."""
+        """Remove an object if it exists. Raises RemovalRefusedError."""
 
 
 class MovedChunk(NamedTuple):
-    """What is noted of a chunk that is elsewhere."""
+    """The note of an offloaded chunk: its size and object name."""
 
     size: int
     name: str
 
 
 class TieredChunks(ChunkFiles):
-    """ChunkFiles whose chunks may lie elsewhere; `elsewhere` is opened with the first that is fetched.
+    """ChunkFiles whose chunks may be offloaded. `elsewhere` opens the destination when it is first needed.
 
-    `identify` raises ChunksAway unless the destination is the one that holds these chunks. It is called before an object
-    is reported as lost or damaged.
+    `identify` raises ChunksUnavailableError unless the destination is the one that holds these chunks. It is called
+    before an object is reported as lost or damaged.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class TieredChunks(ChunkFiles):
         self._recent = OrderedDict[Digest, bytes]()
         self._fetching = threading.Lock()
         self._tidied: dict[Path, tuple[str | None, int]] = {}
-        """For each folder of notes: its stamp when `tidy` last went through it, and how many removals were put off."""
+        """For each directory of notes: its stamp at the last `tidy`, and the number of deferred removals."""
         self.unreached = 0
         """Chunks that the last scrub could not fetch."""
 
@@ -101,7 +101,7 @@ class TieredChunks(ChunkFiles):
         return self._moved / text[:2] / (text + suffix)
 
     def moved(self, digest: Digest) -> MovedChunk | None:
-        """What is noted of a chunk, None for one that is nowhere else. Raises DamagedNoteError."""
+        """Return the note of an offloaded chunk, or None if it is not offloaded. Raises DamagedNoteError."""
         return _read_note(self._note(digest))
 
     def object_name(self, digest: Digest) -> str | None:
@@ -113,7 +113,7 @@ class TieredChunks(ChunkFiles):
         return None
 
     def read(self, digest: Digest) -> bytes:
-        """As `ChunkSource.read` says. Raises OSError when the disk fails, ChunksAway."""
+        """Return a chunk's bytes. Raises KeyError, OSError if the disk fails, and ChunksUnavailableError."""
         try:
             return super().read(digest)
         except KeyError:
@@ -157,7 +157,7 @@ class TieredChunks(ChunkFiles):
             return False
 
     def opened(self, digest: Digest) -> BinaryIO:
-        """As `ChunkFiles.opened`; raises ChunksAway too."""
+        """Open a local or offloaded chunk for reading. Raises FileNotFoundError, ChunksUnavailableError."""
         try:
             return super().opened(digest)
         except FileNotFoundError:
@@ -166,7 +166,7 @@ class TieredChunks(ChunkFiles):
             raise
 
     def has(self, digest: Digest) -> bool:
-        """As `ChunkFiles.has`, here or elsewhere."""
+        """Return whether the chunk is stored, locally or at the destination."""
         name = digest.hex()
         return self.is_local(digest) or os.path.exists(f"{self._moved}/{name[:2]}/{name}")
 
@@ -175,7 +175,7 @@ class TieredChunks(ChunkFiles):
         return super().has(digest)
 
     def size(self, digest: Digest) -> int:
-        """Bytes kept under the digest. Raises KeyError when absent."""
+        """Return the stored size of a chunk. Raises KeyError if it is absent."""
         if (here := file_size(self.path(digest))) is not None:
             return here
         if (noted := self.moved(digest)) is None:
@@ -183,22 +183,22 @@ class TieredChunks(ChunkFiles):
         return noted.size
 
     def written(self, digest: Digest) -> float:
-        """As `ChunkFiles.written`."""
+        """Return the time in seconds when a local or offloaded chunk was written."""
         here = self.path(digest)
         return (here if here.exists() else self._note(digest)).stat().st_mtime
 
     def delete(self, digest: Digest) -> None:
-        """As `ChunkFiles.delete`; what is elsewhere is removed by `tidy`."""
+        """Delete a chunk locally, and mark its offloaded object for removal by `tidy`."""
         with self._lock:
             self._remove(digest)
             self._mark_gone(digest)
 
     def digests(self) -> Iterator[Digest]:
-        """The chunks kept here or elsewhere, in ascending order."""
+        """Iterate over the local and offloaded chunks in ascending order."""
         return (digest for digest, _ in groupby(heapq.merge(super().digests(), self.noted())))
 
     def noted(self) -> Iterator[Digest]:
-        """The chunks that are elsewhere, in ascending order."""
+        """Iterate over the offloaded chunks in ascending order."""
         return (digest for folder in fanout.folders(self._moved) for digest in fanout.digests_in(folder))
 
     def awaiting_removal(self) -> Iterator[Digest]:
@@ -206,7 +206,9 @@ class TieredChunks(ChunkFiles):
         return (digest for folder in fanout.folders(self._moved) for digest in fanout.digests_in(folder, _GONE))
 
     def scrub(self, progress: Callable[[int, int], None] | None = None) -> Iterator[Damage]:
-        """As `ChunkFiles.scrub`; then what is elsewhere is fetched, but for `unreached`."""
+        """Scrub the local chunks, then fetch and check the offloaded ones. Unreachable ones are counted in
+        `unreached`.
+        """
         yield from super().scrub(progress)
         self.unreached = 0
         for digest in self.noted():
@@ -223,7 +225,11 @@ class TieredChunks(ChunkFiles):
                 self.unreached += 1
             else:
                 if found.digest() != digest:
-                    yield Damage(self._note(digest), digest, f"content is {found.hexdigest()}, not its name")
+                    yield Damage(
+                        self._note(digest),
+                        digest,
+                        f"its content hashes to {found.hexdigest()}, which does not match its name",
+                    )
 
     def move(self, digest: Digest, name: str, confirm: Callable[[], None] = lambda: None) -> int:
         """Store a chunk elsewhere, read it back, and only then delete it here; return the bytes freed.
@@ -243,7 +249,7 @@ class TieredChunks(ChunkFiles):
             return 0
         sending = self._begin_upload(digest, MovedChunk(len(data), name))
         try:
-            self._upload(digest, name, data)  # also one that is noted: it may be here again because it was lost there
+            self._upload(digest, name, data)  # even if it has a note: it may be local again because the object was lost
             confirm()
         except BaseException:
             with self._lock:
@@ -251,10 +257,10 @@ class TieredChunks(ChunkFiles):
                     self._mark_gone(digest)
             raise
         with self._lock:
-            if not self.is_local(digest):  # it was deleted on its way
+            if not self.is_local(digest):  # it was deleted during the upload
                 self._mark_gone(digest)
                 return 0
-            if not sending.exists():  # it was deleted and restored on its way
+            if not sending.exists():  # it was deleted and restored during the upload
                 return 0
             os.utime(sending, ns=(since.st_atime_ns, since.st_mtime_ns))
             sending.rename(self._note(digest))
@@ -272,7 +278,9 @@ class TieredChunks(ChunkFiles):
             )
 
     def _begin_upload(self, digest: Digest, noted: MovedChunk) -> Path:
-        """Record an upload before it starts, so that deleting the chunk also removes an object that was never verified."""
+        """Record an upload before it starts, so that deleting the chunk also removes an object that was never
+        verified.
+        """
         sending = self._note(digest, _SENDING)
         if not sending.parent.exists():
             sending.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -288,10 +296,10 @@ class TieredChunks(ChunkFiles):
                 self._note(digest, suffix).rename(self._note(digest, _GONE))
 
     def tidy(self, remove: Callable[[Digest, str], bool] | None = None) -> int:
-        """Remove the objects of deleted chunks; return how many. Raises ChunksAway.
+        """Remove the objects of deleted chunks, and return their number. Raises ChunksUnavailableError.
 
-        `remove` does the removal, and returns False to put it off. Only folders of notes that have changed since the last
-        call are read, so a removal that was put off may wait until `retry_removals`.
+        `remove` performs a removal, and returns False to defer it. Only directories of notes that have changed since
+        the last call are read, so a deferred removal may wait until `retry_removals`.
         """
         count = 0
         for folder in fanout.folders(self._moved):
@@ -318,11 +326,11 @@ class TieredChunks(ChunkFiles):
         return count
 
     def deferred_removals(self) -> int:
-        """Return how many removals `tidy` has put off."""
+        """Return the number of removals that `tidy` has deferred."""
         return sum(deferred for _, deferred in self._tidied.values())
 
     def retry_removals(self) -> None:
-        """Make the next `tidy` try again the removals that it put off."""
+        """Make the next `tidy` retry the deferred removals."""
         self._tidied = {folder: seen for folder, seen in self._tidied.items() if not seen[1]}
 
 

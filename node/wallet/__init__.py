@@ -1,1 +1,1 @@
-"""Keys and who may use them."""
+"""Key management: the vault, passphrases, rotation, device pairing, and hardware signers."""

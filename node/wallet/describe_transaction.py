@@ -1,4 +1,4 @@
-"""What a TRON transaction does, in sentences made from its bytes alone: its signer reads them before he signs."""
+"""Readable descriptions of TRON transactions, derived only from their bytes, for review before signing."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -27,40 +27,40 @@ from node.tron.transactions import (
 )
 
 USDT: Final = "USDT"
-"""What the token's contract is called among the names that `meaning` is given."""
-_PAID: Final = "what is paid cannot be called back: compare the address with what its owner told you himself"
+"""The name that identifies the token's contract in the `names` mapping."""
+_PAID: Final = "a payment cannot be reversed: confirm the address directly with its owner"
 
 
 class Meaning(NamedTuple):
-    """What is signed."""
+    """The description of a transaction that is to be signed."""
 
     does: str
     terms: tuple[str, ...]
-    """Whose word it takes, what it costs at the most, and until when it counts."""
+    """Its conditions: the required signatures, the maximum fee, and the expiry."""
     dangers: tuple[str, ...]
-    """What may go wrong."""
+    """Its risks."""
 
 
 def meaning(raw: bytes, names: Mapping[Address, str]) -> Meaning:
-    """The meaning of raw data, in which accounts and contracts that are known have their names; raises Malformed."""
+    """Describe a transaction's raw data, using `names` for known accounts and contracts. Raises MalformedError."""
     said, words = read(raw), _Words(names)
     does, danger = _operation(said.operation, words)
-    terms = [f"counts until {moment(said.expires_ms)}"]
+    terms = [f"valid until {moment(said.expires_ms)}"]
     if said.permission:
-        terms.append(f"takes the signatures that permission {said.permission} of the account asks for")
+        terms.append(f"requires the signatures of the account's permission {said.permission}")
     if said.memo:
-        terms.append(f"says to everybody: {said.memo.decode(errors='replace')}")
+        terms.append(f"has the public memo: {said.memo.decode(errors='replace')}")
     dangers = [danger] if danger else []
     if isinstance(said.operation, (ContractCall, Deploy)):
-        terms.append(f"costs {words.trx(said.fee_limit)} for its energy at the most")
-        dangers.append("if the contract refuses, the fee is lost all the same")
+        terms.append(f"costs at most {words.trx(said.fee_limit)} for energy")
+        dangers.append("if the contract call fails, the fee is still charged")
     if isinstance(said.operation, ContractCall) and said.operation.contract not in names:
-        dangers.append(f"nothing here says whose contract {written(said.operation.contract)} is: anybody can write one")
+        dangers.append(f"the contract {written(said.operation.contract)} is unknown: anyone can deploy a contract")
     return Meaning(does, tuple(terms), tuple(dangers))
 
 
 class _Words:
-    """How accounts and amounts are told."""
+    """A formatter for accounts and amounts."""
 
     def __init__(self, names: Mapping[Address, str]) -> None:
         self._names = names
@@ -78,8 +78,8 @@ class _Words:
         return f"{amount:,} units of the token {self.who(contract)}"
 
     def permission(self, one: TronPermission) -> str:
-        """Whose word it takes."""
-        keys = ", ".join(self.who(key) + (f" (counts {weight})" if weight != 1 else "") for key, weight in one.keys)
+        """Format the threshold and the keys of a permission."""
+        keys = ", ".join(self.who(key) + (f" (weight {weight})" if weight != 1 else "") for key, weight in one.keys)
         return f"{one.threshold} of {keys}"
 
 
@@ -89,7 +89,7 @@ def _millions(amount: int) -> str:
 
 
 def _operation(one: Operation, words: _Words) -> tuple[str, str]:
-    """What it does, and its danger if it has one."""
+    """Return the description of an operation, and its risk (empty if it has none)."""
     owner = words.who(one.owner)
     match one:
         case TrxTransfer():
@@ -100,30 +100,39 @@ def _operation(one: Operation, words: _Words) -> tuple[str, str]:
         case Deploy():
             return (
                 f"{owner} creates a contract from {len(one.code):,} bytes",
-                "what the contract does is in its code alone",
+                "only the contract's code shows what it does",
             )
         case FreezeTrx():
             return (
                 f"{owner} stakes {words.trx(one.sun)} for {one.resource.name.lower()}",
-                "they come back 14 days after the stake is ended",
+                "the TRX become available 14 days after unstaking",
             )
         case UnfreezeTrx():
-            return f"{owner} ends a stake of {words.trx(one.sun)}; they can be withdrawn after 14 days", ""
+            return f"{owner} unstakes {words.trx(one.sun)}; they can be withdrawn after 14 days", ""
         case WithdrawUnfrozen():
-            return f"{owner} takes back the TRX of stakes that have ended", ""
+            return f"{owner} withdraws its unstaked TRX", ""
         case CancelUnfreezes():
-            return f"{owner} stakes again what it was about to take back", ""
+            return f"{owner} cancels its pending unstaking and stakes the TRX again", ""
         case Delegate():
-            return f"{owner} lends {words.who(one.to)} the {one.resource.name.lower()} of {words.trx(one.sun)}", ""
+            return (
+                f"{owner} delegates the {one.resource.name.lower()} of {words.trx(one.sun)} to {words.who(one.to)}",
+                "",
+            )
         case Undelegate():
             return (
-                f"{owner} takes the {one.resource.name.lower()} of {words.trx(one.sun)} back from {words.who(one.to)}",
+                f"{owner} reclaims the {one.resource.name.lower()} of {words.trx(one.sun)} from {words.who(one.to)}",
                 "",
             )
         case UpdatePermissions():
-            uses = "".join(f"; {_allowed(use)} takes {words.permission(use)}" for use in one.actives)
-            danger = "whoever is not named here gets at nothing any more, and with a wrong key nobody does: compare each letter"
-            return f"{owner} is ruled anew: everything takes {words.permission(one.owner_permission)}{uses}", danger
+            uses = "".join(f"; {_allowed(use)} requires {words.permission(use)}" for use in one.actives)
+            danger = (
+                "any key that is not listed here loses access, and a wrong key can lock everyone out: "
+                "compare every character"
+            )
+            return (
+                f"{owner} gets new permissions: full control requires {words.permission(one.owner_permission)}{uses}",
+                danger,
+            )
 
 
 _DOING: Final[Mapping[type[Operation], str]] = {
@@ -131,22 +140,22 @@ _DOING: Final[Mapping[type[Operation], str]] = {
     ContractCall: "calling contracts",
     Deploy: "creating contracts",
     FreezeTrx: "staking",
-    UnfreezeTrx: "ending stakes",
-    WithdrawUnfrozen: "taking ended stakes back",
-    CancelUnfreezes: "staking them again",
-    Delegate: "lending energy",
-    Undelegate: "ending loans",
-    UpdatePermissions: "changing all of this",
+    UnfreezeTrx: "unstaking",
+    WithdrawUnfrozen: "withdrawing unstaked TRX",
+    CancelUnfreezes: "cancelling unstaking",
+    Delegate: "delegating resources",
+    Undelegate: "reclaiming resources",
+    UpdatePermissions: "changing permissions",
 }
 
 
 def _allowed(use: TronPermission) -> str:
-    """What a permission is for."""
+    """List the operations that a permission allows."""
     bits = int.from_bytes(use.operations, "little")
     known = {name: int.from_bytes(operations_of(kind), "little") for kind, name in _DOING.items()}
     found = [name for name, bit in known.items() if bits & bit]
     if more := (bits & ~sum(known.values())).bit_count():
-        found.append(f"{more} kinds of transaction that are not known here")
+        found.append(f"{more} unknown transaction types")
     return ", ".join(found) or "nothing"
 
 
@@ -162,8 +171,14 @@ def _call(one: ContractCall, words: _Words) -> tuple[str, str]:
             break
         if encode(types, said) == one.data[4:]:
             return tell(words, one, said)
-    does = f"{owner} calls a function that is not known here ({one.data[:4].hex()}) of the contract {contract}"
-    return does, "nobody can tell from this what it does, and it may take all that the account has there: refuse it"
+    does = f"{owner} calls an unknown function ({one.data[:4].hex()}) of the contract {contract}"
+    return (
+        does,
+        (
+            "its effect cannot be determined, and it may take everything that the account holds in that contract: "
+            "do not sign it"
+        ),
+    )
 
 
 def _address(text: str) -> Address:
@@ -176,18 +191,21 @@ def _pays(words: _Words, one: ContractCall, to: str, amount: int) -> str:
 
 def _routes(words: _Words, one: ContractCall, said: Sequence[Any]) -> tuple[str, str]:
     name, to, amount = said[:3]
-    does = f"{words.who(one.owner)} has the router {words.who(one.contract)} pay {_millions(amount)} USDT to {words.who(_address(to))}"
+    does = (
+        f"{words.who(one.owner)} instructs the router {words.who(one.contract)} to pay {_millions(amount)} USDT to "
+        f"{words.who(_address(to))}"
+    )
     return (
         f"{does} (payment {name.hex()[:12]})",
-        "a router pays no payment twice, and what is paid cannot be called back",
+        "a router never makes the same payment twice, and a payment cannot be reversed",
     )
 
 
 _CALLS: Final[Mapping[str, Callable[[_Words, ContractCall, Sequence[Any]], tuple[str, str]]]] = {
     "transfer(address,uint256)": lambda words, one, said: (_pays(words, one, *said), _PAID),
     "approve(address,uint256)": lambda words, one, said: (
-        f"{words.who(one.owner)} lets {words.who(_address(said[0]))} take {words.token(one.contract, said[1])}",
-        "he can take them at any time from now on",
+        f"{words.who(one.owner)} allows {words.who(_address(said[0]))} to spend {words.token(one.contract, said[1])}",
+        "the spender can take that amount at any time from now on",
     ),
     "disburse(bytes32,address,uint256,uint16)": _routes,
     "disburseKYC(bytes32,address,uint256,uint16,bytes32,uint64,uint8,bytes32,bytes32)": _routes,
@@ -196,11 +214,11 @@ _CALLS: Final[Mapping[str, Callable[[_Words, ContractCall, Sequence[Any]], tuple
         "",
     ),
     "pause()": lambda words, one, _: (
-        f"{words.who(one.owner)} stops the router {words.who(one.contract)}",
-        "nobody is paid until it goes on",
+        f"{words.who(one.owner)} pauses the router {words.who(one.contract)}",
+        "no one is paid until it is unpaused",
     ),
     "unpause()": lambda words, one, _: (
-        f"{words.who(one.owner)} lets the router {words.who(one.contract)} pay again",
+        f"{words.who(one.owner)} unpauses the router {words.who(one.contract)}",
         "",
     ),
 }

@@ -1,15 +1,17 @@
-"""A node's keys of each ERA: made from a seed that goes one way, so that an export brings them back and a thief gets no past ones.
+"""A node's keys for each era, derived from a one-way seed chain: an export restores them, but a thief gets no past
+keys.
 
-    seed of ERA e ── blake3 ──→ seed of ERA e + 1 ──→ …          seed of ERA e, network ── blake3 ──→ era key, VRF key
+    seed of era e ── blake3 ──→ seed of era e + 1 ──→ …
+    seed of era e, network ── blake3 ──→ era key, VRF key
 
-    HOME/eras/seed     nonce 24 ‖ XChaCha20-Poly1305(key from the identity, EraSecrets)
-    HOME/eras/‹era›    keys that an earlier release drew for an ERA, sealed likewise: read until they sign nothing any more
+    HOME/eras/seed     nonce 24 ‖ XChaCha20-Poly1305(key derived from the identity, EraSecrets)
+    HOME/eras/‹era›    random keys of an earlier release, encrypted likewise; read until they are no longer used
 
-The seed is replaced by a later one when the keys before it sign nothing any more, which the chain tells: while nothing becomes
-final, its voters go on with the keys that they had. An export holds the seed of its day, and so brings back the keys of all
-ERAs from then on, among them that by which the other nodes know this one as a voter.
+The seed is advanced when the chain shows that the earlier keys are no longer used. While nothing is finalised, voters
+continue with the keys that they had. An export holds the seed at the time of the export, and so restores the keys of
+all later eras, including the one by which other nodes know this node as a voter.
 
-In the first ERA the identity itself signs: the genesis knows no other key. Source: docs/protocol.md §3.
+In the first era the identity key itself signs, because the genesis contains no other key. See docs/protocol.md §3.
 """
 
 import os
@@ -35,26 +37,26 @@ from pipeline.sealing.seal import expand, extract
 from pipeline.stores import FULL
 
 ERAS_KEPT: Final = 3
-"""Those of the ERA before, of the present one and of the next, at the least."""
+"""The minimum number of eras whose keys are kept: the previous, the current and the next."""
 
 _NONCE: Final = 24
 
 
 class EraKeyFiles:
-    """The era keys of one home on one network, of which `era` is the present ERA."""
+    """The era keys of one node on one network. `era` is the current era."""
 
     def __init__(self, folder: Path, identity: KeyPair, network: Network, era: int = 0) -> None:
         self._folder, self._identity, self._network = folder, identity, network
         self._file = folder / "seed"
         self._newest = era + 1
-        """The last ERA for which this node may have registered, here or elsewhere."""
+        """The last era for which this node may have registered, on this machine or another."""
         self._keys = {identity.public: EraKeys(identity, identity.secret[:32])}
         self._era_of: dict[bytes, int] = {}
         self._lost: set[bytes] = set()
-        """Keys that were looked for in vain."""
+        """Public keys for which a search has failed."""
         drawn = tuple(DrawnKeys(int(file.name), self._open(file, "era keys", network)) for file in self._drawn_files())
         self.is_new = not self._file.exists()
-        """Whether the seed was drawn just now: no export holds it."""
+        """Whether the seed was generated just now, so that no export holds it."""
         self._is_saved = not self.is_new
         self.secrets = EraSecrets(era, os.urandom(32), drawn, bool(drawn)) if self.is_new else self._load()
         for one in self.secrets.drawn:
@@ -67,7 +69,10 @@ class EraKeyFiles:
         return self.secrets.has_signed
 
     def keys_of(self, public: bytes) -> EraKeys | None:
-        """The keys of an era key of ours; None for one that was erased, and for another's, which costs a look at each ERA since the seed's."""
+        """Return the secret keys for one of our era keys, or None if it was erased or is not ours.
+
+        An unknown key costs one derivation for each era since that of the seed.
+        """
         if public in self._keys or public in self._lost:
             return self._keys.get(public)
         for era, seed in _seeds(self.secrets, self._newest):
@@ -78,7 +83,7 @@ class EraKeyFiles:
         return None
 
     def new_keys(self, era: int) -> EraKeys:
-        """The keys of an ERA, the same whenever it is asked for. Raises Unavailable."""
+        """Return the keys of an era; they are the same on every call. Raises UnavailableError."""
         if era > self._newest:
             self._newest = era
             self._lost.clear()
@@ -90,10 +95,10 @@ class EraKeyFiles:
         return self._know(era, self._made(seed))
 
     def retire(self, named: Collection[bytes]) -> None:
-        """Erase the keys of ERAs before those of the keys that are named still, and what they can be made from."""
+        """Erase the keys and seeds of the eras before those of the `named` keys, which the chain still refers to."""
         eras = [self._era_of[public] for public in named if self.keys_of(public) and public in self._era_of]
         if not eras and self.secrets.has_signed:
-            return  # of the chain on which it signed this node has not heard yet, and may need all of them
+            return  # the node has not synced the chain on which it signed, and may need all keys
         if eras and not self.secrets.has_signed:
             self.secrets, self._is_saved = replace(self.secrets, has_signed=True), False
         oldest = min([*eras, self._newest - ERAS_KEPT + 1])
@@ -108,7 +113,7 @@ class EraKeyFiles:
             _erase(old)
 
     def brings_back(self, exported: EraSecrets | None) -> bool:
-        """Whether these keys can be made from what an export holds."""
+        """Return whether these keys can be derived from an export's era secrets."""
         if exported is None or exported.era > self.secrets.era or not {*self.secrets.drawn} <= {*exported.drawn}:
             return False
         *_, last = _seeds(exported, self.secrets.era)
@@ -119,7 +124,7 @@ class EraKeyFiles:
         return EraKeys(KeyPair.from_seed(both[:32]), both[32:])
 
     def _save(self) -> None:
-        """Have on the disk what is known, if it is not; on a full one it lasts as long as this process."""
+        """Write the secrets if they are unsaved. On a full disk they are kept in memory only."""
         if self._is_saved:
             return
         try:
@@ -148,11 +153,11 @@ class EraKeyFiles:
             return crypto_aead_xchacha20poly1305_ietf_decrypt(data[_NONCE:], label, data[:_NONCE], key)
         except (CryptoError, ValueError) as error:
             raise UnavailableError(
-                f"{file} is damaged, or of another identity: remove it, and the node registers anew"
+                f"{file} is damaged, or belongs to another identity: remove it, and the node will register again"
             ) from error
 
     def _drawn_files(self) -> list[Path]:
-        """The files of keys that were drawn, the oldest ERA first."""
+        """Return the files with random keys of an earlier release, oldest era first."""
         if not self._folder.is_dir():
             return []
         return sorted(
@@ -165,7 +170,7 @@ class EraKeyFiles:
 
 
 def _seeds(secrets: EraSecrets, last: int) -> Iterator[tuple[int, bytes]]:
-    """The seed of each ERA from the first that is known to a last one; of that one alone where it is earlier."""
+    """Yield each era and its seed, from the first known era up to `last`; only the first if `last` is earlier."""
     era, seed = secrets.era, secrets.seed
     yield era, seed
     while era < last:
@@ -174,7 +179,7 @@ def _seeds(secrets: EraSecrets, last: int) -> Iterator[tuple[int, bytes]]:
 
 
 def write(folder: Path, identity: KeyPair, secrets: EraSecrets) -> None:
-    """Keep era secrets in a home's folder, sealed under its identity; raises OSError."""
+    """Store era secrets in a directory, encrypted under the node's identity. Raises OSError."""
     label, key = _sealing("era secrets", identity, NO_NETWORK)
     nonce = os.urandom(_NONCE)
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(pack(secrets), label, nonce, key)
@@ -187,7 +192,7 @@ def write(folder: Path, identity: KeyPair, secrets: EraSecrets) -> None:
 
 
 def founded(folder: Path, identity: KeyPair) -> None:
-    """A network begins now, at this home: restored or not, its keys have signed nothing there. Raises Unavailable."""
+    """Mark the keys as not having signed, because this node is founding a new network. Raises UnavailableError."""
     eras = EraKeyFiles(folder, identity, NO_NETWORK)
     try:
         write(folder, identity, replace(eras.secrets, has_signed=False))
@@ -201,7 +206,7 @@ def _sealing(name: str, identity: KeyPair, network: Network) -> tuple[bytes, byt
 
 
 def _erase(file: Path) -> None:
-    """Overwrite a file and remove it; what a flash disk keeps of it is sealed all the same."""
+    """Overwrite a file and remove it. Any copy that a flash disk retains is still encrypted."""
     with file.open("r+b") as out:
         _overwrite(out)
     file.unlink()

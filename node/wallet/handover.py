@@ -1,7 +1,7 @@
-"""Sealing one session's secret for somebody else, and opening what was sealed for us.
+"""Encryption of one session's secret for a recipient, and decryption by that recipient.
 
-to a passphrase    nonce 24 ‖ XChaCha20-Poly1305(argon2id(passphrase, salt, passes, memory), secret, ad = all the rest)
-to an identity     crypto_box_seal(secret, X25519 of the Ed25519 key): an anonymous box, which that key alone opens
+to a passphrase   nonce 24 ‖ XChaCha20-Poly1305(argon2id(passphrase, salt, passes, memory), secret, ad = the rest)
+to an identity    crypto_box_seal(secret, X25519 of the Ed25519 key): an anonymous box that only that key opens
 """
 
 import os
@@ -30,7 +30,7 @@ from node.wallet.pairing import USUAL, Cost
 from pipeline.proofs.handover import Handover, Recipient
 
 _NONCE: Final = 24
-_WRONG: Final = "the passphrase is wrong: it is the one that was chosen with this bundle; nothing was written"
+_WRONG: Final = "the passphrase is wrong: use the one that was chosen for this bundle; nothing was written"
 
 
 def to_passphrase(
@@ -40,7 +40,7 @@ def to_passphrase(
     cost: Cost = USUAL,
     random: Callable[[int], bytes] = os.urandom,
 ) -> Recipient:
-    """The secret for whoever knows a passphrase; costs what a guess does, 128 MiB and ~0.3 s."""
+    """Encrypt the secret under a passphrase. This costs as much as one guess: 128 MiB and about 0.3 s."""
     salt, nonce = random(16), random(_NONCE)
     blank = Recipient(b"", *cost, salt, b"")
     sealed = crypto_aead_xchacha20poly1305_ietf_encrypt(secret, _associated(session, blank), nonce, _key(blank, phrase))
@@ -48,18 +48,19 @@ def to_passphrase(
 
 
 def to_identity(secret: bytes, public: bytes) -> Recipient:
-    """The secret for the owner of a node's public key; raises Usage for what is no such key."""
+    """Encrypt the secret for a node's public key. Raises UsageError for an invalid key."""
     try:
         box = crypto_sign_ed25519_pk_to_curve25519(public)
     except CryptoError as error:
         raise UsageError(
-            f"{public.hex()} is nobody's key: take the identity that `lucid-node` shows its owner"
+            f"{public.hex()} is not a valid public key: use the identity that `lucid-node` shows on the recipient's "
+            "node"
         ) from error
     return Recipient(public, 0, 0, b"", crypto_box_seal(secret, box))
 
 
 def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
-    """The session's secret; raises Refuted for a wrong passphrase."""
+    """Decrypt the session's secret with a passphrase. Raises CheckFailedError if the passphrase is wrong."""
     for recipient in handover.recipients:
         if not recipient.key:
             nonce, sealed = recipient.sealed[:_NONCE], recipient.sealed[_NONCE:]
@@ -74,7 +75,7 @@ def open_with_passphrase(handover: Handover, phrase: bytes) -> bytes:
 
 
 def open_with_identity(handover: Handover, identity: KeyPair) -> bytes:
-    """The session's secret; raises Refuted where it was sealed for others."""
+    """Decrypt the session's secret with an identity key. Raises CheckFailedError if it is for other recipients."""
     for recipient in handover.recipients:
         if recipient.key == identity.public:
             key = crypto_sign_ed25519_sk_to_curve25519(identity.secret)
@@ -84,7 +85,8 @@ def open_with_identity(handover: Handover, identity: KeyPair) -> bytes:
                 break
     names = ", ".join(recipient.key.hex() for recipient in handover.recipients)
     raise CheckFailedError(
-        f"it was made for {names}, and this home is {identity.public.hex()}: ask for one made for that key"
+        f"it was encrypted for {names}, but this node is {identity.public.hex()}: "
+        "ask for a bundle encrypted for this key"
     )
 
 
@@ -98,5 +100,5 @@ def _key(recipient: Recipient, phrase: bytes) -> bytes:
         return bytes(crypto_pwhash_alg(32, phrase, recipient.salt, recipient.passes, recipient.memory, algorithm))
     except NoMemory as error:
         raise UnavailableError(
-            f"the passphrase takes {recipient.memory >> 20} MB of memory for a moment: end other programs"
+            f"checking the passphrase briefly needs {recipient.memory >> 20} MB of memory: close other programs"
         ) from error

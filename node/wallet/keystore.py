@@ -1,6 +1,7 @@
-"""An account's key as wallets import it: Web3 Secret Storage, version 3, with scrypt and AES-128-CTR.
+"""Export of an account key for other wallets: Web3 Secret Storage version 3, with scrypt and AES-128-CTR.
 
-    passphrase ── scrypt ──→ 16 bytes: AES of the key      16 bytes ‖ sealed key ── keccak ──→ mac, by which a wrong passphrase shows
+scrypt derives 32 bytes from the passphrase. The first 16 are the AES key. The MAC, which reveals a wrong passphrase, is
+the keccak of the other 16 and the ciphertext.
 
 Source: the Web3 Secret Storage definition of ethereum.org.
 """
@@ -16,11 +17,11 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from consensus.ids import Address, keccak256
 
 WORK: Final = {"n": 1 << 17, "r": 8, "p": 1}
-"""128 MiB for a moment, as the vault; what ethers takes, and MetaMask opens."""
+"""The scrypt parameters: 128 MiB, like the vault. ethers uses the same, and MetaMask accepts them."""
 
 
 def keystore(secret: bytes, address: Address, passphrase: bytes) -> bytes:
-    """The file's text; whoever has it and the passphrase has the account."""
+    """Return the keystore file. Anyone with the file and the passphrase controls the account."""
     salt, vector = os.urandom(32), os.urandom(16)
     derived = Scrypt(salt, 32, **WORK).derive(passphrase)
     cipher = Cipher(algorithms.AES(derived[:16]), modes.CTR(vector)).encryptor()

@@ -1,11 +1,14 @@
-"""A Ledger with its app for TRON: the key is in it, and its owner reads on its screen what he signs.
+"""A Ledger hardware wallet with the TRON app. The key stays on the device, whose screen shows the transaction to sign.
 
-request = E0 ‖ what 1 ‖ part 1 ‖ 0 ‖ length 1 ‖ data        answer = data ‖ status 2
-USB      packets of 64 bytes: 01 01 05 ‖ number 2 ‖ data, of which the first begins with the length of it all
-emulator length 4 ‖ request; length 4 ‖ answer, whose status does not count for the length
+    request    E0 ‖ instruction 1 ‖ part 1 ‖ 0 ‖ length 1 ‖ data
+    response   data ‖ status 2
+    USB        packets of 64 bytes: 01 01 05 ‖ number 2 ‖ data; the first packet's data starts with the total length
+    emulator   length 4 ‖ request; length 4 ‖ response, whose length excludes the status
 
-The app reads each part of a transaction by itself, so every field comes whole: one that is longer than a request can only be
-signed elsewhere. Source: LedgerHQ/app-tron, docs/APDU.md; LedgerHQ/blue-loader-python, ledgerWrapper.py.
+The app parses each part of a transaction separately, so a field cannot be split. A transaction with a field longer than
+one request must be signed another way.
+
+Source: LedgerHQ/app-tron, docs/APDU.md; LedgerHQ/blue-loader-python, ledgerWrapper.py.
 """
 
 import os
@@ -23,41 +26,41 @@ from node.tron.transactions import txid
 
 DATA_BYTES_MAX: Final = 250
 OWNER_S: Final = 300
-"""How long the owner may take to read and to press."""
+"""The timeout for the user to review and confirm on the device."""
 HIDRAW: Final = Path("/sys/class/hidraw")
 DEVICES: Final = Path("/dev")
 _MAKER: Final = ":00002C97:"
 _RULE: Final = 'KERNEL=="hidraw*", ATTRS{idVendor}=="2c97", TAG+="uaccess"'
 _USAGE: Final = bytes.fromhex("06a0ff")
-"""How the interface for programs describes itself; the same device can also be a keyboard and a security key."""
+"""The start of the report descriptor of the APDU interface. The device can also be a keyboard and a security key."""
 _ADDRESS, _SIGN, _SIGN_NUMBER = 2, 4, 5
 _WHOLE, _FIRST, _MORE, _LAST = 0x10, 0x00, 0x80, 0x90
 _DONE: Final = 0x9000
 _PACKET, _HEAD = 64, 5
-_OTHER_APP: Final = "shows no TRON app: open the app Tron on it, and try again"
+_OTHER_APP: Final = "is not running the TRON app: open the Tron app on it, and try again"
 _SAID: Final = {
-    0x5515: "is locked: type its PIN on it, and try again",
-    0x6982: "is locked: type its PIN on it, and try again",
-    0x6804: "is locked: type its PIN on it, and try again",
+    0x5515: "is locked: enter its PIN on the device, and try again",
+    0x6982: "is locked: enter its PIN on the device, and try again",
+    0x6804: "is locked: enter its PIN on the device, and try again",
     0x6511: _OTHER_APP,
     0x6D00: _OTHER_APP,
     0x6E00: _OTHER_APP,
     0x6E01: _OTHER_APP,
-    0x6A80: "cannot read this transaction: install the newest app Tron with its makers' program, and try again",
-    0x6A8B: 'signs no memo: switch on "Transactions data" in the settings of its app Tron, and try again',
+    0x6A80: "cannot parse this transaction: install the latest Tron app with Ledger's software, and try again",
+    0x6A8B: 'does not sign memos: enable "Transactions data" in the settings of its Tron app, and try again',
     0x6A8C: (
-        'signs no bare numbers: let others sign this, or switch on "Sign by hash" in the settings of its app Tron, say '
-        "`--by ledger-blind`, compare the number that it shows, and switch it off again"
+        'does not sign hashes: let other signers sign this, or enable "Sign by hash" in the settings of its Tron '
+        "app, use `--by ledger-blind`, compare the hash that it shows, and disable the setting again"
     ),
-    0x6A8D: 'signs no payout: switch on "Custom contracts" in the settings of its app Tron, and try again',
+    0x6A8D: 'does not sign payouts: enable "Custom contracts" in the settings of its Tron app, and try again',
 }
 
 Exchange = Callable[[bytes], bytes]
-"""Sends a request, and gives its answer with the status."""
+"""A function that sends a request, and returns the response including its status."""
 
 
 class LedgerDevice:
-    """The key of one account in a device that is there."""
+    """The key of one account on a connected Ledger."""
 
     def __init__(self, exchange: Exchange, account: int = 0) -> None:
         self._exchange = exchange
@@ -65,17 +68,19 @@ class LedgerDevice:
         self._path = bytes([len(steps)]) + b"".join(step.to_bytes(4, "big") for step in steps)
         answer = self._ask(_ADDRESS, 0, self._path)
         self.public = answer[1 : 1 + answer[0]]
-        """4 ‖ x 32 ‖ y 32."""
+        """The uncompressed public key: 4 ‖ x 32 ‖ y 32."""
 
     def sign(self, raw: bytes) -> bytes:
-        """Have the owner look at a transaction and press: r 32 ‖ s 32 ‖ v 1. Raises Refuted where he says no."""
+        """Show a transaction for confirmation, and return r 32 ‖ s 32 ‖ v 1. Raises CheckFailedError if it is
+        rejected.
+        """
         parts, answer = [self._path], b""
         said = RAW.FromString(raw)
         for field in [RAW(**{kind.name: value}).SerializeToString() for kind, value in said.ListFields()]:
             if len(field) > DATA_BYTES_MAX:
                 raise UnavailableError(
-                    f"a Ledger takes {DATA_BYTES_MAX} bytes of a call at most, and this one has {len(field)}: let others sign it, "
-                    "or read it here and say `--by ledger-blind`"
+                    f"a Ledger accepts at most {DATA_BYTES_MAX} bytes of a call, and this one has {len(field)}: "
+                    "let other signers sign it, or review it here and use `--by ledger-blind`"
                 )
             if len(parts[-1]) + len(field) > DATA_BYTES_MAX:
                 parts.append(b"")
@@ -86,7 +91,7 @@ class LedgerDevice:
         return answer
 
     def sign_blindly(self, raw: bytes) -> bytes:
-        """Have the owner compare a transaction's number alone, for what the device cannot show."""
+        """Sign a transaction that the device cannot display. The user confirms only its hash."""
         return self._ask(_SIGN_NUMBER, 0, self._path + txid(raw))
 
     def _ask(self, what: int, part: int, data: bytes) -> bytes:
@@ -94,25 +99,27 @@ class LedgerDevice:
             answer = self._exchange(bytes([0xE0, what, part, 0, len(data)]) + data)
         except TimeoutError as error:
             raise UnavailableError(
-                f"nobody pressed anything on the Ledger for {OWNER_S // 60} minutes: try again"
+                f"nothing was confirmed on the Ledger for {OWNER_S // 60} minutes: try again"
             ) from error
         except (EOFError, OSError) as error:
-            raise UnavailableError("the Ledger was pulled out, or fell silent: plug it in, and try again") from error
+            raise UnavailableError(
+                "the Ledger was unplugged or stopped responding: plug it in, and try again"
+            ) from error
         status = int.from_bytes(answer[-2:], "big")
         if status == 0x6985:
-            raise CheckFailedError("the owner of the Ledger said no on it: nothing was signed")
+            raise CheckFailedError("the transaction was rejected on the Ledger: nothing was signed")
         if status != _DONE:
             raise UnavailableError(
-                f"the Ledger {_SAID.get(status, f'failed with {status:04x}: plug it in anew, and try again')}"
+                f"the Ledger {_SAID.get(status, f'failed with {status:04x}: reconnect it, and try again')}"
             )
         if len(answer) < 67 and (what != _SIGN or part in {_WHOLE, _LAST}):
-            raise UnavailableError("the Ledger answered with too little: plug it in anew, and try again")
+            raise UnavailableError("the Ledger's response is too short: reconnect it, and try again")
         return answer[:-2]
 
 
 @contextmanager
 def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
-    """The Ledger at `usb`, or at 127.0.0.1:PORT as its emulator is; raises Unavailable."""
+    """Connect to the Ledger at `usb`, or to an emulator at 127.0.0.1:PORT. Raises UnavailableError."""
     if where == "usb":
         device = _opened()
         try:
@@ -125,14 +132,15 @@ def ledger(where: str, account: int = 0) -> Iterator[LedgerDevice]:
         line = socket.create_connection((host, int(port)), timeout=OWNER_S)
     except OSError as error:
         raise UnavailableError(
-            f'no emulator of a Ledger answers at {where} ({reason(error)}): start it, or set wallet.ledger = "usb" in config.toml'
+            f"no Ledger emulator responds at {where} ({reason(error)}): start it, "
+            'or set wallet.ledger = "usb" in config.toml'
         ) from error
     with line:
         yield LedgerDevice(_emulated(line), account)
 
 
 def _opened() -> int:
-    """The file of the first Ledger that is plugged in."""
+    """Open the first connected Ledger, and return its file descriptor."""
     for found in sorted(HIDRAW.glob("hidraw*")):
         description = found / "device" / "report_descriptor"
         try:
@@ -140,22 +148,22 @@ def _opened() -> int:
                 return os.open(DEVICES / found.name, os.O_RDWR | os.O_CLOEXEC)
         except PermissionError as error:
             raise UnavailableError(
-                f"this user may not use the Ledger at {error.filename}: write {_RULE} into /etc/udev/rules.d/70-ledger.rules, "
-                "and plug it in anew"
+                f"this user may not use the Ledger at {error.filename}: "
+                f"write {_RULE} into /etc/udev/rules.d/70-ledger.rules, and reconnect it"
             ) from error
         except OSError:
-            continue  # it was pulled out just now
-    raise UnavailableError("no Ledger is plugged in: plug one in, type its PIN, and open the app Tron on it")
+            continue  # it was unplugged just now
+    raise UnavailableError("no Ledger is plugged in: plug one in, enter its PIN, and open the Tron app on it")
 
 
 def usb(device: int) -> Exchange:
-    """Requests over the file of a USB device."""
+    """Return an exchange function for the file descriptor of a USB device."""
 
     def exchange(request: bytes) -> bytes:
         rest, number = len(request).to_bytes(2, "big") + request, 0
         while rest:
             head = b"\1\1\5" + number.to_bytes(2, "big")
-            os.write(device, b"\0" + (head + rest[: _PACKET - _HEAD]).ljust(_PACKET, b"\0"))  # 0: the only report
+            os.write(device, b"\0" + (head + rest[: _PACKET - _HEAD]).ljust(_PACKET, b"\0"))  # report ID 0
             rest, number = rest[_PACKET - _HEAD :], number + 1
         answer, number, until = b"", 0, time.monotonic() + OWNER_S
         while len(answer) < 2 or len(answer) - 2 < int.from_bytes(answer[:2], "big"):
@@ -171,7 +179,7 @@ def usb(device: int) -> Exchange:
 
 
 def _emulated(line: socket.socket) -> Exchange:
-    """Requests over the socket of an emulator."""
+    """Return an exchange function for the socket of an emulator."""
 
     def read(size: int) -> bytes:
         data = b""

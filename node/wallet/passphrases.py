@@ -1,4 +1,6 @@
-"""A home's vault opened with the passphrase that the user gives: from a file, the environment or the terminal."""
+"""Reading passphrases from a file, a file named in the environment or the terminal, and unlocking the vault with
+them.
+"""
 
 import getpass
 import os
@@ -23,34 +25,36 @@ _PIPED: Final[dict[str, bytes]] = {}
 
 
 def from_file(name: str) -> bytes:
-    """The passphrase in a file: its first line, as it was meant (node/parsing). Raises Usage."""
+    """Return the first line of a file as a passphrase, normalised by node/value_parsers. Raises UsageError."""
     return _in_file(name)[0]
 
 
 def pin(file: str, what: str) -> str:
-    """The PIN of a device: the first line of a file, or else typed; it is tried once. Raises Usage."""
+    """Return a device's PIN from the first line of a file, or else from the terminal. It is tried once. Raises
+    UsageError.
+    """
     if file:
         return _in_file(file, "PIN")[0].decode()
     if sys.stdin.isatty():
         return _typed(f"PIN of {what}: ")[0].decode()
-    raise UsageError(f"{what} opens with a PIN: put it into a file, and name that as wallet.pin_file in config.toml")
+    raise UsageError(f"{what} requires a PIN: put it in a file, and name that file as wallet.pin_file in config.toml")
 
 
 def other(file: str | None, what: str, option: str) -> str:
-    """A passphrase of something that is not this home's: the first line of a file, or typed. Raises Usage."""
+    """Return a passphrase for something other than the vault, from a file or the terminal. Raises UsageError."""
     if file:
         return _in_file(file)[0].decode()
     if sys.stdin.isatty():
         return _typed(f"Passphrase of {what}: ")[0].decode()
-    raise UsageError(f"{what} has a passphrase: put it into a file, and name that with {option}")
+    raise UsageError(f"{what} requires a passphrase: put it in a file, and name that file with {option}")
 
 
 def _in_file(name: str, what: str = "passphrase") -> list[bytes]:
-    """The passphrase in a file, then the very bytes of its line, from which vaults were made once."""
+    """Return the normalised passphrase in a file, then the exact bytes of its line, which earlier releases used."""
     data = _read(name, what)
     exact = data.split(b"\n", 1)[0].rstrip(b"\r")
     meant = exact
-    for part in (data, exact):  # only what is in its first line has to be text
+    for part in (data, exact):  # only the first line has to be valid text
         with suppress(ValueError):
             meant = value_parsers.line(re.split("[\r\n]", value_parsers.decoded(part), maxsplit=1)[0]).encode()
             break
@@ -60,7 +64,9 @@ def _in_file(name: str, what: str = "passphrase") -> list[bytes]:
 
 
 def _read(name: str, what: str) -> bytes:
-    """A small file; a pipe gives its bytes once, and may be asked for twice."""
+    """Read a small file. The contents of a pipe are cached, because it can be read only once but may be needed
+    twice.
+    """
     if name in _PIPED:
         return _PIPED[name]
     try:
@@ -73,15 +79,15 @@ def _read(name: str, what: str) -> bytes:
 
 
 def _typed(question: str) -> list[bytes]:
-    """A passphrase from the terminal, as it was meant and as it came."""
+    """Prompt for a passphrase, and return it both normalised and as typed."""
     text = getpass.getpass(question)
     return list(dict.fromkeys([each.encode("utf-8", "surrogateescape") for each in (value_parsers.line(text), text)]))
 
 
 def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False) -> bytes:
-    """A passphrase for something new, asked twice on a terminal; raises Usage when there is no way to get one.
+    """Return a new passphrase from a file, or prompt twice on a terminal. Raises UsageError if neither is possible.
 
-    One that others shall know is not taken from LUCID_PASSPHRASE_FILE, which opens this home's own vault.
+    With `for_others` it is not taken from LUCID_PASSPHRASE_FILE, which unlocks this node's own vault.
     """
     if name := option if for_others else passphrase_file(option):
         phrase = from_file(name)
@@ -91,13 +97,14 @@ def new_passphrase(option: str | None, purpose: str, *, for_others: bool = False
             raise UsageError("the two passphrases differ; nothing was written")
     else:
         raise UsageError(
-            f"{purpose} needs a passphrase: put one in a file and name it with --passphrase-file or LUCID_PASSPHRASE_FILE"
+            f"{purpose} needs a passphrase: put one in a file and name it with --passphrase-file or "
+            "LUCID_PASSPHRASE_FILE"
         )
     return _long_enough(phrase)
 
 
 def chosen(typed: str, again: str) -> bytes:
-    """A passphrase for something new that was typed elsewhere; raises Usage."""
+    """Validate a new passphrase and its confirmation that were entered elsewhere. Raises UsageError."""
     if (phrase := value_parsers.line(typed).encode()) != value_parsers.line(again).encode():
         raise UsageError("the two passphrases differ; nothing was written")
     return _long_enough(phrase)
@@ -105,31 +112,32 @@ def chosen(typed: str, again: str) -> bytes:
 
 def _long_enough(phrase: bytes) -> bytes:
     if len(phrase) < PASSPHRASE_BYTES_MIN:
-        raise UsageError(f"the passphrase is too short: take {PASSPHRASE_BYTES_MIN} characters or more")
+        raise UsageError(f"the passphrase is too short: use {PASSPHRASE_BYTES_MIN} characters or more")
     return phrase
 
 
 def passphrase_from_others(option: str | None, what: str) -> bytes:
-    """A passphrase that somebody else chose; what LUCID_PASSPHRASE_FILE names is tried where nobody can be asked."""
+    """Return a passphrase that another person chose. LUCID_PASSPHRASE_FILE is tried only if there is no terminal."""
     if option is None and sys.stdin.isatty():
         return _typed(f"Passphrase of {what}: ")[0]
     if name := passphrase_file(option):
         return from_file(name)
-    raise UsageError(f"{what} opens with a passphrase: give it in a file with --passphrase-file")
+    raise UsageError(f"{what} requires a passphrase: give it in a file with --passphrase-file")
 
 
 def unlock(home: Home, option: str | None) -> Secrets:
-    """The secrets of a home; raises Unavailable for a wrong passphrase, Usage when none can be had."""
+    """Unlock a node's vault. Raises UnavailableError for a wrong passphrase, and UsageError if none is available."""
     return _opened(vault_bytes(home), option, str(home.vault), home.tpm)[1]
 
 
 def vault_bytes(home: Home) -> bytes:
-    """A home's vault as it lies there; raises Unavailable."""
+    """Return the contents of the vault file. Raises UnavailableError."""
     try:
         return home.vault.read_bytes()
     except FileNotFoundError:
         raise UnavailableError(
-            f"{home.path} has no key vault: `lucid-node init` makes one, `lucid-node keys import FILE` brings one back"
+            f"{home.path} has no key vault: `lucid-node init` creates one, "
+            "and `lucid-node keys import FILE` restores one"
         ) from None
     except OSError as error:
         raise UnavailableError(
@@ -138,14 +146,15 @@ def vault_bytes(home: Home) -> bytes:
 
 
 def open_data(data: bytes, option: str | None, what: str) -> Secrets:
-    """The secrets in a vault's bytes; from now on this process leaves no core dump."""
+    """Return the secrets in a vault's bytes, and disable core dumps for this process."""
     return _opened(data, option, what)[1]
 
 
 def passphrase_of(data: bytes, option: str | None, what: str, sealed: Path | None = None) -> bytes | None:
-    """The passphrase that opens a vault's bytes, None for those in the clear; from now on this process leaves no core dump.
+    """Return the passphrase that unlocks a vault, or None for an unencrypted one, and disable core dumps.
 
-    `sealed` is what this machine's TPM opens, if it is there. Raises Usage when there is no way to get one, Unavailable for a wrong one.
+    `sealed` is the file with the TPM-sealed passphrase, which is used if it exists. Raises UsageError if no passphrase
+    is available, and UnavailableError for a wrong one.
     """
     return _opened(data, option, what, sealed)[0]
 
@@ -165,18 +174,19 @@ def _opened(data: bytes, option: str | None, what: str, sealed: Path | None = No
         phrases = _typed(f"Passphrase of {what}: ")
     else:
         raise UsageError(
-            f"{what} is closed: give its passphrase in a file with --passphrase-file or LUCID_PASSPHRASE_FILE"
+            f"{what} is locked: give its passphrase in a file with --passphrase-file or LUCID_PASSPHRASE_FILE"
         )
     return _first_to_open(data, phrases)
 
 
 def open_typed(data: bytes, typed: str) -> tuple[bytes | None, Secrets]:
-    """The secrets in a vault's bytes by a passphrase that was typed elsewhere, and that itself, None for those in the clear.
+    """Unlock a vault with a passphrase entered elsewhere. Return the passphrase (None if unencrypted) and the secrets.
 
-    Raises Unavailable for a wrong one, Usage for bytes that are no vault, or that would take far more memory than any of ours.
+    Raises UnavailableError for a wrong passphrase, and UsageError if the data is not a vault or needs far more memory
+    than any that Lucid writes.
     """
     if (wanted := memory_of(data)) > 4 * MEMORY_BYTES:
-        raise UsageError(f"this would take {wanted >> 20} MB of memory to open: it is no export of lucid-node")
+        raise UsageError(f"opening this would need {wanted >> 20} MB of memory: it is not a key export of lucid-node")
     if not needs_passphrase(data):
         return None, open_vault(data, None)
     return _first_to_open(data, list(dict.fromkeys([value_parsers.line(typed).encode(), typed.encode()])))
@@ -194,8 +204,8 @@ def _first_to_open(data: bytes, phrases: list[bytes]) -> tuple[bytes, Secrets]:
 
 
 def _by_tpm(sealed: Path, what: str) -> list[bytes]:
-    """What the TPM opens, or else the owner types; raises Unavailable where there is neither."""
-    from node.wallet.tpm import unseal  # most homes have none
+    """Return the passphrase from the TPM, or else from the terminal. Raises UnavailableError if neither works."""
+    from node.wallet.tpm import unseal  # most nodes use no TPM
 
     try:
         return [unseal(sealed)]
@@ -206,7 +216,7 @@ def _by_tpm(sealed: Path, what: str) -> list[bytes]:
 
 
 def _saved_by_editors(phrase: bytes) -> list[bytes]:
-    """The bytes that a passphrase's first line had in files of Notepad and its like: vaults were made from them once."""
+    """Return the encodings that editors such as Notepad give a passphrase. Earlier releases used those bytes as is."""
     try:
         text = phrase.decode()
     except UnicodeDecodeError:

@@ -1,9 +1,11 @@
-"""A phrase that a person writes down, and the key that it makes together with one that his node keeps.
+"""The reconnect phrase that a user writes down, and the key pair derived from it and a key stored on their node.
 
-    phrase = 5 words of 16 random bits each, as "lusab babad gutih tugad natag": they can be said in most languages
-    key pair = Ed25519 of argon2id(phrase, salt = first half of the kept key), keyed by the kept key with BLAKE3
+    phrase = 5 words of 16 random bits each, such as "lusab babad gutih tugad natag", pronounceable in most languages
+    key pair = Ed25519 of argon2id(phrase, salt = first half of the stored key), keyed by the stored key with BLAKE3
 
-Neither half opens anything: without the phrase 80 bits are to be guessed, at 128 MiB and 0.3 s a guess; without the kept key, 256.
+Neither half is enough alone. Without the phrase an attacker must guess 80 bits, at 128 MiB and 0.3 s per guess; without
+the stored key, 256 bits.
+
 Source: Wilkerson, "A Proposal for Proquints", arXiv 0901.4016.
 """
 
@@ -27,25 +29,25 @@ _WORD: Final = "".join(f"[{letters}]" for _, letters in _PLACES)
 
 
 def words(data: bytes) -> str:
-    """Bytes as words, two in each."""
+    """Encode bytes as words, two bytes per word."""
     numbers = [int.from_bytes(data[at : at + 2], "big") for at in range(0, len(data), 2)]
     return " ".join(["".join([of[number >> bits & len(of) - 1] for bits, of in _PLACES]) for number in numbers])
 
 
 def new_phrase(random: Callable[[int], bytes] = os.urandom) -> str:
-    """A phrase to be written down."""
+    """Generate a random phrase."""
     return words(random(2 * WORDS))
 
 
 def said(text: str) -> str:
-    """A phrase as it is hashed, whatever stands between its letters and however large they are; raises Usage."""
+    """Normalise a phrase for hashing, ignoring case and separators. Raises UsageError if it is invalid."""
     letters = re.sub(r"[\W\d_]+", "", text).lower()
     if not re.fullmatch(f"(?:{_WORD}){{{WORDS}}}", letters):
-        raise UsageError(f"the phrase has {WORDS} words of five letters, as lusab: type it as you wrote it down")
+        raise UsageError(f"the phrase has {WORDS} words of five letters, such as lusab: type it as you wrote it down")
     return letters
 
 
 def pair(kept: bytes, phrase: str) -> KeyPair:
-    """The key pair that both halves make; raises Usage for what is no phrase."""
+    """Derive the key pair from the stored key and the phrase. Raises UsageError for an invalid phrase."""
     stretched = crypto_pwhash_alg(32, said(phrase).encode(), kept[:16], OPS, MEMORY_BYTES, crypto_pwhash_ALG_ARGON2ID13)
     return KeyPair.from_seed(blake3(bytes(stretched), key=kept).digest())

@@ -1,8 +1,9 @@
-"""Who signs what an account does on TRON. Each signer has a word for a name: `vault`, `pkcs11:TOKEN/KEY`, `ledger`.
+"""Signers of TRON transactions, each named by a specifier: `vault`, `pkcs11:TOKEN/KEY` or `ledger`.
 
-signature = r 32 ‖ s 32 ‖ v 1, over the SHA-256 of a transaction's raw data; s is the lower of its two values, v is 0 or 1
+    signature = r 32 ‖ s 32 ‖ v 1, over the SHA-256 of a transaction's raw data; s is the low value, and v is 0 or 1
 
-A signer signs what it is given: whoever asks has read the data and shown it to the owner (node/tron/transactions).
+A signer signs any data that it is given. The caller must parse the transaction and show it to the user first
+(node/tron/transactions).
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -23,21 +24,24 @@ from node.wallet.passphrases import unlock
 
 
 class TronSigner(Protocol):
-    """One account, and whatever holds its key."""
+    """An account together with access to its key."""
 
     @property
     def address(self) -> Address:
-        """The account, the same on the network's chain and on TRON."""
+        """The account's address, which is the same on the network's chain and on TRON."""
         ...
 
     def sign(self, raw: bytes) -> bytes:
-        """The signature of a transaction's raw data; a device asks its owner first. Raises Refuted where he says no, Unavailable."""
+        """Sign a transaction's raw data. A device asks its user to confirm first.
+
+        Raises CheckFailedError if the user rejects it, and UnavailableError.
+        """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class VaultSigner:
-    """A key in this process's memory, as the vault holds it."""
+    """A signer whose key comes from the vault and is held in memory."""
 
     key: bytes = field(repr=False)
 
@@ -47,18 +51,18 @@ class VaultSigner:
         return address_of(self.key)
 
     def sign(self, raw: bytes) -> bytes:
-        """Sign as RFC 6979 does: the same data has the same signature."""
+        """Sign deterministically, as RFC 6979 specifies."""
         return sign_digest(self.key, txid(raw))
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceSigner:
-    """A key that never leaves its device."""
+    """A signer whose key never leaves its device."""
 
     public: bytes
-    """4 ‖ x 32 ‖ y 32."""
+    """The uncompressed public key: 4 ‖ x 32 ‖ y 32."""
     ask: Callable[[bytes], bytes] = field(repr=False)
-    """Has the device sign raw data: r 32 ‖ s 32, in whichever form."""
+    """The function that signs raw data on the device and returns r 32 ‖ s 32, not necessarily normalised."""
 
     @property
     def address(self) -> Address:
@@ -66,7 +70,7 @@ class DeviceSigner:
         return Address(keccak256(self.public[1:])[12:])
 
     def sign(self, raw: bytes) -> bytes:
-        """What the device signs, in the one form that TRON takes; Unavailable for a signature by another key."""
+        """Sign on the device and normalise the signature for TRON. Raises UnavailableError if it does not verify."""
         said = self.ask(raw)
         s = int.from_bytes(said[32:64], "big")
         low = min(s, 2 * HALF_ORDER + 1 - s)
@@ -75,11 +79,14 @@ class DeviceSigner:
                 signature = said[:32] + low.to_bytes(32, "big") + bytes([v])
                 if signer_of(raw, signature) == self.address:
                     return signature
-        raise UnavailableError("the device signed something else, or with another key: its signature was thrown away")
+        raise UnavailableError("the device signed different data or used another key: its signature was discarded")
 
 
 def sign_all(key: TronSigner, raws: Sequence[bytes], tell: Callable[[int], None]) -> tuple[bytes, ...]:
-    """A signature for each, in their order. What is too long for a device it refuses before its owner has pressed anything."""
+    """Sign each transaction, and return the signatures in the same order.
+
+    The longest is signed first, so that a device rejects an oversized one before the user has confirmed any.
+    """
     signatures = dict[int, bytes]()
     for at in sorted(range(len(raws)), key=lambda at: -len(raws[at])):
         signatures[at] = key.sign(raws[at])
@@ -88,13 +95,16 @@ def sign_all(key: TronSigner, raws: Sequence[bytes], tell: Callable[[int], None]
 
 
 def suited(held: Iterable[Address], wanted: Collection[Address]) -> Address:
-    """Of a vault's accounts the one that is wanted, since a role stays with its account after a rotation; else that of now."""
+    """Return the vault's account that is in `wanted`, or else the current one.
+
+    A role stays with its account after a rotation, so a former account may be needed.
+    """
     first, *former = held
     return next((one for one in (first, *former) if one in wanted), first)
 
 
 def named(spec: str) -> tuple[str, str]:
-    """The kind of a signer and its name there, as people write them."""
+    """Split a signer specifier into its kind and name."""
     kind, _, name = line(spec).partition(":")
     return kind.strip().lower(), name.strip()
 
@@ -103,9 +113,9 @@ def named(spec: str) -> tuple[str, str]:
 def signer(
     home: Home, spec: str = "vault", passphrase_file: str | None = None, wanted: Collection[Address] = ()
 ) -> Iterator[TronSigner]:
-    """The signer of that name, as long as it is needed; raises Usage for a name that says nothing, Unavailable.
+    """Open the signer that a specifier names. Raises UsageError for an invalid specifier, and UnavailableError.
 
-    Of a vault whose account was replaced it is the one that is wanted.
+    If the vault's account was rotated, an account in `wanted` is preferred.
     """
     kind, name = named(spec)
     if kind == "vault":
@@ -113,10 +123,10 @@ def signer(
         held = secrets.accounts
         account = parse(name) if name else suited(held, wanted)
         if account not in held:
-            raise UsageError(f"the vault has no key of {written(account)}, but of {', '.join(map(written, held))}")
+            raise UsageError(f"the vault has no key for {written(account)}, only for {', '.join(map(written, held))}")
         yield VaultSigner(held[account])
     elif kind == "pkcs11" and name:
-        from node.wallet import pkcs11_token  # its library is loaded where there is a token
+        from node.wallet import pkcs11_token  # load the PKCS#11 bindings only when a token is used
 
         place, _, label = name.partition("/")
         with pkcs11_token.token(home, place) as session:
@@ -127,6 +137,7 @@ def signer(
             yield DeviceSigner(device.public, device.sign if kind == "ledger" else device.sign_blindly)
     else:
         raise UsageError(
-            f"{spec!r} names no signer: `vault` is the key of this home's account, `vault:T…` that of a former one, `pkcs11:TOKEN/KEY` one in a token, "
-            "`ledger` the first account of a Ledger, `ledger:1` its second"
+            f"{spec!r} names no signer: use `vault` for this node's account, `vault:T…` for a former account, "
+            "`pkcs11:TOKEN/KEY` for a key in a token, `ledger` for the first account of a Ledger, "
+            "or `ledger:1` for its second"
         )

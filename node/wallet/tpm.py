@@ -1,10 +1,12 @@
-"""The vault's passphrase under a key that this machine's TPM keeps: the node starts by itself, and its disk alone opens nothing.
+"""The vault's passphrase, encrypted under a key in this machine's TPM: the node starts unattended, but its disk alone
+is useless.
 
-passphrase = XChaCha20-Poly1305(key that the TPM unseals, nonce, sealed)
+    sealed = XChaCha20-Poly1305(key that the TPM unseals, nonce, passphrase)
 
-The TPM unseals the key while the machine starts as it did (PCR 7: Secure Boot, its keys, and who signed what was started). It
-speaks with tpm2-tools in encrypted sessions, so that nobody reads the key on its wires. Source: TCG PC Client Platform Firmware
-Profile; tpm2-tools(1).
+The TPM unseals the key only while the boot state is unchanged (PCR 7: Secure Boot, its keys, and the signers of the
+booted code). tpm2-tools talks to it in encrypted sessions, so that the key cannot be read from the bus.
+
+Source: TCG PC Client Platform Firmware Profile; tpm2-tools(1).
 """
 
 import os
@@ -28,32 +30,34 @@ from pipeline import durable
 ANSWERS_S: Final = 60
 _STARTED: Final = "sha256:7"
 _FILLING: Final = {"createprimary", "create", "load", "startauthsession", "unseal"}
-"""After these a TPM is told to forget the objects that it has loaded: it holds three at the most."""
+"""The commands after which transient objects are flushed, because a TPM holds at most three."""
 _LABEL: Final = b"lucid/tpm/v1"
-_AGAIN: Final = "give the passphrase, as with --passphrase-file, and type `lucid-node keys seal-tpm` again"
+_AGAIN: Final = "give the passphrase, for example with --passphrase-file, and run `lucid-node keys seal-tpm` again"
 _SAID: Final = {
-    "policy check failed": f"this machine starts otherwise than when the passphrase was sealed, as after an update of its firmware: {_AGAIN}",
+    "policy check failed": (
+        f"this machine's boot state has changed since the passphrase was sealed, as after a firmware update: {_AGAIN}"
+    ),
     "integrity check failed": f"the passphrase was sealed by another machine's TPM, or this one was cleared: {_AGAIN}",
-    "Permission denied": "this user may not use the TPM: `sudo usermod -aG tss USER`, then log in anew",
+    "Permission denied": "this user may not use the TPM: run `sudo usermod -aG tss USER`, then log in again",
     "No such file or directory": "this machine has no TPM, or it is switched off in the firmware's settings",
-    "lockout": "the TPM has locked itself: wait a few hours, or give the passphrase",
+    "lockout": "the TPM is in lockout mode: wait a few hours, or give the passphrase",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class TpmSealed:
-    """The file beside the vault."""
+    """The file beside the vault that holds the sealed passphrase."""
 
     VERSION: ClassVar = 1
     public: Annotated[bytes, Most(1024)]
     private: Annotated[bytes, Most(1024)]
-    """Of the TPM's object with the key, as it gives them out."""
+    """The public and private parts of the TPM object that holds the key, as the TPM exports them."""
     nonce: Annotated[bytes, Size(24)]
     sealed: Annotated[bytes, Most(1 << 17)]
 
 
 def seal(file: Path, passphrase: bytes) -> None:
-    """Have the TPM keep what opens a passphrase, and write the rest to a file; raises Unavailable."""
+    """Encrypt a passphrase under a new key that the TPM seals, and write both to a file. Raises UnavailableError."""
     key, nonce = os.urandom(32), os.urandom(24)
     with TemporaryDirectory() as name:
         folder = Path(name)
@@ -74,7 +78,7 @@ def seal(file: Path, passphrase: bytes) -> None:
 
 
 def unseal(file: Path) -> bytes:
-    """The passphrase; raises Unavailable with what to do where the TPM does not give the key."""
+    """Return the passphrase. Raises UnavailableError, with a remedy, if the TPM does not release the key."""
     try:
         found = unpack(TpmSealed, file.read_bytes())
     except (OSError, MalformedError) as error:
@@ -98,23 +102,21 @@ def unseal(file: Path) -> bytes:
 
 
 def _storage_key(folder: Path) -> None:
-    """The key under which the TPM keeps others; it comes to the same one each time."""
+    """Create the TPM's primary storage key. It is derived deterministically, so it is the same each time."""
     _tool(folder, "createprimary", "-Q", "-C", "o", "-G", "ecc", "-c", "storage")
 
 
 def _tool(folder: Path, name: str, *words: str, typed: bytes = b"") -> bytes:
-    """What a program of tpm2-tools says."""
+    """Run a tpm2-tools program, and return its output."""
     try:
         command = [f"tpm2_{name}", *words]
         ran = subprocess.run(command, cwd=folder, input=typed, capture_output=True, timeout=ANSWERS_S, check=False)
         if name in _FILLING:
             subprocess.run(["tpm2_flushcontext", "-t"], cwd=folder, capture_output=True, timeout=ANSWERS_S, check=False)
     except FileNotFoundError as error:
-        raise UnavailableError(
-            "the programs that speak to a TPM are not installed: `sudo apt install tpm2-tools`"
-        ) from error
+        raise UnavailableError("the TPM tools are not installed: run `sudo apt install tpm2-tools`") from error
     except subprocess.TimeoutExpired as error:
-        raise UnavailableError("the TPM does not answer: restart the machine, or give the passphrase") from error
+        raise UnavailableError("the TPM does not respond: restart the machine, or give the passphrase") from error
     if ran.returncode:
         said = ran.stderr.decode(errors="replace").strip()
         known = next((words for part, words in _SAID.items() if part in said), None)

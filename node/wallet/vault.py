@@ -1,10 +1,12 @@
-"""The passphrase vault: the secrets of one home in one file.
+"""The key vault: a node's secrets in one passphrase-protected file.
 
-    vault = CBOR {kdf, ops, memory, salt, nonce, sealed}
-    key   = argon2id(passphrase, salt, ops, memory)      sealed = XChaCha20-Poly1305(key, nonce, Secrets, ad = all the rest)
+    vault  = CBOR {kdf, ops, memory, salt, nonce, sealed}
+    key    = argon2id(passphrase, salt, ops, memory)
+    sealed = XChaCha20-Poly1305(key, nonce, Secrets, ad = all the rest)
 
-Everything a node must never lose is derived from what is inside: its identity, its account, and through the master keys
-the secret of every session it ever recorded. So an exported vault and the sealed chunks are enough to play them.
+Every secret that a node must never lose is derived from the vault: its identity, its account and, through the master
+keys, the secret of every session that it has recorded. An exported vault and the sealed chunks are therefore enough to
+play the recordings.
 """
 
 import os
@@ -36,21 +38,21 @@ ARGON2ID: Final = "argon2id"
 
 @dataclass(frozen=True, slots=True)
 class DrawnKeys:
-    """The keys of an ERA that were drawn and can be made from nothing: earlier releases did so."""
+    """An era's keys as earlier releases generated them: random, and not derivable from a seed."""
 
     VERSION: ClassVar = 1
     era: int
     seeds: Annotated[bytes, Size(64)] = field(repr=False)
-    """Of the era key 32 ‖ of the VRF key 32."""
+    """The seeds: era key 32 ‖ VRF key 32."""
 
 
 @dataclass(frozen=True, slots=True)
 class EraSecrets:
-    """What a node's era keys are made from (node/wallet/eras)."""
+    """The secrets from which a node's era keys are derived (node/wallet/eras)."""
 
     VERSION: ClassVar = 1
     era: int
-    """The first ERA whose keys can be made from the seed."""
+    """The first era whose keys can be derived from the seed."""
     seed: Annotated[bytes, Size(32)] = field(repr=False)
     drawn: Annotated[tuple[DrawnKeys, ...], Most(16)]
     has_signed: bool
@@ -59,7 +61,7 @@ class EraSecrets:
 
 @dataclass(frozen=True, slots=True)
 class Secrets:
-    """What a vault holds, and an export."""
+    """The contents of a vault or a key export."""
 
     VERSION: ClassVar = 3
     identity_seed: Annotated[bytes, Size(32)] = field(repr=False)
@@ -67,13 +69,13 @@ class Secrets:
     masters: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(1000)] = field(repr=False)
     """Master keys by generation; sessions keep the generation they were recorded under."""
     former: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(1000)] = field(default=(), repr=False)
-    """Keys of accounts that were rotated away, the oldest first: what they opened on the chain they still close."""
+    """The keys of former accounts, oldest first. They still close the sessions that they opened on the chain."""
     eras: EraSecrets | None = field(default=None, repr=False)
-    """In an export alone: a home keeps them beside its vault, since they are renewed while the vault is closed."""
+    """The era secrets, in an export only. A node stores them beside its vault, since they change while it is locked."""
 
     @classmethod
     def generate(cls) -> "Secrets":
-        """New secrets from the system's randomness."""
+        """Generate new secrets from the operating system's random source."""
         return cls(os.urandom(32), os.urandom(32), (os.urandom(32),))
 
     @property
@@ -88,11 +90,11 @@ class Secrets:
 
     @property
     def accounts(self) -> dict[Address, bytes]:
-        """The keys of all accounts, by address: that of now first."""
+        """The keys of all accounts by address, starting with the current one."""
         return {account_address(one): one for one in (self.account_key, *reversed(self.former))}
 
     def session_secret(self, generation: int, session: SessionId) -> bytes:
-        """The 32-byte secret of a session; raises Unavailable where the vault lacks that generation."""
+        """Derive a session's 32-byte secret. Raises UnavailableError if that master key generation is missing."""
         if generation >= len(self.masters):
             raise UnavailableError(
                 f"the vault has no master key of generation {generation}: import a newer export of it"
@@ -101,14 +103,14 @@ class Secrets:
 
 
 def account_address(key: bytes) -> Address:
-    """The address of an account's key."""
+    """Return the address of an account key."""
     numbers = derive_private_key(int.from_bytes(key, "big"), SECP256K1()).public_key().public_numbers()
     return Address(keccak256(numbers.x.to_bytes(32, "big") + numbers.y.to_bytes(32, "big"))[12:])
 
 
 @dataclass(frozen=True, slots=True)
 class _Unrotated:
-    """Secrets of version 1, in which a vault is kept as long as no account was rotated: earlier releases open it."""
+    """Version 1 of Secrets, used until an account is rotated so that earlier releases can open the vault."""
 
     VERSION: ClassVar = 1
     identity_seed: Annotated[bytes, Size(32)] = field(repr=False)
@@ -118,7 +120,7 @@ class _Unrotated:
 
 @dataclass(frozen=True, slots=True)
 class _Rotated:
-    """Secrets of version 2, in which a vault is kept from then on."""
+    """Version 2 of Secrets, used once an account has been rotated."""
 
     VERSION: ClassVar = 2
     identity_seed: Annotated[bytes, Size(32)] = field(repr=False)
@@ -128,7 +130,7 @@ class _Rotated:
 
 
 def spelled(secrets: Secrets) -> bytes:
-    """The bytes of secrets, as a vault seals them."""
+    """Encode secrets in the oldest version that can hold them."""
     if secrets.eras:
         return pack(secrets)
     if secrets.former:
@@ -150,7 +152,7 @@ def _read(plain: bytes) -> Secrets:
 
 @dataclass(frozen=True, slots=True)
 class _Vault:
-    """The file."""
+    """The vault file."""
 
     VERSION: ClassVar = 1
     kdf: Annotated[str, Most(16)]
@@ -171,16 +173,17 @@ def _key(vault: _Vault, passphrase: bytes) -> bytes:
         )
     except NoMemory as error:
         raise UnavailableError(
-            f"the key vault takes {vault.memory >> 20} MB of memory for a moment, and there is less: end other programs"
+            f"unlocking the key vault briefly needs {vault.memory >> 20} MB of memory, and less is available: "
+            "close other programs"
         ) from error
 
 
 class WrongPassphraseError(UnavailableError):
-    """It is not what the vault was closed with."""
+    """The passphrase does not unlock the vault."""
 
 
 def close(secrets: Secrets, passphrase: bytes | None) -> bytes:
-    """The vault file of these secrets; without a passphrase they stand in the clear. Costs 128 MiB and ~0.3 s."""
+    """Return the vault file for these secrets, unencrypted if there is no passphrase. Costs 128 MiB and about 0.3 s."""
     plain = spelled(secrets)
     if passphrase is None:
         return pack(_Vault(PLAINTEXT, 0, 0, b"", b"", plain))
@@ -190,12 +193,12 @@ def close(secrets: Secrets, passphrase: bytes | None) -> bytes:
 
 
 def needs_passphrase(data: bytes) -> bool:
-    """Whether the vault is closed; raises Usage for bytes that are no vault."""
+    """Return whether a vault is encrypted. Raises UsageError if the data is not a vault."""
     return _parse(data).kdf != PLAINTEXT
 
 
 def memory_of(data: bytes) -> int:
-    """How many bytes of memory it takes to open a vault; raises Usage for bytes that are none."""
+    """Return the bytes of memory needed to unlock a vault. Raises UsageError if the data is not a vault."""
     return _parse(data).memory
 
 
@@ -224,12 +227,12 @@ def _parse(data: bytes) -> _Vault:
 
 
 def open_vault(data: bytes, passphrase: bytes | None) -> Secrets:
-    """The secrets in a vault file; raises Unavailable for a wrong or missing passphrase, Usage for a damaged file."""
+    """Decrypt a vault file. Raises UnavailableError for a wrong or missing passphrase, UsageError if it is damaged."""
     vault = _parse(data)
     plain = vault.sealed
     if vault.kdf == ARGON2ID:
         if passphrase is None:
-            raise UnavailableError("the key vault is closed: give its passphrase in a file with --passphrase-file")
+            raise UnavailableError("the key vault is locked: give its passphrase in a file with --passphrase-file")
         try:
             plain = crypto_aead_xchacha20poly1305_ietf_decrypt(
                 vault.sealed, vault.associated(), vault.nonce, _key(vault, passphrase)
