@@ -38,7 +38,7 @@ class KnownCopies:
     def __init__(self, home: Home, place: BackupPlace) -> None:
         self._place, self._folder = place, _folder(home, place.title)
         self._destinations = home.backups / "destinations"
-        # A home that was copied to another machine or directory must not claim the snapshots of the original.
+        # A data directory that was copied to another machine or directory must not claim the snapshots of the original.
         writer = blake3(_contents(MACHINE_ID) + os.fsencode(home.path.resolve())).hexdigest(length=8)
         self._written = home.backups / f"written-{writer}"
 
@@ -71,7 +71,9 @@ class KnownCopies:
         return {file.name.replace("-", "/") for file in self._folder.glob(f"[0-9a-f]{COPIES}")}
 
     def read(self, series: CopySeries, name: str) -> HomeCopy:
-        """Return a snapshot from the cache, or else from the destination. Raises Changed, Unavailable."""
+        """Return a snapshot from the cache, or else from the destination. Raises ObjectChangedError,
+        UnavailableError.
+        """
         with suppress(OSError, MalformedError):
             return unpack(HomeCopy, self._file(name).read_bytes())
         found = series.read(self._place, name)

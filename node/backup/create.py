@@ -32,7 +32,8 @@ from node.backup.workers import Told
 from node.config import Home
 from node.console import counted
 from node.exits import CommandError, UnavailableError, reason
-from node.objectstore.backends import BackupPlace, DeleteRefusedError, FolderPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace, FolderPlace
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.read_home import is_outdated, reading
 from node.settings import Config
 from node.store.integrity import MEND
@@ -55,7 +56,7 @@ class BackupWish:
     append_only: bool = False
     """Whether to delete nothing at the destination."""
     init: bool = False
-    """Whether to start over at a destination that has lost this home's backups."""
+    """Whether to start over at a destination that has lost this node's backups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +78,7 @@ class BackupMade:
 
 
 class BackupRunningError(UnavailableError):
-    """Another backup of this home is running; that one records its own result."""
+    """Another backup of this data directory is running; that one records its own result."""
 
 
 @contextmanager
@@ -104,7 +105,7 @@ def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, 
     known = KnownCopies(home, place)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known, append_only=wish.append_only)
     with alone(home), ExitStack() as stack:
-        # `reading` refuses a home whose store is gone while its redo log can still restore it.
+        # `reading` refuses a data directory whose store is gone while its redo log can still restore it.
         reader = stack.enter_context(reading(home)) if has_store(home.store) or home.redo.exists() else None
         warnings = identify(home, secrets, place, known, init=wish.init)
         stack.enter_context(locks.writing())
@@ -199,7 +200,7 @@ class _BackupRun:
             self._faults += recordings.storage_faults()
         if recordings.only_there:
             count = counted(recordings.only_there, "chunk is", "chunks are")
-            self._warnings.append(f"{count} in the backup but missing from this home: `lucid-node scrub` shows which")
+            self._warnings.append(f"{count} in the backup but missing from this node: `lucid-node scrub` shows which")
         count_before = len(uploader.digests)
         inventory.write(pieces, with_recordings=wish.chunks)
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
@@ -220,7 +221,7 @@ class _BackupRun:
         series, place, catalog = self._series, self._place, self._catalog
         previous = self._known.note("covered")[:1]
         if previous and previous[0] not in catalog.names():
-            self._warnings.append(f"the last snapshot that this home wrote is gone from {place.title}")
+            self._warnings.append(f"the last snapshot that this node wrote is gone from {place.title}")
         for former in formers:
             if catalog.names(former) and not place.names(former.rotated):
                 former.put(place, former.rotated, b"")

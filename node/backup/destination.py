@@ -9,7 +9,8 @@ from node.backup.last_run import account_of
 from node.backup.repository import CopySeries, ObjectChangedError, read_sealed
 from node.config import Home
 from node.exits import UnavailableError
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import RecordKey, expand, extract
 
@@ -42,7 +43,7 @@ class DestinationKey:
         place.put(name, self.key.seal(plain, name.encode()))
 
     def get(self, place: BackupPlace, name: str) -> bytes:
-        """Fetch and decrypt an object. Raises Absent, Changed, Unavailable."""
+        """Fetch and decrypt an object. Raises ObjectNotFoundError, ObjectChangedError, UnavailableError."""
         return read_sealed(place, name, lambda sealed: self.key.open(sealed, name.encode()))
 
     def marker_id(self, place: BackupPlace) -> str | None:
@@ -54,9 +55,10 @@ class DestinationKey:
 
 
 def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopies, *, init: bool = False) -> list[str]:
-    """Check that a destination is one of this home's, and mark a new one. Return warnings.
+    """Check that a destination is one of this node's, and mark a new one. Return warnings.
 
-    Raises Unavailable, before anything is written, if this home's backups have vanished from it, unless `init` is set.
+    Raises UnavailableError, before anything is written, if this node's backups have vanished from it, unless `init` is
+    set.
     """
     key = DestinationKey.of(secrets)
     found, expected, cached = key.marker_id(place), known.marker_id(), known.cached()
@@ -69,7 +71,7 @@ def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopie
     if expects_backups and not any(series.copies(place) for series in CopySeries.all_of(secrets)):
         if not init:
             raise UnavailableError(
-                f"{place.title} has none of the snapshots that this home stored there, so nothing was written: mount "
+                f"{place.title} has none of the snapshots that this node stored there, so nothing was written: mount "
                 "its disk or check its name. To start a new backup there on purpose, add --init to `lucid-node backup`"
             )
         known.clear()
@@ -82,6 +84,6 @@ def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopie
     warnings = []
     if is_replaced:
         known.clear()
-        warnings.append(f"{place.title} holds a different backup of this home than last time, such as a second disk")
+        warnings.append(f"{place.title} holds a different backup of this node than last time, such as a second disk")
     known.keep_marker_id(found)
     return warnings

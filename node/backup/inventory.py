@@ -6,7 +6,7 @@ A snapshot starts with its inventory, in pieces of its own:
     "J"                the last row: 01 if the recordings were to be backed up as well, else 00
 
 Snapshots of earlier releases have no inventory, so their records are read instead. Sessions are compared and not
-counted: a home that lost ten sessions and recorded ten more has as many as before.
+counted: a data directory that lost ten sessions and recorded ten more has as many as before.
 """
 
 from collections.abc import Iterator
@@ -18,7 +18,8 @@ from blake3 import blake3
 from consensus.encoding import MalformedError
 from node.backup.contents import RECORD, Pieces, rows_in
 from node.backup.repository import CopySeries, HomeCopy, ObjectChangedError
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.store.rows import decode, encode
 
 ENTRY, END = b"I", b"J"
@@ -104,7 +105,7 @@ class Coverage:
 
     @classmethod
     def load(cls, place: BackupPlace, series: CopySeries, copy: HomeCopy) -> "Coverage":
-        """Use a stored snapshot as the reference. Raises Changed if it is damaged."""
+        """Use a stored snapshot as the reference. Raises ObjectChangedError if it is damaged."""
         inventory = SessionInventory()
         for number, digest in enumerate(copy.pieces, 1):
             piece = fetch_piece(series, place, series.object_of(digest))
@@ -131,7 +132,7 @@ class Coverage:
         return SnapshotComparison(is_covered and not unreadable, len(self._lacking) - before, not unreadable)
 
     def covers_piece(self, series: CopySeries, name: str) -> bool:
-        """Return whether the reference holds every session that appears in a piece. Raises Changed."""
+        """Return whether the reference holds every session that appears in a piece. Raises ObjectChangedError."""
         return self._result(series, name).is_covered
 
     def _result(self, series: CopySeries, name: str) -> _PieceResult:
@@ -144,7 +145,7 @@ class Coverage:
 
 
 def fetch_piece(series: CopySeries, place: BackupPlace, name: str) -> bytes:
-    """Fetch a piece. Raises Changed if it is damaged or missing."""
+    """Fetch a piece. Raises ObjectChangedError if it is damaged or missing."""
     try:
         return series.get(place, name)
     except ObjectNotFoundError:

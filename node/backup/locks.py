@@ -28,7 +28,8 @@ from node.backup.destination import DestinationKey
 from node.backup.repository import ObjectChangedError
 from node.console import moment
 from node.exits import CommandError, UnavailableError
-from node.objectstore.backends import BackupPlace, DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 
 RENEW_S: Final = 300.0
 STALE_MS: Final = 1_800_000
@@ -162,7 +163,7 @@ class DestinationLocks:
         return f"process {holder.pid} on {holder.host} (last renewed {moment(holder.at)})"
 
     def _is_unchanged(self, lock: StoredLock) -> bool:
-        """Return whether this home saw the same renewal long ago. That works whatever the holder's clock says."""
+        """Return whether this node saw the same renewal long ago. That works whatever the holder's clock says."""
         if self._known is None:
             return False
         seen = self._known.note("seen-locks")

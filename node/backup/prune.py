@@ -15,7 +15,7 @@ from node.backup.snapshots import SnapshotCatalog, snapshot_id
 from node.backup.vaults import vault_names
 from node.backup.workers import as_finished
 from node.console import counted
-from node.objectstore.backends import ObjectNotFoundError
+from node.objectstore.errors import ObjectNotFoundError
 from pipeline.proofs.manifest import Chunk
 
 
@@ -103,7 +103,7 @@ class Pruner:
     def retire(self, former: CopySeries, recordings: RecordingBackup, *, with_vault: bool) -> bool:
         """Remove the backup under a former master key, whose readable snapshots the caller has proved to be covered.
 
-        Each of its chunks is first read back from the current series. Chunks that this home has no record of stay,
+        Each of its chunks is first read back from the current series. Chunks that this node has no record of stay,
         since the records may return. Return whether nothing of the series is left.
         """
         if not all(map(recordings.is_current, recordings.stored_under(former))):
@@ -129,7 +129,7 @@ class Pruner:
         )
         if unknown:
             self.warnings.append(
-                f"{counted(unknown, 'chunk')} without a record in this home stayed in {former.folder('chunks')} at "
+                f"{counted(unknown, 'chunk')} without a record on this node stayed in {former.folder('chunks')} at "
                 f"{self._place.title}: delete that directory if you do not want those recordings"
             )
         return not unknown

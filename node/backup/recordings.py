@@ -18,7 +18,8 @@ from node.backup.workers import as_finished
 from node.config import Home
 from node.console import counted
 from node.exits import reason
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.records import HOLDS, Row
 from node.sessions.tiers import chunks_of
@@ -71,7 +72,7 @@ class RecordingBackup:
         """Chunks that the destination holds, under any key."""
         self.pending_bytes = 0
         self.only_there = 0
-        """Chunks that the destination holds and this home has lost."""
+        """Chunks that the destination holds and this node has lost."""
         self.faults = FaultReport()
 
     def _keys(self, table: str) -> set[bytes]:
@@ -210,7 +211,7 @@ class RecordingBackup:
                     yield series, chunk.file
 
     def stored_under(self, series: CopySeries) -> Iterator[Chunk]:
-        """Yield this home's chunks that a series holds, except those of deleted sessions."""
+        """Yield this node's chunks that a series holds, except those of deleted sessions."""
         if len(table := self.stored[series]):
             for session, chunk in self._chunks():
                 if chunk is not None and session not in self._deleted and series.chunk_id(chunk.file) in table:
@@ -224,7 +225,7 @@ class RecordingBackup:
 def _intact(file: Digest, sources: Iterable[Callable[[], bytes]]) -> bytes:
     """Return a chunk from the first source that has it as it was sealed, so that bit rot never enters a backup.
 
-    Raises UnreadableError, and Unavailable if the destination is unreachable.
+    Raises UnreadableError, and UnavailableError if the destination is unreachable.
     """
     why = ""
     for read in sources:

@@ -20,7 +20,8 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest, Millis
 from consensus.records import Most, Size, pack, unpack
 from node.exits import CheckFailedError, UnavailableError
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.vault import Secrets
 from pipeline.sealing.seal import ChunkAuthenticationError, RecordKey, expand, extract
 
@@ -160,7 +161,9 @@ class CopySeries:
 
 
 def read_sealed(place: BackupPlace, name: str, decrypt: Callable[[bytes], _Plain]) -> _Plain:
-    """Fetch and decrypt an object, retrying if it fails authentication. Raises Absent, Changed, Unavailable."""
+    """Fetch and decrypt an object, retrying if it fails authentication. Raises ObjectNotFoundError, ObjectChangedError,
+    UnavailableError.
+    """
     for _ in range(READ_ATTEMPTS):
         sealed = place.get(name)
         with suppress(ChunkAuthenticationError):

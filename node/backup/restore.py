@@ -31,7 +31,8 @@ from node.backup.workers import Told, as_finished, in_order
 from node.config import Home
 from node.console import counted
 from node.exits import UnavailableError, UsageError, reason
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.deletions.queries import DELETIONS
 from node.sessions.key_export import era_keys
 from node.sessions.open_home import open_store
@@ -71,7 +72,7 @@ class RestoredRecords:
 
     copy: HomeCopy
     version: bytes
-    """The content of the home's version file, which is written last."""
+    """The content of the data directory's version file, which is written last."""
     with_recordings: bool
 
 
@@ -162,7 +163,9 @@ def _begin(home: Home, copy: str) -> None:
 
 
 def _fill(home: Home, series: CopySeries, place: BackupPlace, pieces: Iterable[Digest]) -> tuple[bytes, bool]:
-    """Write the files and records of a snapshot. Return the home's version, and whether recordings were backed up."""
+    """Write the files and records of a snapshot. Return the data directory's version, and whether recordings were
+    backed up.
+    """
     version, with_recordings = b"", False
 
     def rows() -> Iterator[Put]:
@@ -207,7 +210,7 @@ def _write_small_file(home: Home, path: Path, data: bytes) -> None:
 
 
 def _sync_small_files(home: Home) -> None:
-    """Flush the home's filesystem once, instead of each file."""
+    """Flush the data directory's filesystem once, instead of each file."""
     import ctypes  # Python has no syncfs
 
     folder = os.open(home.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -23,7 +23,8 @@ from node.backup.vaults import OpenedSeries, has_vault
 from node.backup.workers import Told, as_finished
 from node.config import Home
 from node.exits import UnavailableError
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.sessions.key_restore_test import drill
 from node.sessions.read_home import reading
 from node.sessions.records import load, sessions
@@ -64,8 +65,8 @@ class BackupTrial:
         self._faults, self._damaged = FaultReport(), set[str]()
 
     def run(self, *, whole: bool, tell: Told) -> BackupDrill:
-        """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises Unavailable,
-        Usage.
+        """Restore this machine's newest snapshot, with all chunks or one of each master key. Raises UnavailableError,
+        UsageError.
         """
         known, made = KnownCopies(self._home, self._place), BackupDrill(Millis(0), 0, 0, 0, 0, ())
         with alone(self._home), self._locks.reading():

@@ -137,7 +137,7 @@ def _try(home: Home, secrets: Secrets, place: BackupPlace) -> None:
     trial = BackupTrial(home, secrets, found, place, append_only=home.config().backup_append_only)
     drill = trial.run(whole=False, tell=lambda _done, _total: None)
     if drill.faults:
-        raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this home still has")
+        raise CheckFailedError(f"{'; '.join(drill.faults[:3])}: the next backup uploads what this node still has")
 
 
 def _now() -> Millis:

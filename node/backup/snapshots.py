@@ -1,4 +1,4 @@
-"""The snapshots at a destination under all of a home's master keys, and the choice of the one to restore."""
+"""The snapshots at a destination under all of a node's master keys, and the choice of the one to restore."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -73,7 +73,7 @@ class SnapshotCatalog:
         return [name for name in every if series is None or name.startswith(f"{series.name}/")]
 
     def named(self, wanted: str) -> list[str]:
-        """Return the names of the snapshots with an ID. Raises Usage if there is none."""
+        """Return the names of the snapshots with an ID. Raises UsageError if there is none."""
         found = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
         if not found:
             raise UsageError(f"{self.place.title} has no snapshot {wanted}: `lucid-node backup list` shows their IDs")
@@ -101,7 +101,7 @@ class RestoreChoice:
 def choose(catalog: SnapshotCatalog) -> RestoreChoice:
     """Choose the newest snapshot that holds every session at the destination, or else the newest.
 
-    Raises Unavailable if there is none, and Changed if the newest is damaged.
+    Raises UnavailableError if there is none, and ObjectChangedError if the newest is damaged.
     """
     place, snapshots = catalog.place, list(reversed(catalog.readable.values()))
     if not snapshots:

@@ -21,7 +21,8 @@ class PieceUploader:
     """Collects a snapshot's pieces. `stored` lists the intact pieces at the destination.
 
     New pieces wait in a temporary file, because the store grows for as long as its read transaction is open. If the
-    home's disk is full or read-only they are uploaded at once: they contain keys, so they go to no other disk.
+    data directory's disk is full or read-only they are uploaded at once: they contain keys, so they go to no other
+    disk.
     """
 
     def __init__(

@@ -17,7 +17,8 @@ from blake3 import blake3
 
 from node.backup.repository import READ_ATTEMPTS, CopySeries
 from node.exits import UnavailableError, UsageError
-from node.objectstore.backends import BackupPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace
+from node.objectstore.errors import ObjectNotFoundError
 from node.wallet.passphrases import passphrase_of
 from node.wallet.vault import Secrets, WrongPassphraseError, close, needs_passphrase, open_vault
 

@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from consensus.errors import LucidError
 from node import mounts
 from node.exits import UnavailableError, UsageError, reason
 from node.net.endpoints import Endpoint
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from pipeline import durable
 
 _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
@@ -19,14 +19,6 @@ _OUR_DIRECTORY: Final = re.compile(r"[0-9a-z]+")
 _LEFTOVER: Final = re.compile(r"\.(?:[0-9a-f]{16,64}\.\d+|[0-9a-f]{16})\.tmp")
 """The temporary files of pipeline/durable."""
 _PROTECTED: Final = (errno.EPERM, errno.EACCES, errno.EROFS)
-
-
-class ObjectNotFoundError(LucidError):
-    """There is no object of that name."""
-
-
-class DeleteRefusedError(UsageError):
-    """The destination works but may not delete this object: the credentials forbid it, or Object Lock protects it."""
 
 
 class BackupPlace(Protocol):

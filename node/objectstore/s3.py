@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 
 from node.exits import CommandError, UnavailableError, UsageError
 from node.net.endpoints import Endpoint
-from node.objectstore.backends import ObjectNotFoundError
+from node.objectstore.errors import ObjectNotFoundError
 from node.objectstore.s3_address import BucketAddress, parse_bucket_url
 from node.objectstore.s3_keys import BucketKeys, read_keys
 from node.objectstore.s3_responses import (
@@ -84,7 +84,7 @@ class Bucket:
         page = self._list(start)
         while True:
             for key, size in page.objects.items():
-                # Consoles create keys that end in a slash to show empty folders.
+                # Consoles create keys that end in a slash to show empty directories.
                 if (key == start or key.startswith(folder)) and not key.endswith("/"):
                     found[key.removeprefix(self._prefix)] = size
             if page.token is None:
@@ -202,7 +202,9 @@ class Bucket:
     def _follow(
         self, method: str, key: str, query: Mapping[str, str], headers: Mapping[str, str], body: bytes
     ) -> tuple[HttpResponse, S3Failure | None]:
-        """Make one attempt, following redirects and corrections of the region. Raises HttpError, Usage, Unavailable."""
+        """Make one attempt, following redirects and corrections of the region. Raises HttpError, UsageError,
+        UnavailableError.
+        """
         address, is_permanent = self._address, True
         for _ in range(REDIRECTS_MAX + 1):
             url = address.url(key) + (f"?{query_string(query)}" if query else "")
@@ -247,7 +249,7 @@ class Bucket:
 def bucket_at(
     url: str, keys_file: str, socks: Callable[[], Endpoint], *, region: str = "", addressing: str = "auto"
 ) -> Bucket:
-    """Open the bucket at a URL; raises Usage, Unavailable."""
+    """Open the bucket at a URL; raises UsageError, UnavailableError."""
     address, _ = parse_bucket_url(url, region, addressing)
     if not keys_file:
         raise UsageError(

@@ -86,7 +86,7 @@ class BucketAddress:
 
 
 def parse_bucket_url(url: str, region: str = "", addressing: str = "auto") -> tuple[BucketAddress, str]:
-    """Split a URL into the bucket's address and the key prefix as it is written. Raises Usage."""
+    """Split a URL into the bucket's address and the key prefix as it is written. Raises UsageError."""
     try:
         parts = urlsplit(url)
         host, port = (parts.hostname or "").encode("idna").decode(), parts.port

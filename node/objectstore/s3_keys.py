@@ -47,7 +47,7 @@ class BucketKeys(NamedTuple):
 
 
 def read_keys(file: str) -> BucketKeys:
-    """Read the credentials in a file. Raises Usage, Unavailable."""
+    """Read the credentials in a file. Raises UsageError, UnavailableError."""
     try:
         keys = _parse(value_parsers.decoded(contents(file, KEYS_FILE_BYTES_MAX, "file of S3 keys")))
     except (ValueError, csv.Error) as error:

@@ -14,7 +14,7 @@ from xml.etree import ElementTree as ET
 
 from consensus.errors import LucidError
 from node.exits import UnavailableError, UsageError
-from node.objectstore.backends import DeleteRefusedError, ObjectNotFoundError
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3_address import REGION_NAME
 from node.tor.http import HttpResponse
 

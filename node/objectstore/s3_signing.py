@@ -22,7 +22,9 @@ def query_string(parameters: Mapping[str, str]) -> str:
 def sign(
     method: str, url: str, headers: Mapping[str, str], body: bytes, keys: BucketKeys, region: str, now: datetime
 ) -> dict[str, str]:
-    """Return a request's headers with its signature. The URL is in canonical form, names in lower case, `now` in UTC."""
+    """Return a request's headers with its signature. The URL is in canonical form, names in lower case, `now` in
+    UTC.
+    """
     parts, timestamp, payload_hash = urlsplit(url), now.strftime("%Y%m%dT%H%M%SZ"), sha256(body).hexdigest()
     signed = {**headers, "host": parts.netloc, "x-amz-content-sha256": payload_hash, "x-amz-date": timestamp}
     if keys.token:

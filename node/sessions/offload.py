@@ -145,8 +145,8 @@ class ChunkMoving:
         return self._round.moved
 
     def _tidy(self) -> None:
-        # A copy of a home announces itself even with nothing to move, so that the original keeps the objects they
-        # share.
+        # A copy of a data directory announces itself even with nothing to move, so that the original keeps the objects
+        # they share.
         if not self._is_registered and any(self._chunks.noted()):
             _ = self._round.marker
         self._is_registered = True
@@ -211,7 +211,7 @@ class ChunkMoving:
         return here
 
     def _load_position(self) -> _Position:
-        """Return the saved position, or the start if it is missing, old, or from another copy of the home."""
+        """Return the saved position, or the start if it is missing, old, or from another copy of the data directory."""
         start = _Position(self._registration.home_id(), time.time())
         try:
             saved = _Position(**json.loads(self._home.tier_position.read_bytes()))

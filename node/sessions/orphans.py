@@ -9,7 +9,7 @@ delete` frees the space. See pipeline/sealing/recovery and node/sessions/index/m
 
 import mmap
 import os
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -20,7 +20,6 @@ from consensus.ids import Digest, SessionId
 from node.exits import UnavailableError
 from node.sessions.deletions.queries import UNKNOWN
 from node.sessions.index import metadata_archive
-from node.sessions.records import Reading
 from node.store import CommitConflictError, Delete, Put, Store
 from node.store.files import ChunkFiles
 from node.wallet.vault import Secrets
@@ -44,12 +43,6 @@ class Stray(NamedTuple):
     place: tuple[Stream, int] | None = None
 
 
-def strays(files: ChunkFiles, known: Container[bytes]) -> list[Stray]:
-    """Return the sealed files that are not in `known`. This lists all names and reads the header of each orphan."""
-    found = [describe(files, digest) for digest in files.digests() if digest not in known]
-    return [one for one in found if one is not None]
-
-
 def describe(files: ChunkFiles, digest: Digest) -> Stray | None:
     """Read the header of a sealed file; return None if the file is not on this disk."""
     try:
@@ -69,11 +62,6 @@ def describe(files: ChunkFiles, digest: Digest) -> Stray | None:
     except (OSError, MalformedError):
         return nameless
     return nameless._replace(session=header.session, place=(header.stream, header.index))
-
-
-def strays_read(files: ChunkFiles, reader: Reading) -> list[Stray]:
-    """The same for whoever only reads the records."""
-    return strays(files, {bytes(key[0]) for key, _ in reader.scan("files")})  # type: ignore[arg-type]
 
 
 async def strays_of(store: Store, files: ChunkFiles) -> list[Stray]:

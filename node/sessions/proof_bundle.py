@@ -37,7 +37,7 @@ def check_records(home: Home, kept: Kept, anchors: bytes | None, deletion: bytes
 
 
 def intact_chunk(chunks: ChunkSource, chunk: Chunk, repair: Repair | None = None) -> bytes:
-    """Read a chunk and check its hash, with one attempt to repair it. Raises Refuted, Unavailable."""
+    """Read a chunk and check its hash, with one attempt to repair it. Raises CheckFailedError, UnavailableError."""
     try:
         if blake3(data := chunks.read(chunk.file)).digest() == chunk.file:
             return data

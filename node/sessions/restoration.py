@@ -148,9 +148,9 @@ class Restoration:
     # Records
 
     async def records(self, progress: RestoreProgress, *, resurvey: bool = False) -> None:
-        """Ask the holders, read the index, and restore the records of every session in it that can be fetched.
+        """Ask the storage nodes, read the index, and restore the records of every session in it that can be fetched.
 
-        With `resurvey`, holders that were asked long ago are asked again. Raises NoRoom, OSError.
+        With `resurvey`, storage nodes that were asked long ago are asked again. Raises NoSpaceError, OSError.
         """
 
         def count_holder() -> None:
@@ -166,7 +166,7 @@ class Restoration:
             self.unrestored = sum([1 async for _ in self._pointers()])
 
     async def _pointers(self) -> AsyncIterator[list[Placement]]:
-        """Iterate over the unrestored sessions, each as the pointers to its dossiers, the newest first."""
+        """Iterate over the unrestored sessions, each as the pointers to its metadata archives, the newest first."""
         after, carried = None, list[Placement]()
         while True:
             rows = self._store.peek_rows(CATALOG, ("unrestored",), after, 256)
@@ -229,7 +229,7 @@ class Restoration:
         return None
 
     async def _file(self, placement: Placement, hints: Mapping[bytes, Holders]) -> bytes:
-        """Return a sealed file from this disk, or else from its holders; raises NotFound."""
+        """Return a sealed file from this disk, or else from its storage nodes; raises ReplicaNotFoundError."""
         if await self._restore.is_here(placement.chunk, read_moved=True):
             return await trio.to_thread.run_sync(self._desk.chunks.read, placement.chunk)
         return await self._restore.chunk(placement, hints.get(placement.chunk[:FILE_PREFIX], ()))
@@ -237,8 +237,8 @@ class Restoration:
     # Chunks
 
     async def chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
-        """Fetch the chunks of a session that are missing or damaged. Raises KeyError for an unknown session, NoRoom,
-        OSError.
+        """Fetch the chunks of a session that are missing or damaged. Raises KeyError for an unknown session,
+        NoSpaceError, OSError.
         """
         kept = await load_one(self._store, session)
         if kept is None:
@@ -268,7 +268,7 @@ class Restoration:
         await self._restore.missing(self._replication.dossier_placements(session), lambda _size: None)
 
     async def all_chunks(self, progress: RestoreProgress) -> None:
-        """Fetch the missing and damaged chunks of all sessions, the newest first. Raises NoRoom, OSError."""
+        """Fetch the missing and damaged chunks of all sessions, the newest first. Raises NoSpaceError, OSError."""
 
         async def restore_one(row: tuple[tuple[int | str | bytes, ...], bytes]) -> None:
             session = SessionId(bytes(row[0][1]))  # type: ignore[arg-type]
@@ -284,7 +284,7 @@ class Restoration:
         await _in_parallel(self._store.scan(summaries.TABLE, reverse=True), restore_one)
 
     async def unindexed(self) -> int:
-        """Count the chunks that holders keep for this owner and that belong to no session in the index."""
+        """Count the chunks that storage nodes keep for this owner and that belong to no session in the index."""
         totals, me = self._inventory.totals, self._restore.me
         if not totals.owned:
             return 0
@@ -298,7 +298,9 @@ class Restoration:
         if orphans:
             async for key, _ in self._store.scan(CATALOG, ("edition",)):
                 orphans.discard(bytes(key[2])[:FILE_PREFIX])  # type: ignore[arg-type]
-            async for session in self._annotations.deleted():  # a holder may have been offline when it was deleted
+            async for (
+                session
+            ) in self._annotations.deleted():  # a storage node may have been offline when it was deleted
                 orphans -= (await self._restore.hints(session)).keys()
         return len(orphans)
 

@@ -77,7 +77,7 @@ class SessionReview:
         self._long: dict[SessionId, float] = {}
         """When each long open session may be counted again."""
         self._retiring = set[SessionId]()
-        """Sessions with superseded dossiers that wait for the catalog."""
+        """Sessions with superseded metadata archives that wait for the catalog."""
         self._stirred, self._stock_taken, self._lock = trio.Event(), trio.Event(), trio.Lock()
         host.on_fact(CopiesChanged, self._on_copies)
         catalog.on_safe = self._on_catalog_safe
@@ -238,7 +238,9 @@ class SessionReview:
         return bodies
 
     async def _retire(self, session: SessionId, current: Collection[Digest], copies: int) -> bool:
-        """Withdraw the session's superseded dossiers if the current one is as safe; return whether none is left."""
+        """Withdraw the session's superseded metadata archives if the current one is as safe; return whether none is
+        left.
+        """
         older = await editions_of(self._store, session, current)
         if not older:
             return True

@@ -259,7 +259,9 @@ async def adopt(home: Home, url: str, password_file: str, tell: RowProgress = ig
 
 
 async def _set_aside(home: Home, store: LmdbStore) -> Path | None:
-    """Copy the home's records to a new directory, with the redo log if that has more; None if there are no records."""
+    """Copy the data directory's records to a new directory, with the redo log if that has more; None if there are no
+    records.
+    """
     if store.commits() == UNKNOWN_COMMITS:
         return None  # the run that was interrupted has done it
     log_has_more = is_behind(store.peek, home.redo)
@@ -308,7 +310,8 @@ async def _is_redundant(home: Home, rows: "MongoRows", head: "MongoHead | None",
     """Return whether it is proven that dropping the database loses nothing."""
     if head is not None and head.is_released is not None:
         return head.is_released
-    # An earlier release did not record that it had taken the rows back. The proof is that this home has each of them.
+    # An earlier release did not record that it had taken the rows back. The proof is that this data directory has each
+    # of them.
     unmatched, after = await _documents(rows), BEGIN
     if not unmatched:
         return head is None or not head.commits

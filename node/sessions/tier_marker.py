@@ -50,7 +50,9 @@ class TierMarker(NamedTuple):
 
 
 def identify(home: Home, chunks: TieredChunks) -> None:
-    """Raise ChunksAway unless the destination has this home's marker or one of its chunks. Writes nothing."""
+    """Raise ChunksUnavailableError unless the destination has this data directory's marker or one of its chunks. Writes
+    nothing.
+    """
     if not _is_recognised(_saved_marker(home), chunks):
         raise _unrecognised(home)
 
@@ -104,10 +106,12 @@ class TierRegistration:
         self._home, self._chunks, self._destination = home, chunks, home.config().store_chunks_to
         self._key = blake3(identity_seed, derive_key_context=_NAME_KEY_CONTEXT).digest()
         self._legacy_id = blake3(b"legacy", key=self._key).hexdigest(16)
-        """Stands for every home with this identity that named objects without an ID, as release 7bd35fb does."""
+        """Stands for every data directory with this identity that named objects without an ID, as release 7bd35fb
+        does.
+        """
 
     def home_id(self) -> str:
-        """Return the ID of this copy of the home."""
+        """Return the ID of this copy of the data directory."""
         file = self._home.tier_instance
         if not file.exists():
             file.parent.mkdir(mode=0o700, exist_ok=True)
@@ -117,7 +121,9 @@ class TierRegistration:
         return blake3(file.read_bytes() + f"{status.st_ino}:{status.st_mtime_ns}".encode()).hexdigest(16)
 
     def register(self, *, accept_empty: bool = False) -> TierMarker:
-        """Check that the destination is the right one, and write this home's marker there unless it has it."""
+        """Check that the destination is the right one, and write this data directory's marker there unless it has
+        it.
+        """
         saved = _saved_marker(self._home)
         uses = dict.fromkeys([self.home_id(), *(saved.uses if saved else ()), self._legacy_id])
         marker = TierMarker(tuple(uses), self._destination)
@@ -141,12 +147,12 @@ class TierRegistration:
             raise _unrecognised(self._home)
 
     def name_for(self, marker: TierMarker, digest: Digest) -> str:
-        """Return the name to store a chunk under: the one it already has, or a new one of this home."""
+        """Return the name to store a chunk under: the one it already has, or a new one of this data directory."""
         name = self._chunks.object_name(digest)
         return name if name and self._writer(marker, digest, name) else self._name(marker.uses[0], digest)
 
     def copies(self, marker: TierMarker) -> list[TierMarker]:
-        """Return the markers of the other homes that may need some of this home's objects."""
+        """Return the markers of the other data directories that may need some of this data directory's objects."""
         place, found = self._chunks.elsewhere(), list[TierMarker]()
         names = {name for name in place.names(MARKERS) if _ID.fullmatch(name.removeprefix(MARKERS))}
         if marker.name not in names:
@@ -165,13 +171,15 @@ class TierRegistration:
         return found
 
     def may_remove(self, marker: TierMarker, copies: list[TierMarker], digest: Digest, name: str) -> bool:
-        """Return whether an object is certain to hold this chunk, and no other home may need it."""
+        """Return whether an object is certain to hold this chunk, and no other data directory may need it."""
         if (writer := self._writer(marker, digest, name)) is None:
             return not copies and self._chunks.is_stored_as(digest, name)
         return not any(writer in other.uses for other in copies)
 
     def claim(self, *, accept_empty: bool) -> int:
-        """Declare that no other copy of this home uses the destination; return how many markers that removed."""
+        """Declare that no other copy of this data directory uses the destination; return how many markers that
+        removed.
+        """
         marker = self.register(accept_empty=accept_empty)
         copies = self.copies(marker)
         for other in copies:

@@ -10,6 +10,7 @@ from typing import Final, TypeVar
 
 from node.config import Home
 from node.exits import CommandError, reason
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.sessions.tier_marker import identify
 from node.store.tiers import ChunksUnavailableError, Elsewhere, RemovalRefusedError, TieredChunks
 from pipeline import durable
@@ -45,8 +46,6 @@ class _TierPlace:
         return self._tried(partial(self._place.names, prefix), "store.chunks_to cannot be listed")
 
     def get(self, name: str) -> bytes:
-        from node.objectstore.backends import ObjectNotFoundError
-
         until, why = self._away
         if time.monotonic() < until:
             raise ChunksUnavailableError(why)
@@ -87,8 +86,6 @@ class _TierPlace:
         return warnings_of(self._place)
 
     def _tried(self, ask: Callable[[], T], failure: str) -> T:
-        from node.objectstore.backends import DeleteRefusedError
-
         try:
             return ask()
         except DeleteRefusedError as error:
@@ -113,6 +110,6 @@ def chunks_of(home: Home, *, quota_bytes: int = 0) -> TieredChunks:
 
 
 def destination_warnings(chunks: TieredChunks) -> list[str]:
-    """Return warnings about the configuration of `store.chunks_to`. Raises ChunksAway, OSError."""
+    """Return warnings about the configuration of `store.chunks_to`. Raises ChunksUnavailableError, OSError."""
     place = chunks.elsewhere()
     return place.warnings() if isinstance(place, _TierPlace) else []

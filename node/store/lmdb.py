@@ -326,7 +326,7 @@ def _claim(path: Path, patience_s: float, stays: bool) -> int:
         except BlockingIOError:
             pid, _, others_stay = os.pread(lock, 32, 0).strip().partition(b" ")
         owner = int(pid) if pid.isdigit() else None
-        # The process named in the file may have died, and the current holder may not have written its PID yet.
+        # The process named in the file may have died, and the current owner may not have written its PID yet.
         if time.monotonic() >= until or (others_stay and Path(f"/proc/{owner}").exists()):
             os.close(lock)
             raise StoreBusyError(path, owner)

@@ -150,7 +150,7 @@ class TieredChunks(ChunkFiles):
         )
 
     def is_stored_as(self, digest: Digest, name: str) -> bool:
-        """Fetch an object and return whether it is this chunk. Raises ChunksAway."""
+        """Fetch an object and return whether it is this chunk. Raises ChunksUnavailableError."""
         try:
             return blake3(self.elsewhere().get(name)).digest() == digest
         except KeyError:
@@ -235,7 +235,7 @@ class TieredChunks(ChunkFiles):
         """Store a chunk elsewhere, read it back, and only then delete it here; return the bytes freed.
 
         `confirm` runs after the read-back and raises to keep the local copy. A chunk that is missing, unreadable or
-        damaged here frees nothing: `scrub` reports it. Raises ChunksAway, OSError.
+        damaged here frees nothing: `scrub` reports it. Raises ChunksUnavailableError, OSError.
         """
         try:
             since, data = self.path(digest).stat(), super().read(digest)

@@ -2,7 +2,8 @@
 
     part = 06 ‖ key of the whole body 16 ‖ position u16 ‖ number of parts u16 ‖ bytes
 
-A part is not authenticated; the joined body is. Parts therefore come from this home's store and from the owner's pages only.
+A part is not authenticated; the joined body is. Parts therefore come from this data directory's store and from the
+owner's pages only.
 """
 
 from collections.abc import Iterable

@@ -84,7 +84,7 @@ class Catalog:
         self._untimely = set[Digest]()
         self._stirred = trio.Event()
         self.on_safe: Callable[[], None] = lambda: None
-        """Called when everything that was added is in pages that have holders."""
+        """Called when everything that was added is in pages that have storage nodes."""
         host.on_fact(CopiesChanged, self._on_change)
         host.on_fact(Untimely, self._on_change)
 
@@ -132,11 +132,11 @@ class Catalog:
         return bool(self._store.peek_rows(CATALOG, ("spool",), None, 1))
 
     def is_safe(self) -> bool:
-        """Return whether every body is in a page that has a holder."""
+        """Return whether every body is in a page that has a storage node."""
         return not self._is_spooling() and all(self._inventory.copies(name) for name in self._live())
 
     def status(self) -> dict[str, int]:
-        """Return the size of the catalog, and the fewest holders of any page: all, and those that can list it."""
+        """Return the size of the catalog, and the fewest storage nodes of any page: all, and those that can list it."""
         holders = [self._inventory.holders(name) for name in self._live()]
         return {
             "pages": len(holders),
@@ -185,7 +185,7 @@ class Catalog:
 
     async def _maintain(self) -> bool:
         """Take each step that is possible now; return whether nothing is left to wait for."""
-        # A page that is still being placed would be merged and withdrawn before any holder has it.
+        # A page that is still being placed would be merged and withdrawn before any storage node has it.
         while self._is_spooling() and not any(self._is_awaited(name) for name in self._live()):
             await self._write_page()
         is_placed = all([await self._place(name) for name in self._live()])
@@ -214,7 +214,9 @@ class Catalog:
             info, stored = self._pages[name], self._store.peek(CATALOG, ("page", name))
             if info.size > max(SMALL_BYTES, 2 * size) or size + info.size > PAGE_BYTES:
                 break
-            if stored is not None and page_name(self._me, stored) == name:  # a damaged page must stay with its holders
+            if (
+                stored is not None and page_name(self._me, stored) == name
+            ):  # a damaged page must stay with its storage nodes
                 bodies += IndexPage.from_bytes(stored).bodies
                 replaces += [name, *(older for older in info.replaces if older in self._pages)]
                 withdrawn += [older for older in info.replaces if older not in self._pages]

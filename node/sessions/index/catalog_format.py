@@ -48,7 +48,7 @@ class IndexPage(NamedTuple):
 
     @classmethod
     def from_bytes(cls, data: bytes) -> "IndexPage":
-        """Decode a page; raises Malformed."""
+        """Decode a page; raises MalformedError."""
         match decode(data):
             case [1, list(replaces), list(bodies)]:
                 names = tuple(Digest(name) for name in replaces if isinstance(name, bytes))
@@ -128,11 +128,11 @@ class HolderRecord:
     session: Annotated[SessionId, Size(32)]
     nodes: Annotated[tuple[Annotated[NodeId, Size(32)], ...], Most(1 << 16)]
     replicas: Annotated[bytes, Most(REPLICA_BYTES_MAX)]
-    """For each replica: the file's first 8 bytes ‖ j u8 ‖ the holder's position in `nodes` u16."""
+    """For each replica: the file's first 8 bytes ‖ j u8 ‖ the storage node's position in `nodes` u16."""
 
     @classmethod
     def of(cls, session: SessionId, holders: Mapping[Digest, Holders]) -> "HolderRecord":
-        """Build the record from the holders of each file."""
+        """Build the record from the storage nodes of each file."""
         nodes = sorted({node for listed in holders.values() for node, _ in listed})
         position = {node: at for at, node in enumerate(nodes)}
         replicas = [
@@ -143,7 +143,7 @@ class HolderRecord:
         return cls(session, tuple(nodes), b"".join(replicas))
 
     def by_file(self) -> dict[bytes, list[tuple[NodeId, int]]]:
-        """Return the holders by the first bytes of each file's name."""
+        """Return the storage nodes by the first bytes of each file's name."""
         holders: dict[bytes, list[tuple[NodeId, int]]] = {}
         for at in range(0, len(self.replicas), FILE_PREFIX + 3):
             prefix, (j, high, low) = (
@@ -160,6 +160,6 @@ def write_holder_record(record: HolderRecord, generation: int, secrets: Secrets)
 
 
 def read_holder_record(body: bytes, secrets: Secrets) -> HolderRecord | None:
-    """Open a holder record; None for another kind of body or a missing key. Raises Malformed if it was changed."""
+    """Open a holder record; None for another kind of body or a missing key. Raises MalformedError if it was changed."""
     plain = open_body(HOLDER_RECORD, HOLDERS_LABEL, body, secrets)
     return None if plain is None else unpack(HolderRecord, plain)

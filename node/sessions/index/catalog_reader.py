@@ -92,7 +92,7 @@ class CatalogReader:
                 await self._store.commit(rows)
 
     def wanted_pages(self) -> dict[Digest, tuple[Place, Holders]]:
-        """Return the node's own pages that the log or a holder has named and this disk does not have."""
+        """Return the node's own pages that the log or a storage node has named and this disk does not have."""
         wanted = {one.name: (one.order(), _holders(one)) for one in self._pointers}
         for deposit in self._inventory.pages(self._restore.me):
             order = Place(deposit.chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)
@@ -101,7 +101,7 @@ class CatalogReader:
         return {name: where for name, where in wanted.items() if name not in replaced and not self._catalog.has(name)}
 
     def lost_pages(self, has_listed: Callable[[NodeId], bool]) -> int:
-        """Count the wanted pages whose holders have all listed their replicas without them."""
+        """Count the wanted pages whose storage nodes have all listed their replicas without them."""
         return sum(
             bool(holders) and not self._inventory.recorded(name) and all(has_listed(node) for node, _ in holders)
             for name, (_, holders) in self.wanted_pages().items()
@@ -180,5 +180,5 @@ def _holders(page: PagePointer) -> Holders:
 
 
 def _distinct(rows: Iterable[Put]) -> list[Put]:
-    """Keep one write for each row: two pointers may name the same dossier."""
+    """Keep one write for each row: two pointers may name the same metadata archive."""
     return [*{(row.table, row.key): row for row in rows}.values()]

@@ -1,4 +1,6 @@
-"""The dossiers that were placed for each session. A session gets a new one whenever one of its chunks is placed again."""
+"""The metadata archives that were placed for each session. A session gets a new one whenever one of its chunks is
+placed again.
+"""
 
 from collections.abc import Collection
 from contextlib import suppress
@@ -17,12 +19,12 @@ BATCH: Final = 2048
 
 
 def edition_row(session: SessionId, dossier: Digest) -> Put:
-    """Return the row that records a dossier of a session."""
+    """Return the row that records a metadata archive of a session."""
     return Put(CATALOG, ("edition", session, dossier), b"")
 
 
 async def editions_of(store: Store, session: SessionId, chunks: Collection[Digest]) -> list[Digest]:
-    """Return the dossiers of a session that has these chunks."""
+    """Return the metadata archives of a session that has these chunks."""
     if store.peek(CATALOG, INDEXED) is None:
         await _index_placements(store)
     rows = store.scan(CATALOG, ("edition", session))
@@ -30,7 +32,8 @@ async def editions_of(store: Store, session: SessionId, chunks: Collection[Diges
 
 
 async def _index_placements(store: Store) -> None:
-    """Record the dossiers that earlier releases placed: every placement that is not a chunk of a closed session.
+    """Record the metadata archives that earlier releases placed: every placement that is not a chunk of a closed
+    session.
 
     That includes chunks of open sessions, which `editions_of` filters out.
     """

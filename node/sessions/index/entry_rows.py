@@ -1,4 +1,6 @@
-"""Sealing and opening the rows of the index view (entry_view.py). Unlike merging the index, this does not load pycrdt."""
+"""Sealing and opening the rows of the index view (entry_view.py). Unlike merging the index, this does not load
+pycrdt.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -22,7 +24,7 @@ class EntryRows:
         self._key = RecordKey.derive(LABEL, masters[-1], LABEL)
 
     def open(self, session: SessionId, row: bytes | None) -> IndexEntry | None:
-        """Return the entry in a row, or None without a row; raises Malformed."""
+        """Return the entry in a row, or None without a row; raises MalformedError."""
         if row is None:
             return None
         try:

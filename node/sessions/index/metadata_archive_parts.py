@@ -33,13 +33,13 @@ PARTS_LABEL: Final = b"lucid/dossier-parts/v1"
 
 
 def split(sealed: bytes) -> list[bytes]:
-    """Return the parts of a sealed dossier; none if it fits into one file."""
+    """Return the parts of a sealed metadata archive; none if it fits into one file."""
     size = metadata_archive.BYTES_MAX // 2
     return [_PART + sealed[at : at + size] for at in range(0, len(sealed), size)] if len(sealed) > 2 * size else []
 
 
 def join(parts: list[bytes]) -> bytes:
-    """Return the sealed dossier that the parts were cut from."""
+    """Return the sealed metadata archive that the parts were cut from."""
     return b"".join(part[len(_PART) :] for part in parts)
 
 
@@ -51,7 +51,7 @@ def seal_index(parts: tuple[Placement, ...], session: SessionId, secret: bytes) 
 
 
 def open_index(data: bytes, session: SessionId, secret: bytes) -> tuple[Placement, ...]:
-    """Return the parts that a file lists; none if it is a whole dossier. Raises Malformed."""
+    """Return the parts that a file lists; none if it is a whole metadata archive. Raises MalformedError."""
     if not data.startswith(_INDEX) or len(data) < len(_INDEX) + RecordKey.OVERHEAD:
         return ()
     try:
@@ -64,11 +64,11 @@ def open_index(data: bytes, session: SessionId, secret: bytes) -> tuple[Placemen
 
 
 def parts_rows(index: Digest, parts: tuple[Placement, ...]) -> list[Put]:
-    """Return the row that records the parts of a dossier, if it has any."""
+    """Return the row that records the parts of a metadata archive, if it has any."""
     return [Put(CATALOG, ("parts", index), b"".join(part.chunk for part in parts))] if parts else []
 
 
 def files_of(store: Store, filed: Digest) -> list[Digest]:
-    """Return the files of a filed dossier: itself, then its parts."""
+    """Return the files of a published metadata archive: itself, then its parts."""
     names = store.peek(CATALOG, ("parts", filed)) or b""
     return [filed, *(Digest(names[at : at + 32]) for at in range(0, len(names), 32))]

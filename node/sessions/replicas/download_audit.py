@@ -25,9 +25,9 @@ CREDIT_BYTES: Final = 64 << 10
 """The download credit that a passed challenge adds for its storage node."""
 FIRST_CREDIT_BYTES: Final = 1 << 20
 RECENT: Final = 64
-"""Chunks that are remembered for each holder. After one failure all of them are downloaded."""
+"""Chunks that are remembered for each storage node. After one failure all of them are downloaded."""
 AUDITS: Final = 4
-"""Holders that are audited in an epoch, unless one has failed."""
+"""Storage nodes that are audited in an epoch, unless one has failed."""
 DEADLINE_S: Final = 2 * 3600.0
 """The timeout of one download, equal to the time that a storage node has to fetch a replica."""
 TIMEOUTS: Final = 3
@@ -56,7 +56,7 @@ class DownloadAudit:
         self._me, self._host, self._inventory, self._swarm = me, host, inventory, swarm
         self._epoch_s, self._log = epoch_s, log
         self._accounts: dict[NodeId, _Account] = {}
-        """The holder that was audited longest ago comes first."""
+        """The storage node that was audited longest ago comes first."""
         host.on_fact(Challenged, self._on_challenged)
 
     def _on_challenged(self, fact: Challenged) -> None:
@@ -79,7 +79,7 @@ class DownloadAudit:
                     self._accounts[node] = self._accounts.pop(node)
 
     async def _audit(self, node: NodeId, account: _Account) -> bool:
-        """Download replicas from a holder, one unless it fails; return whether any was due."""
+        """Download replicas from a storage node, one unless it fails; return whether any was due."""
         has_failed = was_due = False
         for chunk in [*account.recent]:
             replica = self._replica(node, chunk)

@@ -44,7 +44,7 @@ class ReplicaNotFoundError(LucidError):
 
 
 class Sought(NamedTuple):
-    """A file to fetch from holders."""
+    """A file to fetch from storage nodes."""
 
     order: Place
     secret: bytes
@@ -83,7 +83,9 @@ class Restore:
         """The nodes that have sent any data. A node with one chunk from a period is likely to have others."""
 
     async def fetch(self, sought: Sought, *, search: bool = True) -> bytes:
-        """Return a file from its holders, verified; raises NotFound. With `search`, any node may be asked."""
+        """Return a file from its storage nodes, verified; raises ReplicaNotFoundError. With `search`, any node may be
+        asked.
+        """
         order = sought.order
         asked = list(dict.fromkeys([*self._inventory.recorded(order.chunk), *sought.hints]))
         found = await self._gather(sought, asked)
@@ -136,7 +138,7 @@ class Restore:
         return hints
 
     async def chunk(self, placement: Placement, hints: Holders = ()) -> bytes:
-        """Return the sealed bytes of a placement from its holders; raises NotFound."""
+        """Return the sealed bytes of a placement from its storage nodes; raises ReplicaNotFoundError."""
         secret = replica_secret(
             self._secrets.session_secret(placement.generation, placement.session), placement.session
         )
@@ -154,7 +156,7 @@ class Restore:
             return False
 
     async def save(self, file: Digest, sealed: bytes) -> None:
-        """Store a verified file, in the place of a damaged one if there is one. Raises NoRoom, OSError."""
+        """Store a verified file, in the place of a damaged one if there is one. Raises NoSpaceError, OSError."""
         path = self._chunks.path(file)
 
         def write() -> None:
@@ -168,8 +170,8 @@ class Restore:
     async def missing(
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False
     ) -> list[ReplicaNotFoundError]:
-        """Fetch those files of one session that are missing or damaged; return why any could not be. Raises NoRoom,
-        OSError.
+        """Fetch those files of one session that are missing or damaged; return why any could not be. Raises
+        NoSpaceError, OSError.
         """
         hints = await self.hints(placements[0].session) if placements else {}
         failures: list[ReplicaNotFoundError] = []

@@ -33,14 +33,14 @@ from node.store import Put, Store
 PROTOCOL: Final = "/lucid/holdings/1"
 SURVEYED: Final = "surveyed"
 BATCH: Final = 128
-"""Replicas that the holder reads in one step."""
+"""Replicas that the storage node reads in one step."""
 MESSAGE_BYTES_MAX: Final = 512 << 10
 SEARCHING_S: Final = 10.0
 """The interval after which a storage node that has found nothing reports that it is still searching."""
 SEARCHING_MAX: Final = 360
 """The limit on such messages in one list: an hour of searching."""
 AT_ONCE: Final = 6
-"""Holders that are asked at a time; the swarm dials eight."""
+"""Storage nodes that are asked at a time; the swarm dials eight."""
 FRESH_S: Final = 3600.0
 """The time for which a storage node that did not list a chunk is assumed not to have it."""
 
@@ -53,7 +53,7 @@ async def _send(stream: PeerStream, value: Value) -> None:
 
 
 async def _receive(stream: PeerStream) -> Value:
-    """Read one message; raises Unreachable, Malformed."""
+    """Read one message; raises PeerUnreachableError, MalformedError."""
     head = await read_exactly(stream, 4)
     if (length := int.from_bytes(head, "big")) > MESSAGE_BYTES_MAX:
         raise MalformedError("the list of holdings is too long")
@@ -99,7 +99,7 @@ class Survey:
         self._asking: dict[NodeId, trio.Event] = {}
         self._slots = trio.Semaphore(AT_ONCE)
         self.adopted = 0
-        """Replicas that holders have listed and this node did not know."""
+        """Replicas that storage nodes have listed and this node did not know."""
 
     def has_listed_recently(self, node: NodeId) -> bool:
         """Return whether a node has just listed everything that it holds for us."""
@@ -113,11 +113,11 @@ class Survey:
         return self._presence.holder_versions()[0]
 
     def pending(self) -> list[NodeId]:
-        """Return the holders that have never listed their replicas to this store."""
+        """Return the storage nodes that have never listed their replicas to this store."""
         return [node for node in self._holders() if self.is_pending(node)]
 
     def stale(self) -> list[NodeId]:
-        """Return the holders that have not listed their replicas recently."""
+        """Return the storage nodes that have not listed their replicas recently."""
         return [node for node in self._holders() if not self.has_listed_recently(node)]
 
     async def ask(self, nodes: Iterable[NodeId], on_done: Callable[[], None] = lambda: None) -> None:
@@ -164,7 +164,7 @@ class Survey:
                 replicas = _replicas(message)
                 roots = [read_receipt(one.receipt.packed, self._network).root for one in replicas]
                 searching += not roots
-                # Ascending roots end the list after our last deposit, whatever the holder does.
+                # Ascending roots end the list after our last deposit, whatever the storage node does.
                 if searching > SEARCHING_MAX or any(
                     a >= b for a, b in zip([self._positions.get(node, b""), *roots], roots, strict=False)
                 ):

@@ -12,7 +12,8 @@ from node.backup.repository import CopySeries
 from node.backup.restore import OpenedSeries, restore
 from node.config import Home
 from node.exits import UnavailableError, UsageError
-from node.objectstore.backends import BackupPlace, DeleteRefusedError, FolderPlace, ObjectNotFoundError
+from node.objectstore.backends import BackupPlace, FolderPlace
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3 import Bucket, BucketKeys, bucket_at
 from node.tor.onion import onion_of
 from node.wallet.vault import close, open_vault

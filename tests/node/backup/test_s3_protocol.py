@@ -9,7 +9,8 @@ import pytest
 
 from node.config import Home
 from node.exits import CommandError, UnavailableError, UsageError
-from node.objectstore.backends import DeleteRefusedError, ObjectNotFoundError, place_at
+from node.objectstore.backends import place_at
+from node.objectstore.errors import DeleteRefusedError, ObjectNotFoundError
 from node.objectstore.s3 import Bucket, BucketKeys, bucket_at
 from node.objectstore.s3_address import parse_bucket_url
 from tests.node.backup.fake_s3 import PAGE, PROXY_404, FakeS3, Reply, Request, error, etag, fake_s3

@@ -12,11 +12,12 @@ from node.sessions.index.annotations import OWED, ROWS_MAX, TABLE, Annotations
 from node.sessions.records import held_files, held_sessions
 from node.store import Delete, Key, LegalHoldError, Put, Store
 from node.store.index import KIND, Index
-from node.store.memory import MemoryChunks, MemoryStore
+from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.stores import NoSpaceError
 from tests.examples import examples
 from tests.node.sessions.test_records import keep
+from tests.node.store.memory_chunks import MemoryChunks
 from tests.node.store.test_index import EDITS, Edit
 from tests.pipeline.sessions import small
 

@@ -24,9 +24,10 @@ from node.sessions.index.pointer import write_pointer
 from node.sessions.records import load_one
 from node.sessions.replicas.placement import DOSSIERS, PLACEMENTS, Placement
 from node.store import Delete, Put
-from node.store.memory import MemoryChunks, MemoryStore
+from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
 from tests.node.sessions.test_network import Network, record, until
+from tests.node.store.memory_chunks import MemoryChunks
 from tests.pipeline.sessions import small
 
 pytestmark = pytest.mark.component

@@ -32,10 +32,11 @@ from node.sessions.restoration import RestoreProgress
 from node.settings import Config
 from node.store import Key, Put, Store
 from node.store.files import ChunkFiles
-from node.store.memory import MemoryChunks, MemoryStore
+from node.store.memory import MemoryStore
 from node.wallet.vault import Secrets
 from pipeline.proofs.bundle import verify
 from tests.node.sessions.test_records import keep
+from tests.node.store.memory_chunks import MemoryChunks
 from tests.pipeline.sessions import Made, small
 
 pytestmark = pytest.mark.component

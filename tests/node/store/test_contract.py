@@ -18,7 +18,7 @@ from consensus.ids import Digest
 from node.store import ABSENT, ANY, Chunks, CommitConflictError, Delete, Key, LegalHoldError, Put, Store
 from node.store.files import ChunkFiles
 from node.store.lmdb import LmdbStore
-from node.store.memory import MemoryChunks, MemoryStore
+from node.store.memory import MemoryStore
 from node.store.migrate import STORE_ID
 from node.store.mongo import MongoStore
 from node.store.mongorows import MongoRows
@@ -28,6 +28,7 @@ from node.store.rows import KEY_BYTES_MAX, encode, row_key
 from pipeline.stores import NoSpaceError
 from tests import mongod
 from tests.examples import examples
+from tests.node.store.memory_chunks import MemoryChunks
 
 Engine = Callable[[Path], AbstractAsyncContextManager[Store]]
 
