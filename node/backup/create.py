@@ -97,7 +97,7 @@ def alone(home: Home) -> Iterator[None]:
         os.close(lock)
 
 
-def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
+def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, progress: Told) -> BackupMade:
     """Back up a data directory, whether or not its node is running.
 
     Raises UnavailableError, UsageError, CheckFailedError, OSError.
@@ -110,7 +110,7 @@ def back_up(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, 
         warnings = identify(home, secrets, place, known, init=wish.init)
         stack.enter_context(locks.writing())
         made = _BackupRun(home, SnapshotCatalog(place, CopySeries.all_of(secrets), known), known, locks, wish).run(
-            reader, stack, tell
+            reader, stack, progress
         )
     return replace(made, warnings=(*warnings, *made.warnings))
 
@@ -128,7 +128,7 @@ class _BackupRun:
         self._retired = set(known.note("retired"))
         """The series of former master keys that have been removed completely and are no longer listed."""
 
-    def run(self, reader: Reader | None, stack: ExitStack, tell: Told) -> BackupMade:
+    def run(self, reader: Reader | None, stack: ExitStack, progress: Told) -> BackupMade:
         home, series, place, catalog = self._home, self._series, self._place, self._catalog
         listed, chunks = cached_chunks(series, place, self._known, catalog.names(), self._at)
         pieces = series.objects(place, "pieces")
@@ -137,7 +137,7 @@ class _BackupRun:
         stored = {series: chunks} | {former: list_chunks(former, place) for former in formers}
         uploader = PieceUploader(home, series, place, pieces, stack)
         inventory, recordings, inventory_pieces = self._collect(reader, uploader, stored)
-        sent = self._upload(uploader, recordings, tell)
+        sent = self._upload(uploader, recordings, progress)
         has_vault = store_vault(series, place, home.vault.read_bytes())
         copy = HomeCopy(self._at, len(inventory.sessions), recordings.present, uploader.size, tuple(uploader.digests))
         name = self._write_snapshot(copy, formers)
@@ -206,15 +206,15 @@ class _BackupRun:
         uploader.digests[:] = uploader.digests[count_before:] + uploader.digests[:count_before]
         return inventory, recordings, len(uploader.digests) - count_before
 
-    def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, tell: Told) -> int:
+    def _upload(self, uploader: PieceUploader, recordings: RecordingBackup, progress: Told) -> int:
         """Return how many bytes were stored."""
         total = uploader.pending_bytes + (recordings.pending_bytes if self._wish.chunks else 0)
         done = sent = 0
         for size in uploader.upload():
-            tell(done := done + size, total)
+            progress(done := done + size, total)
         for size, is_stored in recordings.upload() if self._wish.chunks else ():
             sent += size if is_stored else 0
-            tell(done := done + size, total)
+            progress(done := done + size, total)
         return sent + sum(uploader.uploaded.values())
 
     def _write_snapshot(self, copy: HomeCopy, formers: list[CopySeries]) -> str:
@@ -289,11 +289,11 @@ def wish_of(config: Config, *, chunks: bool = False, chain: bool = False) -> Bac
     return BackupWish(*what, *kept, append_only=config.backup_append_only)
 
 
-def accounted(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, tell: Told) -> BackupMade:
+def accounted(home: Home, secrets: Secrets, place: BackupPlace, wish: BackupWish, progress: Told) -> BackupMade:
     """Run `back_up` and record the outcome for `status` and `doctor`. Raises the same errors."""
     account = replace(account_of(home), tried=Millis(time.time_ns() // 1_000_000))
     try:
-        made = back_up(home, secrets, place, wish, tell)
+        made = back_up(home, secrets, place, wish, progress)
     except BackupRunningError:
         raise
     except (CommandError, OSError) as error:

@@ -99,7 +99,7 @@ def restore(
     found: OpenedSeries,
     place: BackupPlace,
     copy: str,
-    tell: Told,
+    progress: Told,
     *,
     chunks: bool = True,
     all_here: bool = False,
@@ -115,7 +115,7 @@ def restore(
         if has_store(home.store):
             with read_only(home.store) as reader:
                 if chunks:
-                    result = _fetch_chunks(home, reader, found.secrets, place, records, tell, all_here=all_here)
+                    result = _fetch_chunks(home, reader, found.secrets, place, records, progress, all_here=all_here)
                 result = replace(result, sessions=reader.count("sessions"))
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
         KnownCopies(home, place).keep_marker_id(
@@ -227,7 +227,7 @@ def _fetch_chunks(
     secrets: Secrets,
     place: BackupPlace,
     records: RestoredRecords,
-    tell: Told,
+    progress: Told,
     *,
     all_here: bool,
 ) -> Restored:
@@ -262,7 +262,7 @@ def _fetch_chunks(
     for size, fault in as_finished(fetch, todo):
         if fault:
             faults.add(fault)
-        tell(done := done + size, total)
+        progress(done := done + size, total)
     return Restored(0, count - absent - faults.count, absent, (*faults.messages(), *vanished(records, stored, absent)))
 
 

@@ -217,11 +217,11 @@ class Recorder:
         self._told(line("clock", found.at, was=found.was, shows=found.shows))
         if len(self.notes) < NOTES_MAX:
             seconds = (found.shows - found.was) / 1000
-            told = f"the wall clock was set {'forward' if seconds > 0 else 'back'} by {abs(seconds):.1f} s"
-            self.notes.append(Incident(found.at, False, f"{told}; the session's times go on from its opening"))
+            message = f"the wall clock was set {'forward' if seconds > 0 else 'back'} by {abs(seconds):.1f} s"
+            self.notes.append(Incident(found.at, False, f"{message}; the session's times go on from its opening"))
         elif len(self.notes) == NOTES_MAX:
-            told = "the wall clock was set again; only the audit trail lists this change and later ones"
-            self.notes.append(Incident(found.at, False, told))
+            message = "the wall clock was set again; only the audit trail lists this change and later ones"
+            self.notes.append(Incident(found.at, False, message))
 
     # Sources
 
@@ -303,14 +303,14 @@ class Recorder:
     async def _trail(self, display: str, titles: bool, view: Viewing, send: trio.MemorySendChannel[Piece]) -> None:
         lines, waiting = trio.open_memory_channel[bytes](float("inf"))
 
-        async def tell(data: bytes) -> None:
+        async def emit(data: bytes) -> None:
             fragment = Fragment(data, self.now(), self.now())
             self._taken(fragment)
             await send.send(fragment)
 
         async def pass_on() -> None:
             async for data in waiting:
-                await tell(data)
+                await emit(data)
 
         resumed = False
 
@@ -328,17 +328,17 @@ class Recorder:
                 resumed = True
                 await say("pause", reason=self.paused)
 
-        await tell(line("start", self.now(), display=display))
+        await emit(line("start", self.now(), display=display))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(pass_on)
             self._told = partial(_send, lines)
             try:
                 await self._breaks.source(watch, self._noticed)(send)
             except* NoDisplayError as errors:
-                await tell(line("end", self.now(), reason=str(cause(errors))))
+                await emit(line("end", self.now(), reason=str(cause(errors))))
             await self.stop.wait()
             lines.close()
-        await tell(line("end", self.now()))
+        await emit(line("end", self.now()))
         if self.breached:
             raise SourceLostError(self.breached)
 

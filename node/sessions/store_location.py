@@ -144,7 +144,7 @@ def _use(home: Home, url: str, password_file: str) -> None:
     home.moving.unlink(missing_ok=True)
 
 
-async def move_to(home: Home, url: str, password_file: str, tell: RowProgress) -> int:
+async def move_to(home: Home, url: str, password_file: str, progress: RowProgress) -> int:
     """Move the records to MongoDB, or compare and repair those that are there. Return the number of rows written.
 
     Raises StoreBusyError, CommandError, OSError.
@@ -166,11 +166,11 @@ async def move_to(home: Home, url: str, password_file: str, tell: RowProgress) -
             # A new id keeps every writer out until all rows are there.
             new = head.store if head is not None and is_resumed else os.urandom(16)
             _note(home, StoreMove(url, password_file and os.path.abspath(password_file), new))
-            brought = await _upload(home, store, rows, head, new, tell)
+            brought = await _upload(home, store, rows, head, new, progress)
             _use(home, url, password_file)
             return brought
         _use(home, url, password_file)
-    async with _compared(home, tell) as copy:
+    async with _compared(home, progress) as copy:
         return copy.repaired
 
 
@@ -201,7 +201,7 @@ async def _upload(
     return brought
 
 
-async def move_back(home: Home, tell: RowProgress = ignore_progress, *, from_copy: bool = False) -> str:
+async def move_back(home: Home, progress: RowProgress = ignore_progress, *, from_copy: bool = False) -> str:
     """Move the records back into the data directory, and return their former URL.
 
     With `from_copy` the cluster is not contacted, and the local copy is used as it is. Raises StoreBusyError,
@@ -210,7 +210,7 @@ async def move_back(home: Home, tell: RowProgress = ignore_progress, *, from_cop
     _require_restored(home)
     config, move = home.config(), begun(home)
     if config.store_at:
-        async with LmdbStore.open(home.store) if from_copy else _compared(home, tell) as store:
+        async with LmdbStore.open(home.store) if from_copy else _compared(home, progress) as store:
             if store.commits() == UNKNOWN_COMMITS:
                 raise UnavailableError(_ADOPTING)
             move = StoreMove(config.store_at, config.store_password_file, store.raw(STORE_ID) or b"", is_back=True)
@@ -231,7 +231,7 @@ async def move_back(home: Home, tell: RowProgress = ignore_progress, *, from_cop
     return "" if move is None else move.url
 
 
-async def adopt(home: Home, url: str, password_file: str, tell: RowProgress = ignore_progress) -> Path | None:
+async def adopt(home: Home, url: str, password_file: str, progress: RowProgress = ignore_progress) -> Path | None:
     """Take over the records in MongoDB, locking out every other machine.
 
     Return the directory to which the former local records were copied, if there were any.
@@ -254,7 +254,7 @@ async def adopt(home: Home, url: str, password_file: str, tell: RowProgress = ig
         home.redo.unlink(missing_ok=True)  # it would undo what the other machine has changed; its rows are in `aside`
         await store.write_raw({STORE_ID: taken, SEQUENCE: UNKNOWN_COMMITS.to_bytes(8, "big")})
         _use(home, url, password_file)
-    async with _compared(home, tell):
+    async with _compared(home, progress):
         return aside
 
 

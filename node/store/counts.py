@@ -2,7 +2,8 @@ r"""The number of rows in each table of an LMDB store, kept in one row so that c
 
     \0counts    commit number u64, then for each table: rows u64 ‖ the table's name as a key component
 
-A release that does not know this row leaves it out of date. It is used only if it matches the store's commit number and total.
+A release that does not know this row leaves it out of date. It is used only if it matches the store's commit number
+and total.
 """
 
 from collections import Counter

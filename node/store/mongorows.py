@@ -176,8 +176,8 @@ class MongoRows:
                 yield
         except PyMongoError as error:
             if isinstance(error, OperationFailure) and not error.timeout:
-                mend = ": check the user name in store.at, and store.password_file" if error.code in _AUTH else ""
-                raise OSError(0, f"{self.title} rejects the request ({_reason(error)}){mend}") from error
+                hint = ": check the user name in store.at, and store.password_file" if error.code in _AUTH else ""
+                raise OSError(0, f"{self.title} rejects the request ({_reason(error)}){hint}") from error
             why = re.split(", Timeout:| \\(configured timeouts", str(error))[0][:300]
             if isinstance(error, (ConfigurationError, InvalidOperation)):
                 raise OSError(0, f"{self.title} cannot be used ({why})") from error

@@ -161,7 +161,7 @@ def _allowed(use: TronPermission) -> str:
 
 def _call(one: ContractCall, words: _Words) -> tuple[str, str]:
     owner, contract = words.who(one.owner), words.who(one.contract)
-    for function, tell in _CALLS.items():
+    for function, describe in _CALLS.items():
         types = [kind for kind in function.partition("(")[2][:-1].split(",") if kind]
         if one.data[:4] != keccak256(function.encode())[:4]:
             continue
@@ -170,7 +170,7 @@ def _call(one: ContractCall, words: _Words) -> tuple[str, str]:
         except DecodingError:
             break
         if encode(types, said) == one.data[4:]:
-            return tell(words, one, said)
+            return describe(words, one, said)
     does = f"{owner} calls an unknown function ({one.data[:4].hex()}) of the contract {contract}"
     return (
         does,

@@ -82,7 +82,7 @@ class DeviceSigner:
         raise UnavailableError("the device signed different data or used another key: its signature was discarded")
 
 
-def sign_all(key: TronSigner, raws: Sequence[bytes], tell: Callable[[int], None]) -> tuple[bytes, ...]:
+def sign_all(key: TronSigner, raws: Sequence[bytes], progress: Callable[[int], None]) -> tuple[bytes, ...]:
     """Sign each transaction, and return the signatures in the same order.
 
     The longest is signed first, so that a device rejects an oversized one before the user has confirmed any.
@@ -90,7 +90,7 @@ def sign_all(key: TronSigner, raws: Sequence[bytes], tell: Callable[[int], None]
     signatures = dict[int, bytes]()
     for at in sorted(range(len(raws)), key=lambda at: -len(raws[at])):
         signatures[at] = key.sign(raws[at])
-        tell(len(signatures))
+        progress(len(signatures))
     return tuple([signatures[at] for at in range(len(raws))])
 
 

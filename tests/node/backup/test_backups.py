@@ -236,7 +236,7 @@ def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_aga
     assert (code, facts["chunks"], len(facts["faults"])) == (1, len(others), 3)
     for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 has over 50.0 MB"):
         assert words in said
-    assert "is not whole" in str(late(account_of(Home(home)), facts["at"]))
+    assert "is incomplete" in str(late(account_of(Home(home)), facts["at"]))
     unreadable.rmdir()
     changed.write_bytes(good[0])
     unreadable.write_bytes(good[1])

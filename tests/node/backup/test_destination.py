@@ -105,7 +105,7 @@ def test_a_missing_recording_is_a_fault_unless_the_backup_has_it(
     machine.home.chunks.mkdir()  # an empty mount point
     code, facts, stderr = machine.backup("--chunks")
     assert (code, len(facts["faults"]), all(session in stderr for session in lost)) == (1, 2, True)
-    assert "1 chunk is in the backup but missing from this home" in stderr
+    assert "1 chunk is in the backup but missing from this node" in stderr
     assert (machine.backup("drill").code, machine.restore("new")[0].code) == (1, 1)
     monkeypatch.setattr(recordings, "FAULTS_MAX", 1)
     assert machine.backup("--chunks").facts["faults"][1:] == ["and 1 more fault"]

@@ -55,7 +55,7 @@ def goes_there_and_back(home: Path, place: BackupPlace, new: Path) -> None:
 
 def test_a_folder_keeps_the_contract(tmp_path: Path) -> None:
     keeps_the_contract(FolderPlace(tmp_path))
-    with pytest.raises(UnavailableError, match="there is no folder"):
+    with pytest.raises(UnavailableError, match="there is no directory"):
         FolderPlace(tmp_path / "none").names("")
 
 
@@ -130,7 +130,7 @@ def test_seaweedfs_with_odd_prefixes_object_lock_and_keys_that_may_not_delete(tm
 @pytest.mark.parametrize(
     ("url", "sentence"),
     [
-        ("http://example.com/bucket", "would be read on its way"),
+        ("http://example.com/bucket", "is not encrypted"),
         ("https://example.com/", "names no bucket"),
         ("https://KEY:SECRET@example.com/bucket", "names no bucket"),
         ("http://127.0.0.1:80/bucket?x=1", "names no bucket"),
@@ -148,5 +148,5 @@ def test_a_place_that_would_tell_others_or_is_none_is_refused_unasked(url: str, 
 
     with pytest.raises(UsageError, match=sentence):
         bucket_at(url, str(tmp_path / "keys"), none)
-    with pytest.raises(UsageError, match="opens by its keys"):
+    with pytest.raises(UsageError, match="requires credentials"):
         bucket_at("http://127.0.0.1/bucket", "", none)

@@ -34,10 +34,10 @@ async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_
             nursery.cancel_scope.cancel()
 
     await looks()
-    assert "there is no folder" in account_of(ours).trouble
+    assert "there is no directory" in account_of(ours).trouble
     (told,) = backed_up(ours)
     assert "never backed up" in told.mend
-    assert "there is no folder" in told.mend
+    assert "there is no directory" in told.mend
     place.mkdir()
     ahead = Millis(100_000 * DAY_MS)  # as a clock said that was wrong
     keep_account(ours, replace(account_of(ours), trouble="", tried=Millis(0), made=ahead))

@@ -152,14 +152,14 @@ def test_the_values_of_each_mode_are_within_the_bounds() -> None:
 @pytest.mark.parametrize(
     ("genesis", "address", "part"),
     [
-        (GENESIS, "/ip4/127.0.0.1/tcp/4001", "no onion address"),
-        (GENESIS, "/ip4/203.0.113.7/tcp/4001", "no onion address"),
-        (GENESIS, "/dns/example.org/tcp/4001", "no onion address"),
-        (GENESIS, ONION.replace("4001", "65536"), "no onion address"),
+        (GENESIS, "/ip4/127.0.0.1/tcp/4001", "not an onion address"),
+        (GENESIS, "/ip4/203.0.113.7/tcp/4001", "not an onion address"),
+        (GENESIS, "/dns/example.org/tcp/4001", "not an onion address"),
+        (GENESIS, ONION.replace("4001", "65536"), "not an onion address"),
         (GENESIS, ONION.replace("pg6", "pg7"), "mistyped"),
-        (DEVNET, ONION, "no loopback address"),
-        (DEVNET, "/ip4/127.0.0.2/tcp/4001", "no loopback address"),
-        (DEVNET, "/ip4/127.0.0.1/tcp/0", "no loopback address"),
+        (DEVNET, ONION, "not a loopback address"),
+        (DEVNET, "/ip4/127.0.0.2/tcp/4001", "not a loopback address"),
+        (DEVNET, "/ip4/127.0.0.1/tcp/0", "not a loopback address"),
     ],
 )
 def test_an_address_that_leads_around_the_carrier_is_refused(genesis: Genesis, address: str, part: str) -> None:
@@ -251,7 +251,7 @@ def test_a_network_takes_an_income_in_by_a_newer_file_and_stays_the_one_it_is() 
     [
         ({"usdt": bytes(20)}, "no usdt"),
         ({"compliance": bytes(20)}, "no compliance key"),
-        ({"signers": (A[5], A[5], A[6])}, "each another one"),
+        ({"signers": (A[5], A[5], A[6])}, "three distinct signers"),
         ({"router": PAYOUTS.treasury}, "the same account"),
     ],
 )

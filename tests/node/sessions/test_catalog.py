@@ -147,7 +147,7 @@ async def test_restore_replaces_a_damaged_chunk_and_fails_for_one_that_nobody_ha
         for holder in holders:
             for root in owner.replication.placement(second).roots:
                 holder.replicas.discard(root)
-        with pytest.raises(UnavailableError, match="none of 3 possible holders"):
+        with pytest.raises(UnavailableError, match="none of 3 possible storage nodes"):
             await call(owner, "restore", session=session)
         result = await call(owner, "restore", all=True)
         assert (result["chunks_missing"], result["incomplete"]) == (1, 1)

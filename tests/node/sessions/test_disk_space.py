@@ -42,9 +42,9 @@ def test_little_room_is_told_with_how_long_it_lasts() -> None:
     assert check_room(disk(USUAL_RATE * 86_401)) is None
     said = check_room(disk(USUAL_RATE * 7_384))
     assert said is not None
-    assert "room for 738.4 MB, about 2:03:04 of a usual desktop" in said
+    assert "738.4 MB free, enough for about 2:03:04 of typical desktop use" in said
     assert check_room(disk(1_000), 1_000) is None
-    assert "The input has 2.0 kB, and the quota has room for 1.0 kB" in (check_room(disk(1_000, "quota"), 2_000) or "")
+    assert "The input is 2.0 kB, but the quota has only 1.0 kB free" in (check_room(disk(1_000, "quota"), 2_000) or "")
 
 
 async def test_the_end_is_told_three_times_before_it_comes(autojump_clock: MockClock) -> None:

@@ -167,7 +167,7 @@ def test_a_garbled_read_is_repeated_and_only_a_consistent_one_is_damage(s3: Fake
         chunks_of(owner.home).read(digest)
     name = owner.chunks.object_name(digest) or ""
     s3.objects[name] = b"rot"
-    assert [damage.reason[:10] for damage in owner.chunks.scrub()] == ["content is"]
+    assert [damage.reason[:18] for damage in owner.chunks.scrub()] == ["its content hashes"]
     del s3.objects[name]
     assert [damage.reason for damage in owner.chunks.scrub()] == ["its object is gone"]
     with pytest.raises(FileNotFoundError):
@@ -275,7 +275,7 @@ def test_a_destination_is_changed_by_copying_it_and_not_by_naming_an_empty_one(d
     other.mkdir()
     owner = Owner(owner.home.path, other, owner.store)
     owner.record(2)
-    with pytest.raises(ChunksUnavailableError, match="neither this home's marker nor its recordings"):
+    with pytest.raises(ChunksUnavailableError, match="neither this node's marker nor its recordings"):
         owner.once()
     shutil.copytree(disk / "chunks", other / "chunks")
     assert (owner.once(), objects(other)) == (1, {content(1), content(2)})
@@ -285,7 +285,7 @@ def test_a_destination_is_changed_by_copying_it_and_not_by_naming_an_empty_one(d
 def test_the_home_itself_is_no_destination(tmp_path: Path) -> None:
     owner = Owner(tmp_path / "a", tmp_path / "a")
     digest = owner.record(1)
-    with pytest.raises(ChunksUnavailableError, match="name a folder on another disk"):
+    with pytest.raises(ChunksUnavailableError, match="name a directory on another disk"):
         owner.once()
     assert [*owner.chunks.digests()] == [digest]
 

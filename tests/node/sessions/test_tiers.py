@@ -62,7 +62,7 @@ def test_a_recording_that_went_to_a_bucket_is_used_as_before(
 def test_while_the_place_is_away_nothing_is_at_fault(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     made, place = Home(home), tmp_path / "disk"
     made.choose({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
-    with pytest.raises(ChunksUnavailableError, match="there is no folder"):
+    with pytest.raises(ChunksUnavailableError, match="there is no directory"):
         trio.run(moved, made)
     place.mkdir()
     assert trio.run(moved, made) >= 3

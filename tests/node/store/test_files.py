@@ -237,8 +237,16 @@ def test_scrubbing_finds_bit_rot_wrong_names_and_what_cannot_be_read(tmp_path: P
     faults = list(ChunkFiles(tmp_path / "chunks").scrub(lambda done, total: progress.append((done, total))))
     assert sorted(faults, key=lambda fault: fault.path) == sorted(
         [
-            Damage(chunks.path(rotten), rotten, f"content is {blake3(damaged).hexdigest()}, not its name"),
-            Damage(chunks.path(cut), cut, f"content is {blake3(chunks.read(cut)).hexdigest()}, not its name"),
+            Damage(
+                chunks.path(rotten),
+                rotten,
+                f"its content hashes to {blake3(damaged).hexdigest()}, which does not match its name",
+            ),
+            Damage(
+                chunks.path(cut),
+                cut,
+                f"its content hashes to {blake3(chunks.read(cut)).hexdigest()}, which does not match its name",
+            ),
             Damage(chunks.path(unreadable), unreadable, "unreadable: Is a directory"),
             Damage(stray, None, "its name is not that of a chunk"),
             Damage(elsewhere, None, "its name is not that of a chunk"),

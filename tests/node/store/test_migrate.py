@@ -143,7 +143,7 @@ async def test_a_database_that_7bd35fb_left_is_dropped_only_if_the_home_has_ever
     as_7bd35fb(database)
     async with LmdbStore.open(home.store) as store:
         await store.write_raw({LOST: None})
-    with pytest.raises(UsageError, match="no home has taken back"):
+    with pytest.raises(UsageError, match="no node has moved back"):
         await store_location.drop(home, url, "")
     async with open_store(home) as logged:
         await logged.commit([Put("sessions", (7,), ROWS[7,])])
@@ -229,7 +229,7 @@ async def test_a_database_that_was_dropped_is_filled_again(url: str, home: Home,
     assert await move(home, url) > len(ROWS)
     await store_location.adopt(other, url, "")
     assert await kept(other) == ROWS
-    assert "another home or machine" in await store_location.problem(home)
+    assert "another node or machine" in await store_location.problem(home)
 
 
 async def test_adopting_keeps_the_copy_of_another_database(url: str, home: Home, other: Home) -> None:

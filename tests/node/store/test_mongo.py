@@ -67,14 +67,14 @@ def marked(home: Home) -> bool:
 @pytest.mark.parametrize(
     ("url", "why"),
     [
-        ("mongodb+srv://cluster.example/lucid", "asks the DNS"),
+        ("mongodb+srv://cluster.example/lucid", "members in DNS"),
         ("mongodb://me:secret@127.0.0.1/lucid", "password"),
         ("mongodb://127.0.0.1,db.example:27018/lucid", "db.example:27018 is not on this machine"),
         ("mongodb://192.0.2.7/lucid", "through tor"),
-        ("http://127.0.0.1/lucid", "names no cluster"),
-        ("mongodb:///lucid", "names no cluster"),
-        ("mongodb://[::1/lucid", "names no cluster"),
-        ("mongodb://127.0.0.1/my records", "names no cluster"),
+        ("http://127.0.0.1/lucid", "is not a valid cluster URL"),
+        ("mongodb:///lucid", "is not a valid cluster URL"),
+        ("mongodb://[::1/lucid", "is not a valid cluster URL"),
+        ("mongodb://127.0.0.1/my records", "is not a valid cluster URL"),
         ("mongodb://127.0.0.256/lucid", "is not on this machine"),
         ("mongodb://me@127.0.0.1/lucid?replicaSet=rs&authMechanism=GSSAPI", "outside tor"),
     ],
@@ -90,7 +90,7 @@ def test_a_stand_alone_server_is_refused(tmp_path: Path) -> None:
         made.mongod(mongod.PORT)
         with made.client(mongod.PORT) as asked:
             mongod.until("answer", lambda: asked.admin.command("ping"))
-        with pytest.raises(InvalidClusterUrlError, match=r"stands alone.*make it a replica set"):
+        with pytest.raises(InvalidClusterUrlError, match=r"is a standalone server.*make it a replica set"):
             MongoRows.at(f"mongodb://{made.address}:{mongod.PORT}")
 
 
@@ -190,7 +190,7 @@ def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, h
             if home.config().store_at or not marked(home):
                 assert trio.run(kept, home) == ROWS
             else:
-                with pytest.raises(UnavailableError, match="`lucid-node store move` ends what was begun"):
+                with pytest.raises(UnavailableError, match="`lucid-node store move` to finish the interrupted move"):
                     trio.run(kept, home)
                 told += 1
         assert kills >= 4
@@ -198,7 +198,7 @@ def test_a_move_that_is_killed_at_any_step_loses_nothing_and_goes_on(url: str, h
         assert is_over()
         assert not home.moving.exists()
         assert trio.run(kept, home) == ROWS
-    with pytest.raises(UsageError, match="has the records of a home already"):
+    with pytest.raises(UsageError, match="already has the records of a node"):
         there()
     trio.run(store_location.drop, home, url, "")
     there()

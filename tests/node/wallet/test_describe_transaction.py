@@ -61,12 +61,12 @@ def test_a_payout_is_told_by_who_pays_whom_how_much_by_which_contract() -> None:
     treasury, router, person = map(written, (TREASURY, ROUTER, PERSON))
     found = meaning(call(ROUTER, "disburse(bytes32,address,uint256,uint16)", *payment), NAMES)
     assert found.does == (
-        f"the treasury ({treasury}) has the router the payout router ({router}) pay 12.345678 USDT to {person} (payment abababababab)"
+        f"the treasury ({treasury}) instructs the router the payout router ({router}) to pay 12.345678 USDT to {person} (payment abababababab)"
     )
     assert found.terms == (
-        "counts until 2027-01-15 08:01:00 UTC",
-        "takes the signatures that permission 2 of the account asks for",
-        "costs 30 TRX for its energy at the most",
+        "valid until 2027-01-15 08:01:00 UTC",
+        "requires the signatures of the account's permission 2",
+        "costs at most 30 TRX for energy",
     )
     assert len(found.dangers) == 2
     found = meaning(call(TOKEN, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
@@ -82,15 +82,15 @@ def test_who_may_do_what_with_an_account_is_told() -> None:
     raw = draft(UpdatePermissions(TREASURY, one, uses), BlockRef(1, Digest(b"\3" * 32)), 1, 2)
     first, second, third = meaning(raw, NAMES).does.split("; ")
     person = written(PERSON)
-    assert first.endswith(f"everything takes 2 of {person}, the payout router ({written(ROUTER)}) (counts 2)")
-    assert second == f"calling contracts, staking takes 1 of {person}"
-    assert third.endswith(f"changing all of this, 246 kinds of transaction that are not known here takes 1 of {person}")
+    assert first.endswith(f"full control requires 2 of {person}, the payout router ({written(ROUTER)}) (weight 2)")
+    assert second == f"calling contracts, staking requires 1 of {person}"
+    assert third.endswith(f"changing permissions, 246 unknown transaction types requires 1 of {person}")
 
 
 def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
     found = meaning(call(PERSON, "transfer(address,uint256)", "0x" + ROUTER.hex(), 5 * 10**9), NAMES)
     assert "5,000,000,000 units of the token" in found.does
-    assert any("nothing here says whose contract" in danger for danger in found.dangers)
+    assert any(f"the contract {written(PERSON)} is unknown" in danger for danger in found.dangers)
 
 
 @pytest.mark.parametrize(
@@ -102,8 +102,8 @@ def test_a_contract_that_only_looks_like_ours_is_told_apart() -> None:
 )
 def test_a_call_that_says_more_than_is_known_is_not_put_into_words(function: str, said: tuple, more: bytes) -> None:
     found = meaning(call(TOKEN, function, *said, more=more), NAMES)
-    assert "calls a function that is not known here" in found.does
-    assert "refuse it" in found.dangers[0]
+    assert "calls an unknown function" in found.does
+    assert "do not sign it" in found.dangers[0]
 
 
 def test_the_command_reads_a_transaction_in_each_form_and_refuses_what_is_none(

@@ -100,7 +100,7 @@ def test_keys_that_an_earlier_release_drew_sign_on_and_are_exported_until_nobody
 
 def test_a_file_of_another_identity_or_a_damaged_one_is_told(tmp_path: Path) -> None:
     EraKeyFiles(tmp_path, ME, NETWORK)
-    with pytest.raises(UnavailableError, match="is damaged, or of another identity"):
+    with pytest.raises(UnavailableError, match="is damaged, or belongs to another identity"):
         EraKeyFiles(tmp_path, OTHER, NETWORK)
     (tmp_path / "1").write_bytes(b"short")
     with pytest.raises(UnavailableError, match="1 is damaged"):

@@ -53,7 +53,7 @@ def test_each_recipient_that_was_named_opens_it_and_a_stranger_learns_for_whom_i
 @pytest.mark.parametrize("key", [bytes(32), b"\1" + bytes(31), b"\xff" * 32])
 def test_what_is_nobodys_key_is_refused(key: bytes) -> None:
     """Anybody could open what is sealed to a key of small order."""
-    with pytest.raises(UsageError, match="nobody's key"):
+    with pytest.raises(UsageError, match="is not a valid public key"):
         to_identity(SECRET, key)
 
 

@@ -109,11 +109,11 @@ def test_a_call_that_no_ledger_reads_is_left_to_others_or_signed_by_its_number(t
     app = TronApp()
     with emulated(app) as place:
         home = home_at(place, tmp_path)
-        with pytest.raises(UnavailableError, match="let others sign it"), signer(home, "ledger") as one:
+        with pytest.raises(UnavailableError, match="let other signers sign it"), signer(home, "ledger") as one:
             one.sign(call(5))
         assert [request[1] for request in app.heard] == [2]
         with signer(home, " Ledger-Blind ") as one:
-            with pytest.raises(UnavailableError, match='switch on "Sign by hash"'):
+            with pytest.raises(UnavailableError, match='enable "Sign by hash"'):
                 one.sign(call(5))
             app.by_hash = True
             check(one, call(5))
@@ -128,7 +128,7 @@ def test_many_are_signed_in_their_order_or_none_is_pressed_for() -> None:
     assert [signer_of(raw, signature) for raw, signature in zip(raws, signatures, strict=True)] == [one.address] * 3
     assert told == [1, 2, 3]
     app.heard.clear()
-    with pytest.raises(UnavailableError, match="let others sign it"):
+    with pytest.raises(UnavailableError, match="let other signers sign it"):
         sign_all(one, [*raws, call(9)], told.append)
     assert app.heard == []
 
@@ -136,9 +136,9 @@ def test_many_are_signed_in_their_order_or_none_is_pressed_for() -> None:
 @pytest.mark.parametrize(
     ("state", "kind", "said"),
     [
-        ({"custom_contracts": False}, UnavailableError, 'switch on "Custom contracts" in the settings of its app Tron'),
-        ({"presses_no": True}, CheckFailedError, "said no on it: nothing was signed"),
-        ({"is_locked": True}, UnavailableError, "type its PIN on it"),
+        ({"custom_contracts": False}, UnavailableError, 'enable "Custom contracts" in the settings of its Tron app'),
+        ({"presses_no": True}, CheckFailedError, "was rejected on the Ledger: nothing was signed"),
+        ({"is_locked": True}, UnavailableError, "enter its PIN on the device"),
         ({"is_pulled": True}, UnavailableError, "plug it in"),
     ],
 )
@@ -159,9 +159,9 @@ def test_what_keeps_a_ledger_from_signing_is_said_with_its_mend(
 
 def test_a_device_with_another_app_or_without_sense_is_told_apart() -> None:
     for answer, said in {
-        b"\x6e\x00": "open the app Tron",
+        b"\x6e\x00": "open the Tron app",
         b"": "failed with 0000",
-        b"\x41\x90\x00": "too little",
+        b"\x41\x90\x00": "too short",
     }.items():
         with pytest.raises(UnavailableError, match=said):
             LedgerDevice(lambda _, answer=answer: answer)
@@ -179,14 +179,14 @@ def test_a_ledger_is_found_by_what_its_interface_is_for(tmp_path: Path, monkeypa
         (device / "report_descriptor").write_bytes(bytes.fromhex(begins) + b"\x09\x01")
     (tmp_path / "hidraw2").write_bytes(b"")
     monkeypatch.setattr(module, "OWNER_S", 0)
-    with pytest.raises(UnavailableError, match="fell silent"), module.ledger("usb"):
+    with pytest.raises(UnavailableError, match="stopped responding"), module.ledger("usb"):
         pass
     assert (tmp_path / "hidraw2").read_bytes()[:12] == b"\0\1\1\5\0\0\0\x1a\xe0\2\0\0"
 
 
 def test_an_emulator_that_is_not_there_is_named() -> None:
     with (
-        pytest.raises(UnavailableError, match=r"answers at 127\.0\.0\.1:1 "),
+        pytest.raises(UnavailableError, match=r"responds at 127\.0\.0\.1:1 "),
         module.ledger("127.0.0.1:1"),
     ):
         pass

@@ -74,7 +74,7 @@ def test_what_a_token_does_not_have_is_said_with_what_it_has(home: Home) -> None
     for spec, said in {
         "pkcs11:club safe": "payouts, spare",
         "pkcs11:club safe/pay": "payouts, spare",
-        "pkcs11:empty": "`lucid-node wallet keys new --in pkcs11:TOKEN` makes one",
+        "pkcs11:empty": "`lucid-node wallet keys new --in pkcs11:TOKEN` creates one",
         "pkcs11:club": "club safe, empty",
         "pkcs11:": "pkcs11:TOKEN/KEY",
     }.items():
@@ -84,7 +84,10 @@ def test_what_a_token_does_not_have_is_said_with_what_it_has(home: Home) -> None
 
 def test_a_wrong_pin_is_tried_once(home: Home, tmp_path: Path) -> None:
     (tmp_path / "pin").write_text("000000\n")
-    with pytest.raises(UnavailableError, match="it locks itself: look into its file"), signer(home, "pkcs11:club safe"):
+    with (
+        pytest.raises(UnavailableError, match="locks after a few wrong attempts: check the PIN file"),
+        signer(home, "pkcs11:club safe"),
+    ):
         pass
     (tmp_path / "pin").write_text("\n")
     with pytest.raises(UsageError, match="its first line is the PIN"), signer(home, "pkcs11:club safe"):
@@ -92,12 +95,12 @@ def test_a_wrong_pin_is_tried_once(home: Home, tmp_path: Path) -> None:
 
 
 def test_a_library_that_is_none_is_named(home: Home, tmp_path: Path) -> None:
-    for library, said in {"": "no library for tokens is named", "/nowhere.so": "/nowhere.so is not there"}.items():
+    for library, said in {"": "no PKCS#11 library is configured", "/nowhere.so": "/nowhere.so does not exist"}.items():
         home.settings.write_text(f'[wallet]\npkcs11 = "{library}"\n')
         with pytest.raises(UsageError, match=said), signer(home, "pkcs11:club safe"):
             pass
     home.settings.write_text(f'[wallet]\npkcs11 = "{tmp_path}/pin"\n')
-    with pytest.raises(UsageError, match="is no library for tokens"), signer(home, "pkcs11:club safe"):
+    with pytest.raises(UsageError, match="is not a PKCS#11 library"), signer(home, "pkcs11:club safe"):
         pass
 
 

@@ -47,7 +47,7 @@ def test_an_account_gets_a_new_key_and_the_former_one_stays(vault: Path) -> None
     assert newest.former == (old.account_key, new.account_key)
     assert rotate(vault, None).former == newest.former
     vault.write_bytes(close(replace(new, former=(bytes(32),) * GENERATIONS_MAX), None))
-    with pytest.raises(UsageError, match="takes no more"):
+    with pytest.raises(UsageError, match="has reached its limit"):
         rotate(vault, None, account=True)
 
 

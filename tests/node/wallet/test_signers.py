@@ -51,5 +51,5 @@ def test_the_vault_signs_for_its_account_and_for_former_ones_by_their_names(tmp_
 
 
 def test_a_name_that_says_nothing_is_refused_with_those_that_do(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="`vault` is the key"), signer(Home(tmp_path), "valut"):
+    with pytest.raises(UsageError, match="use `vault` for this node's account"), signer(Home(tmp_path), "valut"):
         pass

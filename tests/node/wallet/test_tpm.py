@@ -80,7 +80,7 @@ def test_the_vault_opens_by_itself_where_it_was_sealed_and_nowhere_else(
         code, said = run("show")
         assert code == 3
         assert [one.code for one in findings(home)] == ["vault.tpm"]
-        assert "starts otherwise than when the passphrase was sealed" in said["error"]
+        assert "boot state has changed since the passphrase was sealed" in said["error"]
         assert "`lucid-node keys seal-tpm`" in said["error"]
         assert len(unlock(home, phrase[1]).masters) == 2
         assert run("seal-tpm", *phrase)[0] == 0
