@@ -18,7 +18,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }}: the disk is full, and nothing is recorded"
+          summary: "{{ $labels.node }}: the disk is full, so nothing can be recorded"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: DiskLow
         expr: max without (code) (lucid_finding{code=~"disk[.]low"}) > 0
@@ -36,7 +36,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }}: the disk fails"
+          summary: "{{ $labels.node }}: the disk is failing"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: QuotaFull
         expr: max without (code) (lucid_finding{code=~"quota[.]full"}) > 0
@@ -45,7 +45,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: the quota is used up, and nothing is recorded"
+          summary: "{{ $labels.node }}: the storage quota is used up, so nothing can be recorded"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: HoldsFillDisk
         expr: max without (code) (lucid_finding{code=~"hold[.]room"}) > 0
@@ -54,7 +54,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: sessions on legal hold take most of the room"
+          summary: "{{ $labels.node }}: sessions on legal hold use most of the disk space"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: StoreDamaged
         expr: max without (code) (lucid_finding{code=~"store[.]damaged|store[.]missing"}) > 0
@@ -63,7 +63,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }}: the records are damaged"
+          summary: "{{ $labels.node }}: the record store is damaged"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: BackupLate
         expr: max without (code) (lucid_finding{code=~"backup[.]late"}) > 0
@@ -81,7 +81,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: a release did badly, and the one before runs"
+          summary: "{{ $labels.node }}: an update failed its health check and was rolled back"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: UpdatesUnseen
         expr: max without (code) (lucid_finding{code=~"update[.]unseen"}) > 0
@@ -90,7 +90,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: new releases cannot be looked for"
+          summary: "{{ $labels.node }}: the node cannot check for updates"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: NodeNotUp
         expr: max without (code) (lucid_finding{code=~"node[.]absent"}) > 0
@@ -99,7 +99,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: the node does not take part in its network"
+          summary: "{{ $labels.node }}: the node is not taking part in its network"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: TorDown
         expr: max without (code) (lucid_finding{code=~"tor[.]down|tor[.]connecting|tor[.]bootstrapping|tor[.]publishing|tor[.]degraded"}) > 0
@@ -108,7 +108,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: the node does not reach the Tor network"
+          summary: "{{ $labels.node }}: the node cannot reach the Tor network"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: NoPeers
         expr: max without (code) (lucid_finding{code=~"peers[.]none"}) > 0
@@ -117,7 +117,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: the node reaches no other one"
+          summary: "{{ $labels.node }}: the node has no peers"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ClockOff
         expr: max without (code) (lucid_finding{code=~"clock[.]behind|clock[.]off"}) > 0
@@ -135,7 +135,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: the network's chain stands still"
+          summary: "{{ $labels.node }}: the network's chain has stalled"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReplicasOwed
         expr: max without (code) (lucid_finding{code=~"replicas[.]owed"}) > 0
@@ -144,7 +144,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: recordings wait for nodes that hold them"
+          summary: "{{ $labels.node }}: recordings are under-replicated"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: ReplicasUncredited
         expr: max without (code) (lucid_finding{code=~"replicas[.]uncredited"}) > 0
@@ -162,7 +162,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }}: another program runs with this node's keys"
+          summary: "{{ $labels.node }}: another process is running with this node's keys"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PastTor
         expr: max without (code) (lucid_finding{code=~"leak[.]listening|leak[.]connection"}) > 0
@@ -171,7 +171,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node }}: the node can be seen past Tor"
+          summary: "{{ $labels.node }}: the node has a socket that bypasses Tor"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PartFails
         expr: max without (code) (lucid_finding{code=~"part[.]failed"}) > 0
@@ -180,7 +180,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node }}: a part of the node fails again and again"
+          summary: "{{ $labels.node }}: a component of the node keeps failing"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: RetentionDue
         expr: max without (code) (lucid_finding{code=~"retention[.]due"}) > 0
@@ -189,7 +189,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "{{ $labels.node }}: sessions will be deleted by their age"
+          summary: "{{ $labels.node }}: the retention policy will soon delete sessions"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"
       - alert: PayoutsWait
         expr: max without (code) (lucid_finding{code=~"payouts[.]unsigned|payouts[.]unattested"}) > 0
@@ -198,5 +198,5 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "{{ $labels.node }}: payouts wait for a signature"
+          summary: "{{ $labels.node }}: payouts are waiting for a signature"
           description: "run `lucid-node doctor` on the node's machine for details and a fix"

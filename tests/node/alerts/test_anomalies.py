@@ -17,7 +17,7 @@ def test_half_a_year_of_an_ordinary_owner_tells_nothing_and_a_forgotten_recordin
     began = past[-1].ended
     alert = unusual(PastSession(began, Millis(began + 62 * HOUR_MS), True), past)
     assert alert is not None
-    assert alert.says.startswith("a session went on for 62 hours, and yours usually take ")
+    assert alert.says.startswith("a session lasted 62 hours, but yours usually last ")
 
 
 def test_many_that_break_off_in_a_day_are_told_unless_that_is_usual() -> None:

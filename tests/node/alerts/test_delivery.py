@@ -157,7 +157,7 @@ def test_any_text_is_one_line_and_a_torn_one_spoils_no_other(tmp_path: Path) -> 
     assert torn == '{"alert": "Torn'
     assert line.count("\n") == 1
     assert json.loads(line)["says"] == says.replace("\ud800", "?")
-    with pytest.raises(UnavailableError, match="is no plain file"):
+    with pytest.raises(UnavailableError, match="is not a regular file"):
         AlertFile("/dev/null").send([LATE], ME)
 
 

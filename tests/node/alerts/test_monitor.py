@@ -99,7 +99,7 @@ def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path
         assert code == 3
         assert facts["channels"] == {
             "file": {"taken": False, "says": f"{tmp_path} takes no alerts: it is a folder"},
-            "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which answered with 200"},
+            "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which responded with HTTP 200"},
         }
         assert there.names() == ["Test"]
 

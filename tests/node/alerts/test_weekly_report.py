@@ -63,7 +63,7 @@ def replace_end(complete: bool) -> PastSession:
         (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000), "You recorded 1 session, 60 minutes, 5.0 MB. It still waits for nodes that hold it."),
         (replace(QUIET, sessions=(HOUR_LONG,) * 2, session_bytes=5_000_000, safe=2), "You recorded 2 sessions, 2 hours in all, 5.0 MB. Each of them is safe on three other nodes."),
         (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, is_alone=True), "You recorded 1 session, 60 minutes, 5.0 MB."),
-        (replace(QUIET, blocks=1, lucid=3), "It published 1 block of the network's chain, and earned 3 LUCID."),
+        (replace(QUIET, blocks=1, lucid=3), "It published 1 block and earned 3 LUCID."),
     ],
 )  # fmt: skip
 def test_what_was_not_is_not_told(week: NodeWeek, line: str) -> None:

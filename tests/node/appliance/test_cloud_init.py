@@ -53,7 +53,7 @@ def test_the_key_of_a_wifi_is_that_of_the_standard() -> None:
     )
     assert hashed("x", "AB" * 32) == "ab" * 32
     for wrong in ("sieben7", "x" * 64, "Schlüssel!"):
-        with pytest.raises(UsageError, match="8 to 63 letters"):
+        with pytest.raises(UsageError, match="8 to 63 printable"):
             hashed("x", wrong)
 
 
@@ -149,12 +149,12 @@ def test_a_seed_goes_into_an_image_beside_what_is_there(words: dict[str, str], t
 
 
 def test_an_image_that_is_packed_or_none_is_named(tmp_path: Path) -> None:
-    for head, said in ((b"\xfd7zXZ\0", "xz -d"), (bytes(600), "no image of a disk"), (b"", "no image of a disk")):
+    for head, said in ((b"\xfd7zXZ\0", "xz -d"), (bytes(600), "not a disk image"), (b"", "not a disk image")):
         (tmp_path / "x").write_bytes(head)
         with pytest.raises(UsageError, match=said):
             boot_offset(tmp_path / "x")
     (tmp_path / "x").write_bytes(bytes(510) + b"\x55\xaa")
-    with pytest.raises(UsageError, match="no partition"):
+    with pytest.raises(UsageError, match="no boot partition"):
         boot_offset(tmp_path / "x")
 
 

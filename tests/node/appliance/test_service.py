@@ -27,7 +27,7 @@ def test_without_systemd_one_sentence_says_what_else_there_is(command: str, home
     code, facts, said = typed("service", command)
     assert (code, facts["code"]) == (3, 3)
     assert len(said.splitlines()) == 1
-    assert "systemd does not run this machine" in said
+    assert "this machine does not run systemd" in said
 
 
 @pytest.mark.usefixtures("unbooted")

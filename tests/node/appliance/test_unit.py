@@ -175,12 +175,12 @@ def test_recordings_that_a_link_puts_on_another_disk_are_a_part_of_the_home(tmp_
 
 def test_a_path_that_no_line_can_hold_is_refused_in_words() -> None:
     for name in ("a\nExecStart=/bin/false", "a\tb", "a\x7f", "\udcff"):
-        with pytest.raises(UsageError, match="no systemd unit can name"):
+        with pytest.raises(UsageError, match="a systemd unit cannot hold"):
             unit(made(Reach.NONE, Path("/srv") / name))
 
 
 def test_a_home_that_the_service_would_not_find_again_is_refused() -> None:
-    with pytest.raises(UsageError, match="move the home"):
+    with pytest.raises(UsageError, match="move the data directory"):
         unit(made(Reach.NONE, Path("/tmp/home")))
 
 

@@ -125,7 +125,7 @@ CHANGES = {
 @pytest.mark.parametrize("field", CHANGES)
 def test_a_signature_holds_for_one_batch_alone(field: str) -> None:
     orders = transactions(NETWORK, PAYOUTS, replace(BATCH, **{field: CHANGES[field]}))
-    with pytest.raises(MalformedError, match=r"something else than this batch|is of another batch"):
+    with pytest.raises(MalformedError, match=r"do not match this batch|belong to another batch"):
         check_approval(orders, approved(BATCH, SIGNERS[0]))
 
 
@@ -152,7 +152,7 @@ def test_an_account_is_paid_elsewhere_only_by_its_own_word() -> None:
 @given(st.permutations(PAYMENTS).filter(lambda found: tuple(found) != PAYMENTS), st.booleans())
 def test_payments_have_one_order_and_nobody_is_there_twice(payments: list[PayrollPayment], twice: bool) -> None:
     made = (*PAYMENTS, PAYMENTS[0]) if twice else tuple(payments)
-    with pytest.raises(MalformedError, match="order, or one is there twice"):
+    with pytest.raises(MalformedError, match="unsorted or contain a duplicate"):
         read_batch(pack(BatchFile(NETWORK, replace(BATCH, payments=made), ())))
 
 

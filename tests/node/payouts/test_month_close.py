@@ -176,10 +176,10 @@ async def test_a_month_is_closed_alike_by_all_who_have_its_chain(
 
 async def test_a_month_that_is_not_over_or_pays_nothing_is_closed_by_nobody(tmp_path: Path) -> None:
     hall = history()
-    with pytest.raises(UsageError, match="the first with payouts is 1"):
+    with pytest.raises(UsageError, match="they start with period 1"):
         await node_of(hall, tmp_path).closed(0)
     with pytest.raises(
-        UnavailableError, match="not closed yet: that takes a final block after 2027-01-15 08:02:00 UTC"
+        UnavailableError, match="not closed yet: that requires a final block after 2027-01-15 08:02:00 UTC"
     ):
         await node_of(hall, tmp_path, 7).closed(1)
     poor = Closing(hall, replace(TERMS), CALENDAR, tmp_path, TRON)  # type: ignore[arg-type]
@@ -187,7 +187,7 @@ async def test_a_month_that_is_not_over_or_pays_nothing_is_closed_by_nobody(tmp_
     with pytest.raises(UnavailableError, match="names no treasury"):
         await poor.closed(1)
     node_of(hall, tmp_path)  # where it is over
-    with pytest.raises(UnavailableError, match="asks no node of TRON"):
+    with pytest.raises(UnavailableError, match="no TRON node is configured"):
         await Closing(hall, TERMS, CALENDAR, tmp_path, None).closed(1)  # type: ignore[arg-type]
     assert not [*tmp_path.iterdir()]
 
@@ -199,11 +199,11 @@ async def test_who_began_at_a_checkpoint_proves_the_list_of_another_and_goes_on_
     for number, unseen in ((5, ("who worked",)), (9, ("who worked", "which block was its last"))):
         folder = tmp_path / str(number)
         young = node_of(later(hall, number), folder)
-        with pytest.raises(UnavailableError, match="chain begins after"):
+        with pytest.raises(UnavailableError, match="chain starts after"):
             await young.closed(1)
         assert await young.check(first) == ListVerdict(None, unseen)
         assert (await young.known(1), young.file_of(1)) == (first, (folder / "1.taken", False))
-        with pytest.raises(UnavailableError, match="chain begins after"):
+        with pytest.raises(UnavailableError, match="chain starts after"):
             await young.closed(1)  # what it took from a list it signs no payment for
         if number == 5:
             assert await young.closed(2) == second
@@ -223,7 +223,7 @@ async def test_a_list_that_lies_is_told_where(tmp_path: Path) -> None:
     assert (await node_of(hall, tmp_path / "own").check(without(LATE))).difference == (
         f"0x{LATE.hex()} has LUCID: 20.000000 by this node, and 0.000000 in the list"
     )
-    with pytest.raises(CheckFailedError, match="MONTH 1 was over before block 999"):
+    with pytest.raises(CheckFailedError, match="payout period 1 ended before block 999"):
         await node_of(later(hall, 9), tmp_path / "youngest").check(replace(first, block=999))
     with pytest.raises(UnavailableError, match=r"holders of 15.000000 LUCID are not known"):
         await node_of(later(hall, 5), tmp_path / "younger").check(without(OTHER))

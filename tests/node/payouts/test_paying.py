@@ -46,13 +46,13 @@ async def test_payments_are_made_once_whatever_happens_to_whoever_sends_them(tmp
         await a_killed_sender_goes_on(stage, stage.signed(batch, *SIGNERS[:2]), tmp_path)
         assert await paid(stage) == {each: 20}
         await stage.box.mine()
-        with pytest.raises(CheckFailedError, match="all 20 payments of it are made"):
+        with pytest.raises(CheckFailedError, match="all 20 payments have been made"):
             await stage.prepare()
 
         # Another node that knows nothing of it sends the same people another batch: the routers pay no id twice.
         again = stage.signed(replace(batch, made=batch.made + 1, to_router=0), *SIGNERS[1:])
         await stage.preparing().check_news(stage.signed(batch))
-        with pytest.raises(CheckFailedError, match="20 of these payments are made already, by another batch"):
+        with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
             await stage.preparing().check_news(again)
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other") as other:
             found = await other.send(again)
@@ -68,7 +68,7 @@ async def refuses_what_is_not_signed_by_two_signers(stage: PayingNetwork, folder
         for file, complaint in (
             (stage.signed(batch, SIGNERS[0]), "1 of the 2 signatures"),
             (stage.signed(batch, SIGNERS[0], COMPLIANCE, AUTHOR), "1 of the 2 signatures"),
-            (mixed, "something else than this batch"),
+            (mixed, "do not match this batch"),
         ):
             with pytest.raises(CheckFailedError, match=complaint):
                 await post.send(file)
@@ -99,7 +99,7 @@ async def a_killed_sender_goes_on(stage: PayingNetwork, file: BatchFile, folder:
 
 async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> None:
     async with paying(tmp_path / "tron") as stage:
-        with pytest.raises(UnavailableError, match="and these payments take 79"):
+        with pytest.raises(UnavailableError, match="but these payments need 79"):
             await stage.prepare(Lists(4 * INCOME))
         await the_routers_limits_are_kept_to(stage)
         batch = await stage.prepare()
@@ -127,7 +127,7 @@ async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
     await stage.faucet.pays(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
     batch, later, too_large = await stage.preparing(Lists(20 * INCOME)).prepare(0, 300_000, {})
     assert ([one.account for one in batch.payments], later, too_large) == (PEOPLE[:5], 15, ())
-    with pytest.raises(UnavailableError, match=r"above 10,000\.00 USDT, the most that a router pays at once"):
+    with pytest.raises(UnavailableError, match=r"fixed cap of 10,000\.00 USDT per payment"):
         await stage.prepare(Lists(20 * INCOME, PEOPLE[:1]))
 
 

@@ -117,7 +117,7 @@ def test_no_other_bytes_are_a_payroll() -> None:
     ):
         with pytest.raises(MalformedError, match="a payroll"):
             read_payroll(pack(replace(payroll, holdings=b"".join(holdings))))
-    with pytest.raises(MalformedError, match="ends within"):
+    with pytest.raises(MalformedError, match="ends in the middle"):
         read_payroll(pack(replace(payroll, holdings=payroll.holdings[:-1])))
 
 
@@ -125,15 +125,15 @@ def test_the_first_difference_is_named_in_the_units_of_people() -> None:
     first, later = months()
     assert first_difference(later, later) is None
     assert first_difference(later, replace(later, income=1)) == (
-        "the income is 400.000000 USDT by this node, and 0.000001 USDT in the list"
+        "the income is 400.000000 USDT on this node, but 0.000001 USDT in the file"
     )
     other = replace(later, before=name_of(later))
     assert first_difference(later, other) == (
-        f"the payroll of the MONTH before is {name_of(first).hex()} by this node, and {name_of(later).hex()} in the list"
+        f"the hash of the previous payroll is {name_of(first).hex()} on this node, but {name_of(later).hex()} in the file"
     )
     less = Snapshot(180, Digest(b"\x02" * 32), {RICH: 980 * LUCID, POOR: 20 * LUCID}, {RICH, POOR})
     changed = closed(NETWORK, MonthSpan(4, Millis(4_000), Millis(5_000)), less, 400 * USDT, first)
-    assert first_difference(later, changed) == f"0x{POOR.hex()} is a worker: no by this node, and yes in the list"
+    assert first_difference(later, changed) == f"0x{POOR.hex()} is a worker: no on this node, but yes in the file"
     assert first_difference(later, replace(later, network=Network(bytes(32)))).startswith("the network is 0a0a")  # type: ignore[union-attr]
     gone = [one for one in later.rows() if one.account != GONE]
     bare = replace(
@@ -141,5 +141,5 @@ def test_the_first_difference_is_named_in_the_units_of_people() -> None:
     )
     assert bare.rows() == gone
     assert first_difference(later, bare) == (
-        f"0x{GONE.hex()} is due: 4.000000 USDT by this node, and 0.000000 USDT in the list"
+        f"0x{GONE.hex()} is due: 4.000000 USDT on this node, but 0.000000 USDT in the file"
     )

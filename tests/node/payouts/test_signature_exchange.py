@@ -132,16 +132,16 @@ async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_sti
     inbox = BatchInbox(tmp_path, NETWORK, PAYOUTS, signers, lambda: now)
     good = approved(BATCH, SIGNERS[0])
     for wrong, why in (
-        (replace(good, signer=PAYOUTS.signers[1]), "has signed something else"),
-        (replace(good, signatures=good.signatures[1:]), "of another batch"),
-        (approved(BATCH, STRANGERS_KEY), "none of the signers"),
+        (replace(good, signer=PAYOUTS.signers[1]), "do not match this batch"),
+        (replace(good, signatures=good.signatures[1:]), "belong to another batch"),
+        (approved(BATCH, STRANGERS_KEY), "not one of the signers"),
     ):
         with pytest.raises(CheckFailedError, match=why):
             await inbox.take(BatchFile(NETWORK, BATCH, (good, wrong)))
     with pytest.raises(CheckFailedError, match="another network"):
         await inbox.take(replace(FILE, network=Network(bytes(32))))
     for strange in (replace(BATCH, made=Millis(3_600_001)), replace(BATCH, expires=Millis(BATCH.made + 86_400_001))):
-        with pytest.raises(CheckFailedError, match="of the future, or is to last for over a day"):
+        with pytest.raises(CheckFailedError, match="in the future or valid for more than a day"):
             await inbox.take(replace(FILE, batch=strange))
     assert waiting(tmp_path) == []
     assert (await inbox.take(signed_by(SIGNERS[0]))).is_news
@@ -149,7 +149,7 @@ async def test_an_inbox_keeps_signatures_that_are_right_and_batches_that_can_sti
     assert [one.file for one in await inbox.batches()] == [signed_by(SIGNERS[0])]
     for number in range(1, BATCHES_MAX):
         await inbox.take(BatchFile(NETWORK, replace(BATCH, made=Millis(number)), ()))
-    with pytest.raises(CheckFailedError, match="16 batches wait here already"):
+    with pytest.raises(CheckFailedError, match="already holds 16 batches"):
         await inbox.take(BatchFile(NETWORK, replace(BATCH, made=Millis(99)), ()))
     now = BATCH.expires
     with pytest.raises(CheckFailedError, match="has expired"):

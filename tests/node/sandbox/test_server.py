@@ -53,7 +53,7 @@ def _told(stage: Stage, path: str, body: bytes) -> Any:
 
 def test_what_is_nested_too_deep_is_refused_and_ends_nothing(stage: Stage) -> None:
     for deep in (b"[" * 1_900_000, b'{"a":' * 380_000):
-        assert "20000 lists and objects at most" in _told(stage, "wallet/getnowblock", deep)["Error"]
+        assert "at most 20000 lists and objects" in _told(stage, "wallet/getnowblock", deep)["Error"]
 
 
 async def test_an_answer_comes_as_late_as_was_asked_for(stage: Stage, autojump_clock: object) -> None:

@@ -165,7 +165,7 @@ async def test_events_that_one_node_leaves_out_are_missed(autojump_clock: Any) -
     honest, other = FakeTron(), FakeTron()
     honest.logs, other.logs = [log(5), log(6)], [log(5)]
     async with asked(honest, other) as nodes:
-        with pytest.raises(UnavailableError, match="contradict one another about events"):
+        with pytest.raises(UnavailableError, match="disagree about events"):
             await nodes.logs(TOKEN, [], BEGAN, honest.time(100))
 
 
@@ -193,7 +193,7 @@ async def test_a_transaction_is_over_when_both_nodes_say_so(autojump_clock: Any)
         failed = await nodes.outcome(NAME, after)
         assert (failed.state, failed.fee, failed.reason) == (OutcomeState.FAILED, 5, "OUT_OF_ENERGY")
         one.changed[path] = other.changed[path] = info(id="00" * 32)
-        with pytest.raises(UnavailableError, match="another transaction"):
+        with pytest.raises(UnavailableError, match="a different transaction"):
             await nodes.outcome(NAME, after)
 
 
@@ -274,8 +274,8 @@ def test_whatever_a_node_says_is_read_or_odd(said: Any) -> None:
 @pytest.mark.parametrize(
     ("urls", "may_be_plain", "says"),
     [
-        ([], True, "name two"),
-        (["http://127.0.0.1:9090"], False, "not reached through tor"),
+        ([], True, "add two"),
+        (["http://127.0.0.1:9090"], False, "would bypass Tor"),
         (["http://api.example.org"], True, "no place"),
         (["https://user:secret@api.example.org"], True, "no place"),
         (["https://api.example.org/a?b"], True, "no place"),

@@ -132,10 +132,10 @@ def test_one_mistyped_letter_is_noticed(at, letter) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("", "begins otherwise"),
+        ("", "does not start with T"),
         ("TVzq3fNcJyN8kXSA3zSputCVyQFTh5h6H", "copy it whole"),
-        ("TVzq3fNcJyN8kXSA3zSputCVyQFTh5h60T", "'0' is in none"),
-        ("1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa", "begins otherwise"),
+        ("TVzq3fNcJyN8kXSA3zSputCVyQFTh5h60T", "'0' is not allowed"),
+        ("1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa", "does not start with T"),
         ("0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAEd"[:-1] + "D", "slip"),
         ("T" * 100_000, "copy it whole"),
     ],

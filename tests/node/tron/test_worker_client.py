@@ -43,7 +43,7 @@ async def test_what_is_lost_forked_or_lied_about_is_seen_and_mended(tmp_path: Pa
             assert await asked.genesis() == box.genesis
             assert not asked.alone
             await box.fault("wallet/getblock", change={"blockID": "00" * 8 + "ee" * 24})
-            with pytest.raises(UnavailableError, match=f"contradict one another.*{other.removeprefix('http://')}"):
+            with pytest.raises(UnavailableError, match=f"disagree.*{other.removeprefix('http://')}"):
                 await asked.head()
 
             newest, me = await asked.newest(), address_of(box.faucet)
@@ -100,6 +100,6 @@ async def test_another_tron_than_the_network_s_is_refused(tmp_path: Path) -> Non
         asked = asked_at([box.url], None, may_be_plain=True, genesis=Digest(bytes(32)))
         nursery.start_soon(asked.run)
         for _ in range(2):
-            with pytest.raises(UsageError, match="of another TRON"):
+            with pytest.raises(UsageError, match="another TRON network"):
                 await asked.prices()
         nursery.cancel_scope.cancel()

@@ -136,6 +136,6 @@ def test_stages_are_read_however_they_are_written() -> None:
 
 
 def test_what_is_no_checkout_is_named(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="no checkout"):
+    with pytest.raises(UsageError, match="not a checkout"):
         build.version_of(tmp_path)
     assert here().startswith("cp3")

@@ -81,26 +81,26 @@ def test_each_attack_on_the_folder_is_refused_with_its_cause(by: Publishers, nod
     tampered = by.release("1.1")
     whole = tampered.read_bytes()
     tampered.write_bytes(whole[:-1] + bytes([whole[-1] ^ 1]))
-    with pytest.raises(CheckFailedError, match="not the one that was signed"):
+    with pytest.raises(CheckFailedError, match="does not match its signed hash"):
         node().wheels([wheel("1.1")[0]])
     tampered.write_bytes(whole)
 
     stamp = folder / "timestamp.json"
     new = stamp.read_bytes()
     stamp.write_bytes(old)  # replayed
-    with pytest.raises(CheckFailedError, match="older list than this node has seen"):
+    with pytest.raises(CheckFailedError, match="older than what this node has seen"):
         node().releases()
     stamp.write_bytes(new)
 
     for names in (("t1",), ("t1", "online"), ("t1", "thief"), ("r1", "r2")):
         forged(by, "targets", *names)
-        with pytest.raises(CheckFailedError, match="too few of its publishers' keys"):
+        with pytest.raises(CheckFailedError, match="too few of the publishers' keys"):
             node().releases()
     forged(by, "targets", "t1", "t3")
     assert versions(node()) == ["1.1", "1.0"]
 
     forged(by, "root", "r2")
-    with pytest.raises(CheckFailedError, match="too few of its publishers' keys"):
+    with pytest.raises(CheckFailedError, match="too few of the publishers' keys"):
         node().releases()
     (folder / "2.root.json").unlink()
     (folder / "2.root.json").write_bytes(b"{}")
@@ -114,7 +114,7 @@ def test_each_attack_on_the_folder_is_refused_with_its_cause(by: Publishers, nod
     fake.sign(SIGNERS["online"])
     kept = stamp.read_bytes()
     fake.to_file(str(stamp))  # by whoever has the online key: an old list under a new date
-    with pytest.raises(CheckFailedError, match="older list"):
+    with pytest.raises(CheckFailedError, match="older than what this node has seen"):
         node().releases()
     stamp.write_bytes(kept)
     assert versions(node()) == ["1.1", "1.0"]
@@ -147,7 +147,7 @@ def test_keys_are_replaced_by_those_who_are_left_and_a_node_follows_from_its_fir
     assert by.sign("t3", "online") == {}
     assert versions(node()) == ["1.1", "1.0"]
     assert by.folder.root.version == 3
-    with pytest.raises(UsageError, match="keys begin with nothing"):
+    with pytest.raises(UsageError, match="keys match the ID prefix ''"):
         by.folder.replace_key("", KEYS["t1"])
 
 
@@ -226,7 +226,7 @@ def test_an_onion_is_asked_through_tor_by_its_name_and_a_broken_transfer_goes_on
     ],
 )
 def test_what_leads_past_tor_is_no_source(text: str) -> None:
-    with pytest.raises(UsageError, match="updates come through tor alone"):
+    with pytest.raises(UsageError, match="updates are downloaded only through Tor"):
         checked_source(text)
 
 

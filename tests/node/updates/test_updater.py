@@ -87,7 +87,7 @@ def test_where_no_version_does_well_the_machine_is_to_blame_and_none_of_them(ver
     after = versions.state()
     assert versions.running == "3"
     assert (after.proven, after.bad, after.number) == (before.proven, (), 3)
-    assert "no version does well" in after.history[0].why
+    assert "no version passes the health check" in after.history[0].why
 
 
 def steps(work: Callable[[], object], at: int) -> bool:
@@ -196,7 +196,7 @@ def test_a_bad_release_is_taken_back_remembered_and_left_for_the_next_one(by: Pu
     assert not node.run(NOW)
     facts = told(node.home, node.versions)
     assert (facts["running"], facts["newest"], facts["bad"]) == ("1.0", "1.2", ["1.2", "1.1"])
-    assert "its program ends with 4" in facts["history"][0]["why"]
+    assert "the program exited with code 4" in facts["history"][0]["why"]
     by.release("1.3")
     assert node.run(NOW)
     assert node.versions.running == "1.3"
@@ -281,7 +281,7 @@ def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(by
 
 
 def test_two_updates_at_once_are_one(node: Updating) -> None:
-    with node.versions.held(), pytest.raises(UnavailableError, match="an update is under way"), node.versions.held():
+    with node.versions.held(), pytest.raises(UnavailableError, match="an update is in progress"), node.versions.held():
         pass
 
 

@@ -99,7 +99,7 @@ def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, cloc
     who = accounts.visitor(login)
     assert who is not None
     assert who.scopes == {Scope.READ_SESSIONS}
-    with pytest.raises(CheckFailedError, match="takes an account"):
+    with pytest.raises(CheckFailedError, match="and therefore an account"):
         accounts.confirm(who, "000000")
     clock.now += LINK_S
     for link in (used, late, "", "../logins/x"):

@@ -265,7 +265,7 @@ async def test_what_cannot_be_taken_back_takes_an_accounts_next_code(tmp_path: P
 
         csrf = await signed_in(client, accounts)
         refused = await client.post("/pay", data={"csrf": csrf, "code": "000000"})
-        assert (refused.status_code, "takes an account" in refused.text) == (403, True)
+        assert (refused.status_code, "and therefore an account" in refused.text) == (403, True)
         secret, step = accounts.add("ann", "operator", b"correct horse"), int(time.time()) // 30
         sent = {"name": "ann", "passphrase": "correct horse", "code": code_at(secret, step)}
         assert (await client.post("/login", data=sent)).status_code == 303
@@ -394,7 +394,7 @@ async def test_a_token_has_so_many_streams_which_end_when_it_is_revoked(tmp_path
                     nursery.start_soon(watch)
                 await refused.wait()
                 accounts.revoke("read_sessions")
-        assert (got[0].status_code, "close one of them" in got[0].json()["error"]) == (429, True)
+        assert (got[0].status_code, "close one first" in got[0].json()["error"]) == (429, True)
         assert {one.headers["content-type"].partition(";")[0] for one in got[1:]} == {"text/event-stream"}
         assert not any(client.app.state.changes.watching.values())
 

@@ -108,13 +108,13 @@ async def test_a_signer_approves_and_pays_on_the_page_with_a_new_code_each_time(
             await tab.says("worth nothing")
             await tab.says("to 3 accounts")
             await tab.send("/payouts/sign", code=used)
-            await tab.says("did not work\n\nthis code is wrong, or was used")
+            await tab.says("request failed\n\nthis TOTP code is wrong or was already used")
             await tab.show(f"{page.address}payouts")
             await tab.send("/payouts/sign", code=new_code(home, secret))
             await tab.says("Send the payments")
             assert [await stage.has(one) for one in PAID] == [0] * 3
             await tab.send("/payouts/send", code=new_code(home, secret))
-            await shown(tab, "4 transactions are done")
+            await shown(tab, "4 transactions confirmed")
             (each,) = {await stage.has(one) for one in PAID}
             assert each > 0
 

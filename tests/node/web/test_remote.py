@@ -43,7 +43,7 @@ async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: P
             "321 ms",
             "&lt;i&gt;is off",
             "&lt;u&gt;",
-            "never, by the session",
+            "forbidden by the session",
             "They never get: copy.",
             "does not answer",
         ):
@@ -61,7 +61,7 @@ async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: P
         assert node.asked == [usual | {"do": "invite", "watch": True}]
         for wrong, said in (
             ({"do": "end"}, "begins with &lt;b&gt;."),
-            ({"do": "again", "days": "x²"}, "no number of days"),
+            ({"do": "again", "days": "x²"}, "not a number of days"),
         ):
             refused = await client.post("/remote", data=desk | wrong)
             assert (refused.status_code, said in refused.text) == (409, True)

@@ -9,7 +9,7 @@ from consensus.ids import Millis
 from consensus.rewards.revenue import USDT
 from node.sessions.key_restore_test import Drill
 from node.web.accounts import ROLES, Visitor
-from node.web.pages.i18n import Wording
+from node.web.pages.i18n import Localizer
 from node.web.rendering import TEMPLATES
 from pipeline.proofs.manifest import GapNote, Incident, Participant, Role
 from pipeline.stream import Stream
@@ -20,8 +20,8 @@ SESSION = {"session": "ab" * 32, "state": "deleted", "chunks": 1, "copies": 2, "
 
 
 def shown(template: str, role: str = "operator", **facts: Any) -> str:
-    w = Wording("en-GB")
-    known = {"w": w, "_": w.text, "visitor": Visitor("ann", ROLES[role]), "csrf": "c", "path": "/"}
+    w = Localizer("en-GB")
+    known = {"w": w, "_": w.gettext, "ngettext": w.ngettext, "visitor": Visitor("ann", ROLES[role]), "csrf": "c", "path": "/"}
     return TEMPLATES.get_template(template).render(known | facts)
 
 
