@@ -11,10 +11,13 @@ USAGE: Final = 2
 UNAVAILABLE: Final = 3
 CRASHED: Final = 4
 """An unexpected exception: a bug, not a result."""
-EPILOG: Final = (
-    "Exit codes: 0 success, 1 check failed or request refused, 2 usage or configuration error, "
-    "3 temporarily unavailable, 4 internal error."
-)
+MEANINGS: Final = {
+    DONE: "success",
+    NO: "a check failed or a request was refused",
+    USAGE: "usage or configuration error; a retry would fail too",
+    UNAVAILABLE: "not possible now, because something is missing, busy or full",
+    CRASHED: "internal error; please report it",
+}
 
 
 class CommandError(LucidError):

@@ -157,10 +157,9 @@ def restoring(args: argparse.Namespace, home: Home, console: Console, place: Bac
     )
     if came.absent:
         advice = "start the node and run `lucid-node restore --all` to fetch them from the network"
-        console.say(
-            f"{counted(came.absent, 'chunk is', 'chunks are')} not in the backup: "
-            f"{advice if target.network.exists() else 'this node is in no network, so only another backup can have them'}."
-        )
+        if not target.network.exists():
+            advice = "this node is in no network, so only another backup can have them"
+        console.say(f"{counted(came.absent, 'chunk is', 'chunks are')} not in the backup: {advice}.")
     for fault in came.faults:
         console.warn(f"incomplete: {fault}")
     came = replace(came, faults=(*choice.faults, *came.faults))

@@ -9,6 +9,7 @@ from typing import Final
 
 import shtab
 
+from node.commands import man_pages
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console
@@ -26,15 +27,18 @@ PLACES: Final = {
 def complete(args: argparse.Namespace, _home: Home, console: Console) -> int:
     """Print one shell's script, or install or remove all scripts and the man pages."""
     if args.remove:
-        gone = remove()
+        gone = [*remove(), *man_pages.remove(_shared_directory())]
         for place in gone:
             console.say(f"Removed {place}.")
         console.result({"removed": [str(place) for place in gone]})
         return DONE
     if args.install:
-        places = install(args.full_parser())
+        parser = args.full_parser()
+        places = install(parser)
         for place in places.values():
             console.say(f"Wrote {place}.")
+        manual = man_pages.install(parser, _shared_directory())
+        console.say(f"Wrote the man pages to {manual}.")
         if os.geteuid():
             console.say(f"For zsh, add this to ~/.zshrc before `compinit`: fpath+=({places['zsh'].parent})")
         console.result({shell: str(place) for shell, place in places.items()})
@@ -75,8 +79,12 @@ def remove(share: Path | None = None) -> list[Path]:
     return gone
 
 
+def _shared_directory() -> Path:
+    return Path.home() / ".local/share" if os.geteuid() else Path("/usr/local/share")
+
+
 def _places(share: Path | None) -> dict[str, Path]:
-    share = share or (Path.home() / ".local/share" if os.geteuid() else Path("/usr/local/share"))
+    share = share or _shared_directory()
     return {shell: share / place for shell, place in PLACES.items()}
 
 

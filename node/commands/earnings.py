@@ -65,7 +65,7 @@ def _table(rows: Sequence[Mapping[str, Any]], begins: int) -> Iterator[str]:
         share = f"{row['share_ppm'] / 10_000:.4f} %"
         still = "" if row["closed"] else "  still open"
         yield f"{row['month']:<9}{row['slots']:>7}{row['earned_lucid']:>14}{held:>23}{share:>11}{still}"
-    yield "A node earns LUCID by publishing slots, and earns more for slots that pay for sessions stored by other nodes."
+    yield "A node earns LUCID by publishing slots, and more for slots that pay for sessions stored by other nodes."
     yield (
         "Publishers are elected according to the work that other nodes witnessed: "
         "`lucid-node explain` shows the details."

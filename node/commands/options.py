@@ -4,6 +4,7 @@
 """
 
 import argparse
+import re
 import shutil
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
@@ -13,7 +14,7 @@ from typing import Any, Final, NoReturn
 from node import value_parsers
 from node.config import Home
 from node.console import Console
-from node.exits import EPILOG, UsageError
+from node.exits import MEANINGS, UsageError
 
 CommandHandler = Callable[[argparse.Namespace, Home, Console], int]
 """The function that runs a command and returns its exit code."""
@@ -154,6 +155,16 @@ class CommandParser(argparse.ArgumentParser):
             return usage
         return f"{usage} COMMAND ..." if self._command_action.required else f"{usage} [COMMAND ...]"
 
+    def usage_lines(self, width: int, prefix: str = "") -> str:
+        """Return the usage, wrapped so that no option is separated from its value."""
+        first, *parts = re.findall(r"\[(?:[^][]|\[[^]]*\])*\]|-\S+(?: [^\s[-]\S*)?|\S+", self.synopsis())
+        lines = [prefix + first]
+        for part in parts:
+            if len(lines[-1]) + 1 + len(part) > width:
+                lines.append(" " * (len(prefix) + 3))
+            lines[-1] += f" {part}"
+        return "\n".join(lines)
+
     def paragraphs(self) -> list[str]:
         """Return the description: the summary as a sentence, the details, and any aliases."""
         aliases = [f"Alias from earlier releases: `{alias}`." for alias in self.aliases]
@@ -180,13 +191,11 @@ class CommandParser(argparse.ArgumentParser):
     def format_help(self) -> str:
         """Return the text of `--help`."""
         width = max(60, min(shutil.get_terminal_size().columns, _PAGE_COLUMNS)) - 1
-        # Keep an option together with its value when the usage is wrapped.
-        usage = self.synopsis().replace(" ", "\0").replace("\0[", " [").replace("\0-", " -").replace("]\0", "] ")
-        blocks = [_fill(usage, width, "usage: ").replace("\0", " ")]
+        blocks = [self.usage_lines(width, "usage: ")]
         blocks += [_fill(paragraph, width) for paragraph in self.paragraphs()]
         blocks += [_format_section(section, width) for section in self.sections()]
         blocks.append("\n  ".join(["examples:", *self.examples()]))
-        blocks.append(_fill(EPILOG, width))
+        blocks.append("\n  ".join(["exit codes:", *(f"{code}  {text}" for code, text in MEANINGS.items())]))
         return "\n\n".join(blocks) + "\n"
 
 

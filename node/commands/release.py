@@ -10,6 +10,7 @@ import consensus
 from consensus.ids import Millis
 from node import value_parsers
 from node.appliance.release_info import Release, RolloutStage, platform_of
+from node.commands import man_pages
 from node.commands.options import CommandParser
 from node.config import Home
 from node.console import Console, moment, shell_word
@@ -101,7 +102,10 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
                 progress.end()
             houses[where] = [own, *found]
             if args.debian:
-                packages.append(debian.package(version, python, machine, houses[where], Path(args.debian)))
+                manual = man_pages.render(args.full_parser())
+                packages.append(
+                    debian.package(version, python, machine, houses[where], Path(args.debian), man_pages=manual)
+                )
                 console.say(f"Wrote {packages[-1]}.")
     stages = tuple(RolloutStage(hours, percent) for hours, percent in args.stages or STAGES)
     now = Millis(time.time_ns() // 1_000_000)

@@ -1,12 +1,13 @@
-"""The Debian package of a release: the same wheels, unpacked as on a node that follows releases, for those who prefer apt.
+"""The Debian package of a release, for installation with apt. It contains the same wheels as an automatic update.
 
-Source: Debian policy 4.6, deb-control(5), dpkg-deb(1).
+See Debian policy 4.6, deb-control(5), dpkg-deb(1).
 """
 
+import gzip
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -27,9 +28,9 @@ Depends: python{python}, tor, util-linux, ca-certificates
 Recommends: ffmpeg, libpangocairo-1.0-0, libpulse0, libxkbcommon0, nftables, xvfb
 Section: net
 Priority: optional
-Description: records remote-desktop sessions into sealed chunks
- A peer-to-peer network of remote-desktop recordings that anyone can verify
- and nobody can quietly change. Its nodes meet over Tor.
+Description: peer-to-peer remote desktop with verifiable recordings
+ Lucid shares desktops over Tor and records every session. The recordings are
+ encrypted, and anyone can verify that they have not been changed.
 """
 _AFTER: Final = """\
 #!/bin/sh
@@ -50,7 +51,7 @@ find {place} -name __pycache__ -type d -prune -exec rm -rf {{}} +
 
 
 def built(checkout: Path, python: str, machine: str, into: Path) -> Path:
-    """The package of a checkout, with the wheels of its pins; raises Unavailable, Usage."""
+    """Build the package of a checkout from its pinned wheels. Raise UnavailableError or UsageError on failure."""
     kept = checkout / ".run" / "wheels"
     kept.mkdir(parents=True, exist_ok=True)
     version, own = build.version_of(checkout), build.own_wheel(checkout, kept)
@@ -59,17 +60,25 @@ def built(checkout: Path, python: str, machine: str, into: Path) -> Path:
 
 
 def package(
-    version: str, python: str, machine: str, wheels: Sequence[Path], into: Path, compiled: Path | None = None
+    version: str,
+    python: str,
+    machine: str,
+    wheels: Sequence[Path],
+    into: Path,
+    compiled: Path | None = None,
+    *,
+    man_pages: Mapping[str, str] | None = None,
 ) -> Path:
-    """Write lucid-node_VERSION+pyPYTHON_ARCHITECTURE.deb; raises Unavailable, Usage.
+    """Write lucid-node_VERSION+pyPYTHON_ARCHITECTURE.deb. Raise UnavailableError or UsageError on failure.
 
-    One that stays on this machine can have what is `compiled` here already, which names this machine's folders.
+    `compiled` supplies existing bytecode. It contains local paths, so use it only for a package that stays on this
+    machine. `man_pages` is the roff source of the section 1 pages, by file name.
     """
     if shutil.which("dpkg-deb") is None:
-        raise UnavailableError("dpkg-deb is not here: Debian packages are built on Debian or Ubuntu")
+        raise UnavailableError("dpkg-deb is not installed: build Debian packages on Debian or Ubuntu")
     architecture = ARCHITECTURES[machine]
     into.mkdir(parents=True, exist_ok=True)
-    version = f"{version}+py{python}"  # wheels are for one Python alone
+    version = f"{version}+py{python}"  # the wheels are specific to one Python version
     target = into / f"lucid-node_{version}_{architecture}.deb"
     with tempfile.TemporaryDirectory(dir=into, prefix=".deb-") as name:
         root = Path(name) / "root"
@@ -84,15 +93,24 @@ def package(
         about.mkdir()
         for program in ("lucid-node", "lucid-netsim"):
             (programs / program).symlink_to(f"../lib/lucid-node/bin/{program}")
-        size = sum(file.lstat().st_size for file in place.rglob("*")) // 1024
+        _add_man_pages(root, man_pages or {})
+        size = sum(file.lstat().st_size for file in (root / "usr").rglob("*")) // 1024
         words = {"version": version, "architecture": architecture, "size": size, "python": python, "place": PLACE}
         (about / "control").write_text(_CONTROL.format_map(words))
         for script, text in (("postinst", _AFTER), ("prerm", _BEFORE)):
             (about / script).write_text(text.format_map(words))
             (about / script).chmod(0o755)
-        # xz takes minutes, and saves little; Debian 12 and Ubuntu read both.
+        # xz would take minutes and save little. Debian 12 and Ubuntu support both formats.
         command = ["dpkg-deb", "--root-owner-group", "-Zzstd", "-z3", "--build", str(root), str(target)]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise UnavailableError(f"dpkg-deb could not build {target.name}: {done.stderr.strip()}")
     return target
+
+
+def _add_man_pages(root: Path, pages: Mapping[str, str]) -> None:
+    directory = root / "usr/share/man/man1"
+    for name, text in pages.items():
+        directory.mkdir(parents=True, exist_ok=True)
+        # Debian policy 12.1 asks for maximum compression. Without a timestamp the result is reproducible.
+        (directory / f"{name}.gz").write_bytes(gzip.compress(text.encode(), mtime=0))

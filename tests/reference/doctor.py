@@ -1,0 +1,359 @@
+"""The generator of docs/doctor.md.
+
+A finding's message is built at run time from the node's state, so the general explanations are kept here.
+test_reference.py checks their codes and severities against the source of the checks.
+"""
+
+from typing import Final
+
+from tests.reference._markdown import page, table
+
+FAIL: Final = "FAIL"
+WARN: Final = "warn"
+INTRODUCTION: Final = """
+`lucid-node doctor` checks the machine and the data directory, and prints a fix for each problem. It queries the daemon,
+tor's control port and the kernel, and never the network.
+
+A finding marked FAIL prevents the node from running, and the command exits with 1. With only warnings it exits with 0.
+With `--json`, each entry of `findings` has a `code` that stays the same in later releases, `stops` (true for FAIL), and
+the message in `mend`.
+"""
+CODES: Final = {
+    # By subject: the code, its severity, its meaning and the fix.
+    "Software and display": (
+        ("python.old", FAIL, "Python is older than 3.11.", "Install Python 3.11 or later."),
+        ("package.missing", FAIL, "A required Python library is not installed.", "Run `./lucid install` again."),
+        ("package.old", WARN, "A Python library is older than the required version.", "Run `./lucid install` again."),
+        ("setpriv.missing", FAIL, "The program `setpriv` is not installed.", "Install the package `util-linux`."),
+        ("ffmpeg.missing", WARN, "The program `ffmpeg` is not installed.", "Install the package `ffmpeg`."),
+        (
+            "encoder.missing",
+            WARN,
+            "No H.264 encoder works, so screens cannot be recorded.",
+            "Follow the message, which names the cause.",
+        ),
+        (
+            "display.none",
+            WARN,
+            "No display is set.",
+            "Use `--display :N`, or record a file with `--input`. A node without a desktop can ignore this.",
+        ),
+        (
+            "display.closed",
+            WARN,
+            "The display cannot be opened.",
+            "Check its name, and run the command from within that desktop session.",
+        ),
+        (
+            "display.unseen",
+            WARN,
+            "The desktop does not allow screen capture, as with GNOME and KDE Plasma on Wayland.",
+            "Log in to an X11 session.",
+        ),
+    ),
+    "Data directory and permissions": (
+        (
+            "home.unmounted",
+            FAIL,
+            (
+                "The data directory's disk is not mounted. This is only a warning if a data directory exists under the "
+                "empty mount point."
+            ),
+            "Mount the disk, or plug it in.",
+        ),
+        (
+            "home.invalid",
+            FAIL,
+            "The data directory is missing or from a newer version, or `config.toml` has errors.",
+            "Follow the message: create the directory, update Lucid, or correct the listed lines.",
+        ),
+        (
+            "home.name",
+            FAIL,
+            "The path contains a space, comma or quote, which tor cannot handle.",
+            "Move the data directory.",
+        ),
+        ("home.foreign", FAIL, "The data directory belongs to another user.", "Run the command as that user."),
+        (
+            "home.readonly",
+            FAIL,
+            "The data directory is not writable.",
+            "Check `dmesg` for disk errors, remount the disk read-write, or run `chmod u+w`.",
+        ),
+        ("home.open", WARN, "Other users can read the data directory.", "Run `chmod 700` on it."),
+        (
+            "file.foreign",
+            FAIL,
+            "A file has a different owner than the data directory, typically after a command was run with sudo.",
+            "Run the `chown` command in the message.",
+        ),
+        ("file.unreadable", FAIL, "A file could not be read during a check.", "Check its permissions and the disk."),
+        ("file.open", WARN, "Other users can access a private file.", "Run `chmod 600` on it."),
+    ),
+    "Key vault": (
+        (
+            "vault.missing",
+            FAIL,
+            "There is no key vault.",
+            (
+                "Run `lucid-node init` or `lucid-node keys import FILE`, "
+                "or repeat an interrupted `lucid-node backup restore DIR`."
+            ),
+        ),
+        ("vault.damaged", FAIL, "The vault file is damaged.", "Move it aside, then run `lucid-node keys import FILE`."),
+        ("vault.unreadable", FAIL, "The vault file cannot be read.", "Check its owner and permissions."),
+        (
+            "vault.plaintext",
+            WARN,
+            "The keys are stored unencrypted, which is meant for tests only.",
+            "Export the keys with a passphrase, and import them into a new data directory.",
+        ),
+        (
+            "vault.tpm",
+            WARN,
+            "The TPM cannot unlock the vault, for example after a firmware update.",
+            "Run `lucid-node keys seal-tpm` again with the passphrase.",
+        ),
+        (
+            "vault.unsaved",
+            WARN,
+            "The passphrase of the keys and the backups exists only on this machine, and would be lost with it.",
+            "Follow the message to save it elsewhere.",
+        ),
+        (
+            "vault.outdated",
+            WARN,
+            "Some of your sessions use a master key that is not in this vault.",
+            "Import a newer export with `lucid-node keys import FILE --update`.",
+        ),
+    ),
+    "Records and backups": (
+        ("store.damaged", FAIL, "The record store cannot be read.", "Run `lucid-node recover`."),
+        ("store.missing", FAIL, "The record store is missing.", "Run `lucid-node recover`."),
+        (
+            "store.behind",
+            WARN,
+            "The record store is older than the rest of the data directory.",
+            "Run `lucid-node recover`.",
+        ),
+        (
+            "store.unknown",
+            WARN,
+            "Some chunk files belong to no known session.",
+            "Run `lucid-node recover` for details, or `lucid-node delete --unknown` to free the space.",
+        ),
+        (
+            "store.loose",
+            WARN,
+            "Much of the record store's file is unused.",
+            "Restart the node to compact it. That needs as much free space as the live records use.",
+        ),
+        (
+            "retention.due",
+            WARN,
+            "The retention period will delete sessions within a day.",
+            "Keep a session with `lucid-node hold SESSION`, or change `store.retention`.",
+        ),
+        (
+            "drill.due",
+            WARN,
+            "No recent, successful test of a key export covers all current keys.",
+            "Run `lucid-node keys export --out FILE`, then `lucid-node keys check --from FILE`.",
+        ),
+        (
+            "backup.late",
+            WARN,
+            "The last backup is incomplete, or the scheduled backup is overdue.",
+            "Run `lucid-node backup`, and correct any error that it reports.",
+        ),
+    ),
+    "Network and tor": (
+        (
+            "network.invalid",
+            FAIL,
+            "The network file is damaged, or the settings conflict with it.",
+            "Follow the message, which names the cause.",
+        ),
+        (
+            "network.none",
+            WARN,
+            "The node has joined no network, so its recordings are stored only on this disk.",
+            "Run `lucid-node network join FILE`.",
+        ),
+        ("tor.missing", FAIL, "tor is not installed.", "Install the package `tor`."),
+        ("tor.old", FAIL, "The installed tor is too old.", "Upgrade tor."),
+        (
+            "tor.frozen",
+            FAIL,
+            "tor does not respond.",
+            "Restart it with `systemctl restart tor`, and check the system load.",
+        ),
+        (
+            "tor.bridges",
+            FAIL,
+            "The configured bridges need a transport program that is not available.",
+            "Install the program that the message names.",
+        ),
+        (
+            "tor.control",
+            FAIL,
+            "tor's control socket or port cannot be used.",
+            "Start tor, correct `tor.control`, or add your user to the socket's group (`debian-tor` on Debian).",
+        ),
+        (
+            "tor.socks",
+            FAIL,
+            "tor's SOCKS socket or port cannot be used.",
+            "Start tor, correct `tor.socks`, or add your user to the socket's group.",
+        ),
+        (
+            "tor.open",
+            WARN,
+            "tor accepts commands from any user on this machine.",
+            "Set `CookieAuthentication 1` in its torrc and reload it.",
+        ),
+        (
+            "tor.down",
+            WARN,
+            "The daemon has no running tor, and is retrying.",
+            "See the reason in the message and the node's log.",
+        ),
+        ("tor.connecting", WARN, "The daemon is connecting to tor.", "Try again in a minute."),
+        (
+            "tor.bootstrapping",
+            WARN,
+            "tor is connecting to the Tor network.",
+            "Wait. If Tor is blocked where you are, set `tor.bridges`.",
+        ),
+        (
+            "tor.publishing",
+            WARN,
+            "tor is publishing the node's onion services. Outgoing connections already work.",
+            "Try again in a minute.",
+        ),
+        ("tor.degraded", WARN, "tor is working only in part.", "See the reason in the message."),
+    ),
+    "Daemon and service": (
+        ("daemon.absent", WARN, "The node is not running.", "Start it with `lucid-node run` or as a service."),
+        ("daemon.starting", WARN, "The node is still starting.", "Try again shortly."),
+        (
+            "daemon.frozen",
+            FAIL,
+            "The daemon does not respond.",
+            "Kill the process that the message names, then start the node again.",
+        ),
+        (
+            "daemon.refuses",
+            FAIL,
+            "The daemon returned an error instead of its status.",
+            "Follow the message, which names the cause.",
+        ),
+        (
+            "identity.twice",
+            FAIL,
+            (
+                "Another process runs with this node's keys, such as a copy on another machine. "
+                "Neither signs for the chain."
+            ),
+            "Stop one of them permanently, and restart the other.",
+        ),
+        (
+            "leak.listening",
+            FAIL,
+            "The daemon or one of its child processes listens on a public address.",
+            "Stop the node and remove whatever opened that port.",
+        ),
+        (
+            "leak.connection",
+            FAIL,
+            "The daemon has a connection that bypasses Tor and reveals its IP address.",
+            "Stop the node and remove whatever opened that connection.",
+        ),
+        (
+            "leak.unknown",
+            WARN,
+            "The daemon's sockets could not be inspected.",
+            "Try again while it is running, or list them with `sudo ss -tuwap`.",
+        ),
+        (
+            "service.failed",
+            FAIL,
+            "The systemd service has failed.",
+            "Find the cause with `journalctl -u lucid-node -e`, then run `systemctl restart lucid-node`.",
+        ),
+        (
+            "service.unknown",
+            WARN,
+            "The state of the service could not be queried.",
+            "Check that `systemctl status lucid-node` works.",
+        ),
+        (
+            "firewall.absent",
+            WARN,
+            "The firewall that restricts the node's user to Tor is not loaded.",
+            "Restart the systemd unit that the message names, and check its journal.",
+        ),
+    ),
+    "Updates": (
+        (
+            "update.waits",
+            WARN,
+            "An update is available but cannot be installed yet.",
+            "See the reason in `lucid-node update status`.",
+        ),
+        (
+            "update.failed",
+            WARN,
+            "A release failed its health check and was rolled back.",
+            "See the reason in `lucid-node update status`, and report it to the publishers.",
+        ),
+        (
+            "update.unseen",
+            WARN,
+            "The list of releases could not be fetched or verified.",
+            "See the error in `lucid-node update status`.",
+        ),
+    ),
+    "Disk and clock": (
+        ("disk.full", FAIL, "The disk is almost full.", "Free at least 1 GB."),
+        ("disk.low", WARN, "The disk is running out of space.", "Free at least 1 GB."),
+        (
+            "disk.failing",
+            WARN,
+            "The disk has reported errors.",
+            "Run `lucid-node backup --chunks` to another disk, then replace this one or repair it with `e2fsck`.",
+        ),
+        (
+            "quota.full",
+            WARN,
+            "Your own chunks have filled, or nearly filled, their quota.",
+            "Raise `store.quota_gb`, or delete sessions.",
+        ),
+        (
+            "quota.promised",
+            WARN,
+            "The node offers other nodes more space than is free.",
+            "Lower `store.replicas_gb`, or free disk space.",
+        ),
+        (
+            "clock.behind",
+            FAIL,
+            "The clock is earlier than the date of the network file or of tor's newest relay list.",
+            "Set the clock.",
+        ),
+        (
+            "clock.unsynchronised",
+            WARN,
+            "The clock is not synchronised, and recordings carry its time.",
+            "Install `systemd-timesyncd`.",
+        ),
+    ),
+}
+
+
+def pages() -> dict[str, str]:
+    blocks = [INTRODUCTION]
+    for subject, rows in CODES.items():
+        cells = [(f"`{code}`", *rest) for code, *rest in rows]
+        blocks += [f"## {subject}", table(("code", "severity", "meaning", "fix"), cells)]
+    return {"docs/doctor.md": page("Findings of `doctor`", "tests/reference/doctor.py", blocks)}
