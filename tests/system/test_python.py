@@ -23,7 +23,7 @@ PAGE = (ROOT / "docs" / "python.md").read_text()
 EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.S)
 NAMES = {
     (module, name)
-    for module, names in re.findall(r"^\| `([\w.]+)` \| (.+) \|$", PAGE, re.M)
+    for module, names in re.findall(r"^- `([\w.]+)`: (.+(?:\n  .+)*)", PAGE, re.M)
     for name in re.findall(r"`(\w+)`", names)
 }
 SCREEN = "3ac80aae46b8b381bb3e2b886aeb1de884ebeb3288bce565c23929db19a9f467"
