@@ -17,6 +17,8 @@ SECONDS: Final = {"second": 1, "minute": 60, "hour": 3_600, "day": 86_400}
 PER_SECOND: Final = {"MS": 1_000, "S": 1}
 """By a word of a constant's name. A time in a constant with neither word is compared in the page's own unit."""
 
+ENTRY: Final = re.compile(r"\*\*.+: (.+?)\*\* \((?:\*protocol\*, )?`([a-z_\d.]+)\.(_?[A-Z][\w.]*)`\)\. .+")
+
 
 class PageRow(NamedTuple):
     value: str
@@ -30,13 +32,11 @@ class PageRow(NamedTuple):
 
 
 def page_rows(page: str) -> Iterator[PageRow]:
-    for line in page.splitlines():
-        if line.startswith("|") and not line.startswith(("| limit |", "| --- |")):
-            cells = [cell.strip() for cell in line.strip("|").split("|")]
-            named = re.fullmatch(r"`([a-z_\d.]+)\.(_?[A-Z][\w.]*)`", cells[-1])
-            assert named, f"the last cell is not `package.module.NAME` or `package.module.Class.field`: {line}"
-            assert len(cells) == 5, f"a row has a limit, a value, who reaches it, what happens, and a constant: {line}"
-            yield PageRow(cells[1], named[1], named[2])
+    for entry in re.findall(r"^- (.+(?:\n  .+)*)", page, re.M):
+        line = " ".join(entry.split())
+        found = ENTRY.fullmatch(line)
+        assert found, f"expected **Limit: value** (`package.module.NAME`). What happens: {line}"
+        yield PageRow(*found.groups())
 
 
 def in_code(row: PageRow) -> float:
@@ -85,7 +85,7 @@ def complaints(limits: set[tuple[str, str]], page: str, table: str) -> list[str]
         constant = f"{path.removesuffix('.py').removesuffix('/__init__').replace('/', '.')}.{name}"
         found.append(
             f"{path} has a new limit, {name}. Work out who reaches it, and make sure that reaching it is never silent. Then\n"
-            f"  if users can meet it, add to docs/limits.md:   | what | value | who reaches it | what happens | `{constant}` |\n"
+            f"  if users can meet it, add to docs/limits.md:   - **Limit: value** (`{constant}`). What happens.\n"
             f"  otherwise add to tests/limits.txt, under the reason that fits:   {path} {name}"
         )
     return found
@@ -121,5 +121,5 @@ def test_each_kind_of_limit_is_found(path: str, text: str, expected: set[str]) -
 def test_a_new_limit_and_an_obsolete_entry_are_reported_with_the_line_to_change() -> None:
     obsolete, new = complaints({("node/a.py", "A_MAX"), ("node/a.py", "B_MAX")}, "", "== why\nnode/*.py A_MAX C_MAX")
     assert obsolete.startswith("tests/limits.txt: remove C_MAX from the line of node/*.py")
-    assert "`node.a.B_MAX` |" in new
+    assert "(`node.a.B_MAX`)" in new
     assert new.endswith("node/a.py B_MAX")

@@ -160,8 +160,10 @@ TOP_LEVEL: Final = {
     "tests",
     ".ci",
     ".gitignore",
+    "CHANGELOG.md",
     "LICENSE",
     "README.md",
+    "SECURITY.md",
     "lucid",
     "pyproject.toml",
 } | {

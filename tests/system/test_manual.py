@@ -1,93 +1,197 @@
-"""Every command that the README and the pages of docs/ show, typed as written, in a home of its own beside a network's first node."""
+"""Run every command of the manual as written, and compare its output with the page (see tests/system/manual.py).
 
+After changing a message, run this file with LUCID_REFRESH_MANUAL=1 to rewrite the output that no longer matches.
+"""
+
+import json
 import os
 import re
 import shutil
+import signal
 import sys
-from functools import partial
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from pathlib import Path
+from subprocess import PIPE, STDOUT
+from typing import Final
 
 import pytest
 import trio
 
+from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.pipeline.speaker import sound_server
 from tests.system.homes import Homes
+from tests.system.manual import OMITTED, PAGES, ROOT, VARIES, commands, matches, replace_output
 from tests.system.waiting import within
 
 pytestmark = pytest.mark.system
 
-ROOT = Path(__file__).parent.parent.parent
-PAGES = ("README.md", "docs/commands.md", "docs/sharing.md", "docs/web.md")
-TRIED_ELSEWHERE = {
-    "./lucid run": "tests/system/test_devnet.py tries the demonstration",
-    "./lucid test": "it would begin itself",
-    "lucid-node web account add ann --role auditor": "it asks for a passphrase: tests/node/web/test_accounts.py adds some",
-    **dict.fromkeys(
-        [
-            'curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:8080/api/v1/status',
-            'curl -H "Authorization: Bearer $TOKEN" "http://127.0.0.1:8080/api/v1/sessions?limit=20"',
-            'curl -N -H "Authorization: Bearer $TOKEN" http://127.0.0.1:8080/api/v1/events',
-        ],
-        "tests/system/test_page.py asks a page at a free port",
+REFRESH: Final = "LUCID_REFRESH_MANUAL" in os.environ
+WEB_ADDRESS: Final = "127.0.0.1:8080"
+INIT: Final = "lucid-node init --insecure-plaintext-keys"  # a passphrase costs CPU time in every later command
+RECORD: Final = "echo 'any bytes' | lucid-node record --input -"
+JOIN: Final = f"{INIT} --network club.network"
+RUN: Final = "lucid-node run"
+
+FOREGROUND: Final = {"run": r"lucid-node web link", "share": r"`help`", "connect": r"http://127\.0\.0\.1"}
+"""The commands that run until they are stopped, each with a pattern for the line that ends its start-up."""
+VARIABLES: Final = {
+    "IDENTITY": r"identity +([0-9a-f]{64})",
+    "BOOTSTRAP": r"(\w+@/onion3/\S+)",
+    "INVITATION": r"lucid-node connect (\S{40,})",
+    "TOKEN": r"(?m)^ +([\w-]{43})$",
+}
+"""The values that a reader copies from the output of an earlier command."""
+
+
+@dataclass(frozen=True, slots=True)
+class Prerequisites:
+    """The state in which a guide expects its reader's machine."""
+
+    commands: tuple[tuple[str, str], ...] = ()
+    """The user and the text of each command that runs before the guide's own."""
+    display: bool = False
+    sound: bool = False
+    network: bool = False
+    """Whether `club.network` exists and its first node runs. It is a devnet on loopback, so no tor starts."""
+
+
+PREREQUISITES: Final = {
+    "README.md": Prerequisites((("", INIT),), display=True),
+    "docs/alerts.md": Prerequisites(
+        (("", INIT), ("", """printf '[alerts]\\nfile = "%s"\\n' ~/alerts.jsonl > ~/.lucid/config.toml"""))
     ),
-    "./lucid install": "tests/system/test_script.py; here its program is on the PATH",
+    "docs/backups.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
+    "docs/keys.md": Prerequisites((("", "lucid-node init"), ("", RECORD))),
+    "docs/network.md": Prerequisites((("alice", INIT), ("bob", INIT))),
+    "docs/recording.md": Prerequisites(display=True, sound=True),
+    "docs/recovery.md": Prerequisites((("", INIT), ("", RECORD), ("", "rm ~/.lucid/store/data.mdb"))),
+    "docs/sharing.md": Prerequisites(
+        (("owner", JOIN), ("guest", JOIN), ("owner", RUN), ("guest", RUN)), display=True, network=True
+    ),
+    "docs/storage.md": Prerequisites((("", INIT), ("", RECORD))),
+    "docs/volunteer.md": Prerequisites(network=True),
+    "docs/web.md": Prerequisites(
+        (("", JOIN), ("", RUN), ("", "echo 'staple gun mystery' > ann.passphrase")), network=True
+    ),
 }
 
 
-def commands(page: str) -> list[str]:
-    """The lines of a page's shell blocks."""
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / page).read_text(), re.S)
-    return [line for block in blocks for line in block.splitlines() if line]
+class Terminal:
+    """A shell for the users of one guide. They share a working directory, which stands in for sending files."""
+
+    def __init__(self, directory: Path, stack: AsyncExitStack) -> None:
+        self._directory = directory
+        self._stack = stack
+        self._web_address = WEB_ADDRESS
+        programs = directory / "bin"
+        programs.mkdir()
+        for name, module in (("lucid-node", "node"), ("lucid-netsim", "netsim")):
+            (programs / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" -P -m {module} "$@"\n')
+            (programs / name).chmod(0o755)
+        (directory / "passphrase").write_text("correct horse battery\n")
+        self.environment = {
+            "PATH": f"{programs}:{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "PYTHONUNBUFFERED": "1",
+            "LUCID_PASSPHRASE_FILE": str(directory / "passphrase"),
+            "TZ": "UTC",
+        }
+
+    async def run(self, user: str, text: str) -> str:
+        """Run a command and return its output as the manual shows it. A foreground command keeps running."""
+        home = self._directory / "users" / (user or "reader")
+        home.mkdir(parents=True, exist_ok=True)
+        environment = self.environment | {"HOME": str(home)}
+        text = text.replace(WEB_ADDRESS, self._web_address)
+        words = text.split()
+        if words[0] == "lucid-node" and words[1] in FOREGROUND:
+            output = await self._start(text, environment, FOREGROUND[words[1]])
+        else:
+            output = await self._finish(text, environment)
+        if words[:2] == RUN.split():
+            # If another test has the default port, the node picks a free one.
+            self._web_address = re.findall(r"http://(127\.0\.0\.1:\d+)", output)[0]
+            await self._wait_for_peer(environment)
+        for name, pattern in VARIABLES.items():
+            if found := re.search(pattern, output):
+                self.environment[name] = found[1]
+        output = output.replace(str(home), "~").replace(f"{self._directory}/", "")
+        return output.replace(self._web_address, WEB_ADDRESS)
+
+    async def _finish(self, text: str, environment: dict[str, str]) -> str:
+        with within(lambda: f"`{text}` has not ended"):
+            done = await trio.run_process(
+                ["bash", "-euo", "pipefail", "-c", text],
+                cwd=self._directory,
+                env=environment,
+                capture_stdout=True,
+                stderr=STDOUT,
+                check=False,
+            )
+        assert done.returncode == 0, f"{text}\n{done.stdout.decode()[-2000:]}"
+        return done.stdout.decode()
+
+    async def _start(self, text: str, environment: dict[str, str], ready: str) -> str:
+        log = self._directory / f"{Path(environment['HOME']).name}-{text.split()[1]}.log"
+        settings = [f"{name}={value}" for name, value in environment.items()]
+        command = ["env", "-i", "-C", str(self._directory), *settings, "bash", "-uc", f"exec >{log}; exec {text}"]
+        errors = log.with_suffix(".errors")
+        log.touch()
+        with errors.open("wb") as file:
+            running = child(command, stdin=PIPE, stderr=file.fileno(), ending=signal.SIGTERM)
+            await self._stack.enter_async_context(running)
+        with within(lambda: f"`{text}` has not started: {log.read_text()}{errors.read_text()[-2000:]}"):
+            while not (found := re.match(rf"(?s:.*?){ready}.*\n", log.read_text())):
+                await trio.sleep(0.1)
+        return found[0]
+
+    async def _wait_for_peer(self, environment: dict[str, str]) -> None:
+        with within(lambda: "the node has no peer"):
+            while not json.loads(await self._finish("lucid-node status --json", environment))["peers"]:
+                await trio.sleep(0.5)
 
 
-async def typed(line: str, folder: Path, environment: dict[str, str]) -> None:
-    with within(lambda: f"{line} has not ended"):
-        done = await trio.run_process(
-            ["bash", "-c", line], cwd=folder, env=environment, capture_stdout=True, capture_stderr=True, check=False
-        )
-    assert done.returncode == 0, f"{line}\n{done.stdout.decode()[-1000:]}{done.stderr.decode()[-1000:]}"
+@asynccontextmanager
+async def prepare(needs: Prerequisites, directory: Path) -> AsyncIterator[Terminal]:
+    """Provide a terminal on a machine that meets a guide's prerequisites."""
+    async with AsyncExitStack() as stack:
+        terminal = Terminal(directory, stack)
+        if needs.network:
+            homes = Homes(directory / "others")
+            homes.make([0])
+            shutil.copy(homes.folder / "file", directory / "club.network")
+            await stack.enter_async_context(homes.daemon(0))
+        if needs.display:
+            terminal.environment["DISPLAY"] = await stack.enter_async_context(virtual_display(640, 360))
+            if "XAUTHORITY" in os.environ:
+                terminal.environment["XAUTHORITY"] = os.environ["XAUTHORITY"]
+        if needs.sound:
+            terminal.environment["PULSE_SERVER"] = f"unix:{await stack.enter_async_context(sound_server(directory))}"
+        for user, text in needs.commands:
+            await terminal.run(user, text)
+        yield terminal
 
 
-@pytest.mark.parametrize("page", PAGES)
-async def test_each_command_works_as_the_page_shows_it(page: str, tmp_path: Path) -> None:
-    homes, programs = Homes(tmp_path / "others"), tmp_path / "bin"
-    homes.make([0])
-    shutil.copy(homes.folder / "file", tmp_path / "club.network")
-    programs.mkdir()
-    (programs / "lucid-node").write_text(f'#!/bin/sh\nexec "{sys.executable}" -P -m node "$@"\n')
-    (programs / "lucid-node").chmod(0o755)
-    (tmp_path / "passphrase").write_text("correct horse battery\n")
-    environment = {
-        "PATH": f"{programs}:{os.environ['PATH']}",
-        "PYTHONPATH": str(ROOT),
-        "HOME": str(tmp_path),
-        "LUCID_PASSPHRASE_FILE": str(tmp_path / "passphrase"),
-    }
-    async with (
-        homes.daemon(0),
-        virtual_display(640, 360) as display,
-        sound_server(tmp_path) as sound,
-        trio.open_nursery() as nursery,
-    ):
-        environment |= {"DISPLAY": display, "PULSE_SERVER": f"unix:{sound}"}
-        if "XAUTHORITY" in os.environ:
-            environment["XAUTHORITY"] = os.environ["XAUTHORITY"]
-        lines = [line for line in commands(page) if re.split(r"  +#", line)[0] not in TRIED_ELSEWHERE]
-        if not any(line.startswith("lucid-node init") for line in lines):
-            await typed("lucid-node init", tmp_path, environment)
-            with (tmp_path / ".lucid" / "config.toml").open("a") as settings:
-                settings.writelines(re.findall(r"```toml\n(.*?)```", (ROOT / page).read_text(), re.S))
-        for line in lines:
-            if re.match(r"lucid-node run\b", line):
-                command = ["bash", "-c", f"exec {line}"]
-                nursery.start_soon(partial(trio.run_process, command, cwd=tmp_path, env=environment))
-                await typed("until lucid-node status >/dev/null; do sleep 0.2; done", tmp_path, environment)
-            else:
-                await typed(line, tmp_path, environment)
-        nursery.cancel_scope.cancel()
-
-
-def test_each_page_that_shows_commands_is_tried() -> None:
-    pages = {path.relative_to(ROOT).as_posix() for path in [ROOT / "README.md", *ROOT.glob("docs/*.md")]}
-    assert {page for page in pages if commands(page)} == set(PAGES)
+@pytest.mark.parametrize(
+    "name", [name for name in PAGES if any(command.is_run for command in commands((ROOT / name).read_text()))]
+)
+async def test_each_command_works_and_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
+    page = (ROOT / name).read_text()
+    outdated = dict[tuple[int, int], str]()
+    async with prepare(PREREQUISITES.get(name, Prerequisites()), tmp_path) as terminal:
+        for command in commands(page):
+            if not command.is_run:
+                continue
+            real = await terminal.run(command.user, command.text)
+            if command.output is None or (command.marker == VARIES and not REFRESH):
+                continue
+            if not matches(page[slice(*command.output)], real):
+                outdated[command.output] = re.sub(r"(\S{72})\S+", r"\1…", real)  # invitations are very long
+    if REFRESH:
+        (ROOT / name).write_text(replace_output(page, outdated))
+        return
+    differences = [f"{name} shows:\n{page[slice(*span)]}real output:\n{real}" for span, real in outdated.items()]
+    assert not differences, "\n".join([*differences, f"set LUCID_REFRESH_MANUAL=1 to rewrite it; {OMITTED} omits lines"])
