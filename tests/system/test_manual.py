@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from subprocess import PIPE, STDOUT
+from subprocess import STDOUT
 from typing import Final
 
 import pytest
@@ -141,7 +141,7 @@ class Terminal:
         errors = log.with_suffix(".errors")
         log.touch()
         with errors.open("wb") as file:
-            running = child(command, stdin=PIPE, stderr=file.fileno(), ending=signal.SIGTERM)
+            running = child(command, stderr=file.fileno(), ending=signal.SIGTERM)
             await self._stack.enter_async_context(running)
         with within(lambda: f"`{text}` has not started: {log.read_text()}{errors.read_text()[-2000:]}"):
             while not (found := re.match(rf"(?s:.*?){ready}.*\n", log.read_text())):
