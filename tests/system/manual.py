@@ -26,9 +26,10 @@ _BLOCK: Final = re.compile(r"^(?:<!-- (.*) -->\n)?```(sh|console|bash|shell)\n((
 _COMMAND: Final = r"((?:.*\\\n)*.+)\n"
 _PROMPTED: Final = re.compile(rf"^(\w*)\$ {_COMMAND}((?:(?!\w*\$ ).*\n)*)", re.M)
 _VARIABLE: Final = (
-    (re.compile(r"(?<![\w-])[\w-]{40,}…?|\b(?:0x)?[0-9a-f]{8,}\b…?"), "ID"),
+    (re.compile(r"(?<![\w-])[\w-]{40,}…?|(?<=/)[\w-]{22}(?=/)|\b(?:0x)?[0-9a-f]{8,}\b…?"), "ID"),
     (re.compile(r"\d[\d,.]* [kMG]?B\b"), "SIZE"),
     (re.compile(r"\d+(?:[,.]\d+)*"), "N"),
+    (re.compile(r"(?<=N )(\w+)s\b"), r"\1"),  # the plural after a count
     (re.compile(r"\s+"), " "),
 )
 
@@ -79,6 +80,6 @@ def _normalize(output: str) -> Sequence[str]:
     lines = []
     for line in output.splitlines():
         for pattern, replacement in _VARIABLE:
-            line = pattern.sub(replacement, line)  # noqa: PLW2901
+            line = pattern.sub(replacement, line)
         lines.append(line.strip())
     return [line for line in lines if line]

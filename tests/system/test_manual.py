@@ -189,7 +189,7 @@ async def test_each_command_works_and_prints_what_the_page_shows(name: str, tmp_
             if command.output is None or (command.marker == VARIES and not REFRESH):
                 continue
             if not matches(page[slice(*command.output)], real):
-                outdated[command.output] = re.sub(r"(\S{72})\S+", r"\1…", real)  # invitations are very long
+                outdated[command.output] = re.sub(r"(lucid-visit:\S{60})\S+", r"\1…", real)  # too long to show
     if REFRESH:
         (ROOT / name).write_text(replace_output(page, outdated))
         return
