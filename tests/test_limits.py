@@ -1,4 +1,4 @@
-"""docs/limits.md against the code: each value is its constant's, and every limit in the source is on the page or in tests/limits.txt."""
+"""Compare docs/limits.md with the code. Every limit in the source must be on that page or in tests/limits.txt."""
 
 import re
 from collections.abc import Collection, Iterator
@@ -84,7 +84,7 @@ def complaints(limits: set[tuple[str, str]], page: str, table: str) -> list[str]
     for path, name in sorted(unlisted):
         constant = f"{path.removesuffix('.py').removesuffix('/__init__').replace('/', '.')}.{name}"
         found.append(
-            f"{path} has a new limit, {name}. Work out who reaches it, and make sure that reaching it is never silent. Then\n"
+            f"{path} has a new limit, {name}. Make sure that reaching it is never silent. Then\n"
             f"  if users can meet it, add to docs/limits.md:   - **Limit: value** (`{constant}`). What happens.\n"
             f"  otherwise add to tests/limits.txt, under the reason that fits:   {path} {name}"
         )

@@ -2,6 +2,7 @@
 
 import ast
 import re
+import tomllib
 from collections import defaultdict
 from dataclasses import asdict
 from importlib import import_module
@@ -112,11 +113,18 @@ def importers() -> dict[str, set[str]]:
 
 def test_each_package_is_imported_where_the_architecture_page_says() -> None:
     known = importers()
-    for package, where, _ in table(ARCHITECTURE, "package"):
+    for package, where, _ in table(ARCHITECTURE, "Library"):
         places, files = re.findall(r"`([^`]+)`", where), known.get(package.split("`")[1], set())
         assert [place for place in places if not any(file.startswith(place) for file in files)] == [], package
         assert [file for file in sorted(files) if not file.startswith(tuple(places))] == [], package
 
 
 def test_the_channels_of_the_architecture_page_are_those_of_the_overlay() -> None:
-    assert [row[0].strip("`") for row in table(ARCHITECTURE, "channel")] == [*Channel]
+    assert [row[0].strip("`") for row in table(ARCHITECTURE, "Channel")] == [*Channel]
+
+
+def test_the_layers_of_the_architecture_page_are_those_that_the_linter_enforces() -> None:
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    (layers,) = [contract["layers"] for contract in contracts if "node.cli" in contract.get("layers", ())]
+    enforced = [[str(number), f"`{name}`"] for number, layer in enumerate(layers, 1) for name in layer.split(" | ")]
+    assert [row[:2] for row in table(ARCHITECTURE, "Layer")] == enforced

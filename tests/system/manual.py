@@ -30,7 +30,7 @@ _VARIABLE: Final = (
     (re.compile(r"\d[\d,.]* [kMG]?B\b"), "SIZE"),
     (re.compile(r"\d+(?:[,.]\d+)*"), "N"),
     (re.compile(r"(?<=N )(\w+)s\b"), r"\1"),  # the plural after a count
-    (re.compile(r"\s+"), " "),
+    (re.compile(r" +"), " "),
 )
 
 
@@ -77,9 +77,6 @@ def replace_output(page: str, outputs: Mapping[tuple[int, int], str]) -> str:
 
 
 def _normalize(output: str) -> Sequence[str]:
-    lines = []
-    for line in output.splitlines():
-        for pattern, replacement in _VARIABLE:
-            line = pattern.sub(replacement, line)
-        lines.append(line.strip())
-    return [line for line in lines if line]
+    for pattern, replacement in _VARIABLE:
+        output = pattern.sub(replacement, output)
+    return [line.strip() for line in output.splitlines() if line.strip()]

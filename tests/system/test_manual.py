@@ -194,4 +194,6 @@ async def test_each_command_works_and_prints_what_the_page_shows(name: str, tmp_
         (ROOT / name).write_text(replace_output(page, outdated))
         return
     differences = [f"{name} shows:\n{page[slice(*span)]}real output:\n{real}" for span, real in outdated.items()]
-    assert not differences, "\n".join([*differences, f"set LUCID_REFRESH_MANUAL=1 to rewrite it; {OMITTED} omits lines"])
+    assert not differences, "\n".join(
+        [*differences, f"set LUCID_REFRESH_MANUAL=1 to rewrite it; {OMITTED} omits lines"]
+    )

@@ -1,4 +1,4 @@
-"""The examples of docs/python.md, run as they are shown, and its names: all that were released, and those that examples take."""
+"""Run the examples of docs/python.md, and check that it lists every released name and each name that they import."""
 
 import os
 import re
