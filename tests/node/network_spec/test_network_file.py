@@ -124,7 +124,7 @@ BROKEN = [
     (replace(GENESIS, timing=timing(rank_ms=2_999)), "rank_ms"),
     (replace(GENESIS, timing=timing(rank_ms=7_500)), "six times"),
     (replace(GENESIS, timing=timing(vote_ms=80_000)), "two thirds"),
-    (replace(GENESIS, timing=timing(era_hours=721)), "ERA"),
+    (replace(GENESIS, timing=timing(era_hours=721)), "an era must not be longer"),
     (replace(GENESIS, timing=timing(hour_slots=2)), "hour_slots"),
     (replace(GENESIS, timing=timing(window_days=0)), "window_days"),
     (replace(GENESIS, admission_bits=33), "admission_bits"),
