@@ -11,15 +11,18 @@ from pathlib import Path
 
 import pytest
 
+from tests.tasks import TASKS
+
 ROOT = Path(__file__).parent.parent.parent
 ORACLE = "tests/oracle/requirements.lock"
-LOCKED = ("lucid", "pyproject.toml", "requirements.lock", "requirements-dev.lock", ORACLE)
+LOCKED = ("lucid", "pyproject.toml", "requirements.lock", "requirements-dev.lock", "tests/tasks.py", ORACLE)
 pytestmark = pytest.mark.component
 
 PYTHON = """#!/bin/sh
 case "$1 $2" in
 "-c import ensurepip"*) exit 0 ;;
 "-c import os"*) readlink -f "$0"; exit 0 ;;
+"-I "*) exec "$REAL_PYTHON" "$@" ;;
 "-m venv")
     mkdir -p "$3/bin"
     ln -s "$0" "$3/bin/python"
@@ -28,7 +31,7 @@ case "$1 $2" in
     if [ -n "${PIP_BREAKS:-}" ]; then echo "the index is away" >&2; exit 1; fi
     for last; do :; done
     echo "pip ${last##*/}" >>"$CALLS" ;;
-*) echo "$(pwd)|${LUCID_HOME:-}|$*" >>"$CALLS" ;;
+*) echo "$(pwd)|${LUCID_HOME:-}|$*" >>"$CALLS"; exit "${MODULE_EXIT:-0}" ;;
 esac
 """
 DPKG_QUERY = """#!/bin/sh
@@ -60,6 +63,7 @@ class Machine:
         self.calls.unlink(missing_ok=True)
         surroundings = {
             "PATH": f"{self.programs}:{os.environ['PATH']}",
+            "REAL_PYTHON": sys.executable,
             "CALLS": str(self.calls),
             "LUCID_PYTHON": str(self.programs / "python"),
             "HOME": str(self.project.parent / "home"),
@@ -106,35 +110,14 @@ def machine(tmp_path: Path) -> Machine:
 def test_help_names_every_command_and_an_unknown_one_is_refused(machine: Machine) -> None:
     told = machine.lucid("help")
     assert told.returncode == 0
-    commands = re.findall(r"^    ([a-z]+)(?: \|.*)?\)$", (ROOT / "lucid").read_text(), flags=re.MULTILINE)
-    assert {
-        "run",
-        "visit",
-        "payday",
-        "drill",
-        "chaos",
-        "decade",
-        "image",
-        "page",
-        "contracts",
-        "devnet",
-        "test",
-        "install",
-        "uninstall",
-        "release",
-        "lint",
-        "bench",
-        "fuzz",
-        "crash",
-        "desktop",
-        "workday",
-        "netsim",
-        "determinism",
-        "audit",
-        "lock",
-        "help",
-    } == set(commands)
-    assert re.findall(r"^  ([a-z]+) ", told.stdout, flags=re.MULTILINE) == commands
+    dispatch = (ROOT / "lucid").read_text().rpartition("\ncase ${1:-help} in")[2].replace("\\\n", "")
+    labels = re.findall(r"^    ([a-z][\w |-]*)\)$", dispatch, flags=re.MULTILINE)
+    commands = {word for label in labels for word in label.split() if word.isalnum()}
+    assert commands == {"run", "visit", "install", "uninstall", "setup", "test", "help", *TASKS}
+    assert sorted(re.findall(r"^  (\w+) ", told.stdout, flags=re.MULTILINE)) == sorted(commands)
+    assert (
+        told.stdout.index("  install ") < told.stdout.index("Commands for maintainers") < told.stdout.index("  lint ")
+    )
     assert machine.lucid().stdout == machine.lucid("--help").stdout == told.stdout
     unknown = machine.lucid("frobnicate")
     assert (unknown.returncode, unknown.stdout) == (2, "")
@@ -224,7 +207,7 @@ def test_the_oracle_has_an_environment_of_its_own_made_when_it_is_asked(machine:
     away = machine.lucid("audit", "oracle", "3", PIP_BREAKS="yes")
     assert away.returncode == 3
     assert not oracle.exists()
-    machine.lucid("lint")
+    machine.lucid("test", "unit")
     assert not oracle.exists()
     for expected in (["venv", "pip requirements.lock", audit], [audit]):
         assert machine.lucid("audit", "oracle", "3").returncode == 0
@@ -250,7 +233,7 @@ def test_a_half_made_or_moved_environment_is_made_anew(machine: Machine) -> None
     assert "pip could not install the packages of" in away.stderr.splitlines()[-1]
     assert machine.called() == ["venv"]
     again = machine.lucid("run")
-    assert "unfinished" in again.stderr
+    assert "incomplete" in again.stderr
     assert machine.called()[0] == "venv"
     moved = machine.project.rename(machine.project.with_name("moved"))
     assert machine.lucid("run", name=moved / "lucid").returncode == 0
@@ -275,7 +258,7 @@ echo "$*" >>"$CALLS"
     newer.chmod(0o755)
     refused = machine.lucid("run", LUCID_PYTHON=str(newer))
     assert refused.returncode == 2
-    assert "3.13 with the modules venv and ensurepip (for later ones a library has no build yet)" in refused.stderr
+    assert "3.13 with the venv and ensurepip modules (a dependency has no wheel for later versions)" in refused.stderr
     assert machine.called() == []
 
 
@@ -292,7 +275,7 @@ def test_who_may_not_install_is_told_what_to_type(machine: Machine, sudo: bool, 
     stopped = machine.lucid("run", ID="1000", MISSING="xvfb ffmpeg", PATH=path)
     assert stopped.returncode == 3
     (line,) = stopped.stderr.splitlines()
-    assert line.endswith(f"type: {typed} 'apt-get update && apt-get install -y --no-install-recommends ffmpeg xvfb'")
+    assert line.endswith(f"run: {typed} 'apt-get update && apt-get install -y --no-install-recommends ffmpeg xvfb'")
     assert machine.called() == []
 
 
@@ -320,7 +303,7 @@ def test_what_is_missing_is_installed_and_nothing_else(machine: Machine, user: s
 @pytest.mark.parametrize("fate", ["0", "100"], ids=["apt works", "apt fails"])
 def test_installing_tor_starts_no_service_and_leaves_it_off(machine: Machine, fate: str) -> None:
     done = machine.lucid("run", MISSING="tor xvfb", APT_EXIT=fate)
-    assert (done.returncode, "service stays off" in done.stderr) == (0 if fate == "0" else 3, True)
+    assert (done.returncode, "service stays disabled" in done.stderr) == (0 if fate == "0" else 3, True)
     calls = [line for line in machine.called() if line.startswith(("apt-get", "systemctl"))]
     assert calls[0] == "systemctl -q mask tor.service"
     assert calls[-2:] == ["systemctl -q unmask tor.service", "systemctl -q disable tor.service"]
@@ -368,7 +351,7 @@ def test_uninstall_leaves_the_home_and_says_where_it_is(machine: Machine, tmp_pa
     assert machine.called()[-1].endswith("|-P -m node completion --remove")
     assert [path.name for path in programs.iterdir()] == ["another"]
     assert {path.name for path in machine.project.iterdir()} == {path.split("/")[0] for path in LOCKED}
-    assert f"your keys and recordings stay in {home / '.lucid'}" in done.stderr
+    assert f"your keys and recordings remain in {home / '.lucid'}" in done.stderr
     again = machine.lucid("uninstall", ID="1000")
     assert (again.returncode, machine.called()) == (0, [])
 
@@ -385,3 +368,71 @@ def test_a_service_is_taken_out_first_and_by_root_alone(machine: Machine, tmp_pa
     assert machine.lucid("uninstall", str(tmp_path / "bin")).returncode == 0
     assert [line.rpartition("node ")[2] for line in machine.called()] == ["service uninstall", "completion --remove"]
     assert [*(tmp_path / "bin").iterdir()] == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "started"),
+    [
+        ("docs --check", "tests.reference --check"),
+        ("devnet --drill", "node devnet --drill"),
+        ("drill --json", "node.testbed.drill --json"),
+        ("release show x", "node release show x"),
+        ("image oci", "node image oci"),
+        ("image --boot x", "tests.system.boot x"),
+        ("bench evm --rounds 1", "tests.bench evm --rounds 1"),
+        ("chaos 15", "tests.system.chaos 15"),
+        ("crash 3", "tests.system.crash 3"),
+        ("desktop 1", "tests.system.day 1"),
+        ("workday 1 2", "tests.system.workday 1 2"),
+        ("decade 9", "tests.decade 9"),
+        ("netsim list", "netsim list"),
+        ("determinism", "tests.determinism"),
+        ("arm64", "tests.system.arm64"),
+        ("audit mutants forks", "tests.mutants forks"),
+        ("audit apis checkout", "tests.rpc.cases checkout"),
+        ("audit", "tests.wheels"),
+        ("fuzz 7 -x", "pytest -q -m hypothesis and not system -n auto --dist worksteal -x"),
+    ],
+)
+def test_a_task_starts_its_module_with_the_arguments(machine: Machine, typed: str, started: str) -> None:
+    done = machine.lucid(*typed.split())
+    assert done.returncode == 0, done.stderr
+    assert machine.called()[-1].endswith(f"|-P -m {started}")
+
+
+def test_a_task_exits_with_the_code_of_its_module_or_of_a_failed_setup(machine: Machine) -> None:
+    assert machine.lucid("docs", PIP_BREAKS="yes").returncode == 3
+    assert machine.lucid("docs", "--check", MODULE_EXIT="1").returncode == 1
+    assert machine.lucid("audit", "apis").returncode == 2
+
+
+def test_lint_runs_every_check_and_names_those_that_failed(machine: Machine) -> None:
+    machine.lucid("setup", "lint")
+    for name, code in {"ruff": 0, "mypy": 1, "lint-imports": 0, "pytest": 1}.items():
+        program = machine.project / ".venv" / "bin" / name
+        program.write_text(f"#!/bin/sh\nexit {code}\n")
+        program.chmod(0o755)
+    done = machine.lucid("lint")
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (1, "lucid: failed checks: mypy, pytest")
+
+
+def test_setup_installs_and_starts_nothing(machine: Machine) -> None:
+    assert machine.lucid("setup").returncode == 0
+    assert machine.called() == ["venv", "pip requirements.lock", "pip the project"]
+    assert machine.lucid("setup", "frobnicate").returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("codename", "package", "service"),
+    [("bookworm", "freerdp2-x11", "cloud-init.service"), ("trixie", "freerdp3-x11", "cloud-init-main.service")],
+)
+def test_package_and_service_names_follow_the_debian_release(
+    machine: Machine, tmp_path: Path, codename: str, package: str, service: str
+) -> None:
+    release = tmp_path / "os-release"
+    release.write_text(f"VERSION_CODENAME={codename}\n")
+    script = machine.project / "lucid"
+    script.write_text(script.read_text().replace("/etc/os-release", f"'{release}'"))
+    refused = machine.lucid("test", ID="1000", MISSING="freerdp2-x11 freerdp3-x11 cloud-init")
+    assert f"--no-install-recommends cloud-init {package};" in refused.stderr
+    assert f" {service} " in refused.stderr
