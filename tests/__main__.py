@@ -1,98 +1,39 @@
-"""Runs the tiers of the tests in order and says what each did: `python -m tests [unit|component|system|all] [pytest arguments]`.
+"""The test runner: `python -m tests [unit|component|system|all|long] [pytest arguments]`.
 
-A tier that fails, or that ran nothing, fails the whole; a tier over its time only says so, loudly. The last line is alone on
-its line and gives the totals: `N passed, N failed, N skipped`.
+Without pytest arguments, the tiers run concurrently and share the CPU through tests/scheduling.py. With arguments,
+each tier runs in turn in a single process, so that --pdb and -s work. The long tier always runs one test at a time.
+
+The run fails if a tier fails or runs no test. Exceeding the time limit is only a warning, because the machine may be
+busy. The last line gives the totals: `N passed, N failed, N skipped`.
 """
 
 import os
-import re
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
 
+from tests.selection import COMPONENT, COVERED, COVERED_EXAMPLES, LONG, SYSTEM, TIERS, TIMES, UNIT, Tier
+
 ROOT: Final = Path(__file__).parent.parent
-
-
-@dataclass(frozen=True, slots=True)
-class Tier:
-    """Some of the tests, chosen by their marks, the seconds that they should take at most on two cores, and how they spread."""
-
-    name: str
-    marks: str
-    limit_s: int
-    spread: tuple[str, ...]
-    """How pytest-xdist shares them out: a file of tests that wait for processes stays together, with what it started."""
-    may_have: Callable[[str], bool]
-    """Whether a file of that text may have tests of this tier: its processes import no others (tests/conftest.py)."""
-
-
-ELSEWHERE: Final = re.compile(r"^pytestmark = .*mark\.(component|system)", re.MULTILINE)
-"""Marks a whole file for another tier than the unit tier."""
-TIERS: Final = (
-    Tier(
-        "unit",
-        "not component and not system",
-        60,
-        ("-n2", "--dist=worksteal"),
-        lambda text: ELSEWHERE.search(text) is None,
-    ),
-    Tier(
-        "component",
-        "component and not system",
-        360,
-        ("-n3", "-p", "tests.spread"),
-        lambda text: "pytestmark = pytest.mark.system" not in text,
-    ),
-    Tier(
-        "system",
-        "system",
-        480,
-        ("-n4", "-p", "tests.spread", "--no-loadscope-reorder"),
-        lambda text: "mark.system" in text,
-    ),
-)
-
-
-COVERED: Final = ("tests/consensus", "tests/vectors")
-"""What reaches every branch of consensus: the component tier runs all of it again, under coverage, which makes Python three times
-as slow, and with few examples of each law."""
-COVERED_EXAMPLES: Final = "3"
-UNTRACED: Final = (
-    "tests/consensus/test_facts.py::test_a_proof_holds_for_no_other_entry_place_count_or_root",
-    "tests/consensus/test_final_chain.py::test_seeds_are_forgotten_when_they_draw_nobody_any_more",
-    "tests/consensus/test_merkle.py::test_a_proof_holds_for_no_other_leaf_place_count_or_root",
-    "tests/consensus/test_participant.py::test_a_damaged_row_costs_time_and_not_the_chain[blocks]",
-    "tests/consensus/test_participant.py::test_a_damaged_row_costs_time_and_not_the_chain[chain]",
-    "tests/consensus/test_participant.py::test_a_flood_of_invalid_blocks_is_forgotten",
-    "tests/consensus/test_participant.py::test_a_fork_deeper_than_any_answer_heals",
-    "tests/consensus/test_participant.py::test_after_splits_and_restarts_at_any_time_all_agree_and_nobody_has_broken_a_rule",
-    "tests/consensus/test_participant.py::test_an_hour_is_justified_in_itself_and_final_in_the_next",
-    "tests/consensus/test_participant.py::test_eras_go_on_while_everybody_registers_anew",
-    "tests/consensus/test_participant.py::test_who_restarts_anywhere_in_an_hour_knows_all_and_contradicts_nothing",
-    "tests/consensus/test_participant.py::test_who_starts_again_begins_at_its_last_snapshot",
-    "tests/consensus/test_participant.py::test_who_was_away_has_the_head_of_the_others_after_questions_and_answers",
-    "tests/consensus/test_proof.py::test_a_block_of_each_era_of_a_lived_chain_is_shown_from_the_genesis",
-    "tests/consensus/test_proof.py::test_a_change_of_any_byte_is_refused",
-    "tests/consensus/test_records.py::test_of_five_thousand_damaged_packings_none_does_anything_but_unpack_or_be_malformed",
-    "tests/consensus/test_schedule.py::test_a_draw_stops_only_where_nobody_it_left_out_can_be_ahead",
-    "tests/consensus/test_schedule.py::test_splitting_work_among_identities_changes_no_share_of_the_draw",
-    "tests/vectors/test_golden.py::test_the_maker_makes_what_is_stored_and_never_overwrites",
-    "tests/vectors/test_payloads.py",
-)
-"""Of those the ones that take long and reach no branch alone: they run without coverage, in this tier or in the unit tier."""
-BYTECODE: Final = ROOT / ".run" / "bytecode"
-PYTEST: Final = [sys.executable, "-m", "pytest"]
+TIMES_REPORT: Final = ROOT / ".run" / "test-times.tsv"
+LIMIT_S: Final = 720
+"""The target for the default tiers together, on two idle cores."""
+PROGRESS_S: Final = 60
+CORES_MAX: Final = 8
+"""More workers would cost more in imports and memory than they save."""
+PYTEST: Final = (sys.executable, "-m", "pytest")
+COVERAGE: Final = (sys.executable, "-m", "coverage")
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How many tests passed, failed and were skipped."""
+    """The numbers of passed, failed and skipped tests."""
 
     passed: int = 0
     failed: int = 0
@@ -102,10 +43,39 @@ class Outcome:
         return f"{self.passed} passed, {self.failed} failed, {self.skipped} skipped"
 
 
-def counts(report: Path) -> Outcome:
-    """The outcomes in a JUnit report by pytest, an error in a fixture being a failure of its test.
+@dataclass(frozen=True, slots=True)
+class Job:
+    """One pytest command, and the tier that its results count towards."""
 
-    A report that is absent or cut off, as after a crash of the interpreter, is one failure.
+    name: str
+    tier: Tier
+    marks: str
+    arguments: Sequence[str]
+    command: Sequence[str] = PYTEST
+    environment: Mapping[str, str] = field(default_factory=dict)
+
+    def start(self, directory: Path, output: int | None = None) -> "subprocess.Popen[bytes]":
+        """Start pytest, which writes its report to the directory and its output to the file descriptor."""
+        options = ["-q", "-rs", "-m", self.marks, f"--junit-xml={directory / self.name}.xml", "-o", "junit_logging=no"]
+        return subprocess.Popen(
+            [*self.command, *options, *self.arguments],
+            cwd=ROOT,
+            env=environment() | dict(self.environment),
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+        )
+
+    def outcome(self, directory: Path, code: int) -> Outcome:
+        """Return the results of the finished job. An error outside any test counts as one failure."""
+        found = counts(directory / f"{self.name}.xml")
+        return found if code in {0, 5} or found.failed else total([found, Outcome(failed=1)])
+
+
+def counts(report: Path) -> Outcome:
+    """Return the outcomes in a JUnit report, counting an error in a fixture as a failure of its test.
+
+    A missing or truncated report, for example after an interpreter crash, counts as one failure.
     """
     try:
         cases = list(ET.parse(report).iter("testcase"))
@@ -117,100 +87,112 @@ def counts(report: Path) -> Outcome:
 
 
 def total(outcomes: Iterable[Outcome]) -> Outcome:
-    """The sum of the outcomes."""
+    """Return the sum of the outcomes."""
     rows = list(outcomes)
     return Outcome(sum(o.passed for o in rows), sum(o.failed for o in rows), sum(o.skipped for o in rows))
 
 
-def run(tier: Tier, arguments: Sequence[str]) -> Outcome:
-    """Runs one tier and prints what it did; consensus has to be covered to the last branch by the whole component tier.
-
-    A whole tier is spread over processes; chosen tests run in one, so that pytest's --pdb and -s do what they should.
-    In the whole component tier COVERED runs under coverage beside all the rest, but for UNTRACED.
-    """
-    say(f"== {tier.name} tier, limit {tier.limit_s} s")
-    covering = tier.name == "component" and not arguments
-    if tier.name == "component" and arguments:
-        say("== the coverage of consensus is not measured, since arguments for pytest were given")
-    with tempfile.TemporaryDirectory(prefix="lucid-tests-") as folder:
-        data = Path(folder, "coverage")
-        coverage = [sys.executable, "-m", "coverage"]
-        start = time.monotonic()
-        parts = [Part(PYTEST, tier.marks, list(arguments or tier.spread))]
-        if covering:
-            traced = [*coverage, "run", f"--data-file={data}", "-m", "pytest"]
-            parts[0].chosen.extend(["tests", *(f"--ignore={name}" for name in COVERED)])
-            few = [*COVERED, *(f"--deselect={name}" for name in UNTRACED)]
-            parts.append(Part(traced, "not system", few, {"LUCID_EXAMPLES": COVERED_EXAMPLES}))
-            parts.append(Part(PYTEST, tier.marks, list(UNTRACED)))
-        reports = [Path(folder, f"report-{number}.xml") for number in range(len(parts))]
-        running = [part.begin(report) for part, report in zip(parts, reports, strict=True)]
-        codes = [process.wait() for process in running]
-        seconds = time.monotonic() - start
-        outcomes = [counts(report) for report in reports]
-        for code, outcome in zip(codes, list(outcomes), strict=True):
-            if code not in {0, 5} and not outcome.failed:  # stopped outside its tests: the report knows no failure
-                outcomes.append(Outcome(failed=1))
-        whole = total(outcomes)
-        if covering and outcomes[1].passed and not outcomes[1].failed:  # whatever else failed: both are told in one run
-            floor = execute([*coverage, "report", f"--data-file={data}", "--include=consensus/*", "--fail-under=100"])
-            if floor:
-                say("== the component tier has to cover every branch of consensus, and does not: see the lines above")
-                whole = total([whole, Outcome(failed=1)])
-    say(f"== {tier.name} tier: {whole} in {seconds:.1f} s")
-    if seconds > tier.limit_s:
-        say(f"!! WARNING: the {tier.name} tier took {seconds:.0f} s, over its limit of {tier.limit_s} s")
-    return whole
-
-
-@dataclass(frozen=True, slots=True)
-class Part:
-    """One process of pytest: its command, the marks and the files that it chooses, and what its environment has besides."""
-
-    command: list[str]
-    marks: str
-    chosen: list[str]
-    environment: Mapping[str, str] = field(default_factory=dict)
-
-    def begin(self, report: Path) -> "subprocess.Popen[bytes]":
-        """Starts it; what became of its tests will be in the report."""
-        options = ["-q", "-rs", "-m", self.marks, f"--junit-xml={report}", "-o", "junit_logging=no"]
-        return begin([*self.command, *options, *self.chosen], self.environment)
-
-
-def begin(
-    command: Sequence[str], more: Mapping[str, str] | None = None, stdout: int | None = None
-) -> "subprocess.Popen[bytes]":
-    everything = environment() | dict(more or {})
-    return subprocess.Popen(command, cwd=ROOT, env=everything, stdin=subprocess.DEVNULL, stdout=stdout)
-
-
 def environment() -> dict[str, str]:
-    # A test that forgets to name a home must not find the user's.
-    kept = {name: value for name, value in os.environ.items() if name not in {"LUCID_HOME", "PYTHONDONTWRITEBYTECODE"}}
-    return kept | {"PYTHONPYCACHEPREFIX": str(BYTECODE)}
+    """Return the environment for tests.
+
+    A test that forgets --home must not find the user's data directory. Bytecode caching must be on, because the tests
+    start Python thousands of times.
+    """
+    return {name: value for name, value in os.environ.items() if name not in {"LUCID_HOME", "PYTHONDONTWRITEBYTECODE"}}
 
 
-def execute(command: Sequence[str]) -> int:
-    return begin(command).wait()
+def plan(tiers: Sequence[Tier], directory: Path) -> list[Job]:
+    """Return the jobs that run these tiers concurrently.
+
+    The component tier includes the coverage job. Other jobs skip the tests of that job, except for unit tests that
+    run on fewer examples under coverage.
+    """
+    cores = min(len(os.sched_getaffinity(0)), CORES_MAX)
+    gate = ["-p", "tests.scheduling", f"--gate={directory}"]
+    jobs = []
+    if SYSTEM in tiers:
+        jobs.append(Job("system", SYSTEM, SYSTEM.marks, [*gate, f"-n{2 * cores + 1}", "--no-loadscope-reorder"]))
+    if COMPONENT in tiers:
+        jobs.append(Job("component", COMPONENT, f"{COMPONENT.marks} and not traced", [*gate, f"-n{cores + 1}"]))
+        command = [*COVERAGE, "run", f"--data-file={directory / 'branches'}", "-m", "pytest"]
+        examples = {"LUCID_EXAMPLES": COVERED_EXAMPLES}
+        jobs.append(Job("coverage", COMPONENT, "traced and not long", [*gate, *COVERED], command, examples))
+    if UNIT in tiers:
+        untraced = " and (not traced or hypothesis or scaled)" if COMPONENT in tiers else ""
+        jobs.append(Job("unit", UNIT, UNIT.marks + untraced, [*gate, f"-n{cores}"]))
+    return jobs
 
 
-def compile_tests() -> None:
-    """Lets pytest compile all tests where that was never done, so that the processes of a tier do not each do it again."""
-    if BYTECODE.exists():
-        return
+def run_concurrently(tiers: Sequence[Tier], directory: Path) -> list[tuple[Tier, Outcome]]:
+    """Run whole tiers at the same time, and print the output of each job when it ends."""
+    say(f"== running {', '.join(tier.name for tier in tiers)}; results appear as each part ends")
     start = time.monotonic()
-    halves = (["tests/node"], ["tests", "--ignore=tests/node"])
-    running = [begin([*PYTEST, "--collect-only", "-q", *half], stdout=subprocess.DEVNULL) for half in halves]
-    for process in running:
-        process.wait()  # what cannot be collected is told by the tier that needs it
-    say(f"== compiled the tests in {time.monotonic() - start:.1f} s")
+    next_progress = start + PROGRESS_S
+    (directory / TIMES).touch()
+    running = []
+    for job in plan(tiers, directory):
+        with (directory / f"{job.name}.log").open("wb") as log:
+            running.append((job, job.start(directory, log.fileno())))
+    results = []
+    try:
+        while running:
+            time.sleep(0.2)
+            for job, process in [entry for entry in running if entry[1].poll() is not None]:
+                running.remove((job, process))
+                say((directory / f"{job.name}.log").read_text(errors="replace").rstrip())
+                outcome = job.outcome(directory, process.returncode)
+                if job.name == "coverage" and not outcome.failed:
+                    outcome = total([outcome, check_coverage(directory / "branches")])
+                say(f"== {job.name}: {outcome} after {time.monotonic() - start:.0f} s")
+                results.append((job.tier, outcome))
+            if running and time.monotonic() >= next_progress:
+                next_progress += PROGRESS_S
+                done = len((directory / TIMES).read_text().splitlines())
+                say(f"== {done} files done; still running: {', '.join(job.name for job, _ in running)}")
+    except KeyboardInterrupt:
+        for job, process in running:  # Ctrl-C has reached them too, and they report their failures so far
+            process.wait()
+            say((directory / f"{job.name}.log").read_text(errors="replace").rstrip())
+        raise
+    write_times(directory / TIMES)
+    if (seconds := time.monotonic() - start) > LIMIT_S:
+        say(f"!! WARNING: the tests took {seconds:.0f} s; the target on two idle cores is {LIMIT_S} s")
+    return [(tier, total(outcome for owner, outcome in results if owner == tier)) for tier in tiers]
+
+
+def check_coverage(data: Path) -> Outcome:
+    """Print the coverage of `consensus`, and return one failure unless every branch was reached."""
+    command = [*COVERAGE, "report", f"--data-file={data}", "--include=consensus/*", "--fail-under=100"]
+    if not subprocess.run(command, cwd=ROOT, stdin=subprocess.DEVNULL, check=False).returncode:
+        return Outcome()
+    say("!! some branches of consensus are not covered: see the table above")
+    return Outcome(failed=1)
+
+
+def write_times(times: Path) -> None:
+    """Save the cost of each test file in TIMES_REPORT, the most CPU-intensive first."""
+    rows = sorted(times.read_text().splitlines(), key=lambda row: -float(row.split("\t")[1]))
+    TIMES_REPORT.parent.mkdir(mode=0o700, exist_ok=True)
+    TIMES_REPORT.write_text("\n".join(["seconds\tcpu_seconds\tfile", *rows, ""]))
+    say(f"== time per file: {TIMES_REPORT.relative_to(ROOT)}")
+
+
+def run_alone(tier: Tier, arguments: Sequence[str], directory: Path) -> Outcome:
+    """Run a tier in one process, with its output on the terminal."""
+    say(f"== {tier.name} tier, in one process")
+    if tier is COMPONENT:
+        say("== coverage is not measured when pytest arguments are given")
+    start = time.monotonic()
+    job = Job(tier.name, tier, tier.marks, arguments)
+    outcome = job.outcome(directory, job.start(directory).wait())
+    say(f"== {tier.name} tier: {outcome} in {time.monotonic() - start:.1f} s")
+    return outcome
 
 
 def verdict(ran: Sequence[tuple[Tier, Outcome]], *, selected: bool) -> list[str]:
-    """Why the whole has failed, a sentence each; empty when it has not.
+    """Return the reasons why the run failed, or an empty list if it passed.
 
-    Without a selection by pytest arguments each tier has to have run a test; with one, any of them.
+    Every tier must have run a test. If pytest arguments `selected` the tests, one such tier is enough.
     """
     wrong = [f"{tier.name}: {outcome.failed} failed" for tier, outcome in ran if outcome.failed]
     idle = [tier.name for tier, outcome in ran if not outcome.passed + outcome.failed]
@@ -220,26 +202,28 @@ def verdict(ran: Sequence[tuple[Tier, Outcome]], *, selected: bool) -> list[str]
 
 
 def say(line: str) -> None:
+    """Print a line immediately."""
     print(line, flush=True)
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs what the arguments ask for; exit code 0 when all is well, else 1, or 130 when interrupted."""
-    names = [tier.name for tier in TIERS]
-    chosen, rest = "all", list(arguments)
-    if rest and rest[0] in {*names, "all"}:
-        chosen = rest.pop(0)
-    if not rest:
-        compile_tests()
+    """Run the requested tests. Return 0 if they pass, 1 if not, and 130 if interrupted."""
+    choices = {tier.name: (tier,) for tier in (*TIERS, LONG)} | {"all": TIERS}
+    rest = list(arguments)
+    tiers = choices[rest.pop(0)] if rest and rest[0] in choices else TIERS
     try:
-        ran = [(tier, run(tier, rest)) for tier in TIERS if chosen in {tier.name, "all"}]
+        with tempfile.TemporaryDirectory(prefix="lucid-tests-") as name:
+            if rest or LONG in tiers:
+                ran = [(tier, run_alone(tier, rest, Path(name))) for tier in tiers]
+            else:
+                ran = run_concurrently(tiers, Path(name))
     except KeyboardInterrupt:
         return 130
-    wrong = verdict(ran, selected=bool(rest))
-    for sentence in wrong:
-        say(f"!! {sentence}")
+    reasons = verdict(ran, selected=bool(rest))
+    for reason in reasons:
+        say(f"!! {reason}")
     say(str(total(outcome for _, outcome in ran)))
-    return 1 if wrong else 0
+    return 1 if reasons else 0
 
 
 if __name__ == "__main__":

@@ -5,7 +5,6 @@ The first two have a display of their own and a driver. Firefox speaks WebDriver
 
 import base64
 import json
-import socket
 import tempfile
 import urllib.error
 import urllib.request
@@ -19,10 +18,11 @@ from trio_websocket import WebSocketConnection, open_websocket_url
 
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
-from tests.system.waiting import within
+from tests.reservations import free_port
+from tests.system.waiting import PATIENCE_S, awaited, within
 
 SIZE: Final = (1_200, 1_600)
-START_S: Final = 60
+START_S: Final = PATIENCE_S
 MESSAGE_BYTES_MAX: Final = 1 << 26
 """Of Firefox's answers, which have pictures in them."""
 WEBKIT_SETTINGS: Final = {
@@ -253,9 +253,7 @@ async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterat
 async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIterator[Browser]:
     """WebKit or Chromium with a window on a display."""
     driver, wanted = _webkit() if kind == "webkit" else _chromium(downloads.absolute())
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    port = free_port()
     settings = [f"{key}={value}" for key, value in {**WEBKIT_SETTINGS, "DISPLAY": display}.items()]
     async with child(["env", *settings, *driver, f"--port={port}"]):
         made = Browser(port)
@@ -276,9 +274,7 @@ async def firefox(display: str = "") -> AsyncIterator[Browser]:
         program = ["env", f"DISPLAY={display}", "firefox-esr"] if display else ["firefox-esr", "--headless"]
         command = [*program, "--no-remote", "--profile", profile, "--remote-debugging-port", "0"]
         async with child([*command, "about:blank"]):
-            with trio.fail_after(START_S):
-                while not place.exists() or not place.read_text().endswith("}"):
-                    await trio.sleep(0.1)
+            await awaited("Firefox", lambda: place.exists() and place.read_text().endswith("}"), START_S)
             port = json.loads(place.read_text())["ws_port"]
             async with open_websocket_url(f"ws://127.0.0.1:{port}/session", max_message_size=MESSAGE_BYTES_MAX) as way:
                 made = Firefox(way)

@@ -1,36 +1,67 @@
-"""What holds for every test: no byte leaves this machine, and how Hypothesis runs.
+"""Settings for every test: the network guard, Hypothesis, markers, and savings in CPU time.
 
-No clock decides an outcome, and the tiers try the same examples every time.
+No test may send a byte off this machine. Hypothesis has no deadlines and tries the same examples in every run.
 """
 
+import functools
+import gc
 import os
 import shutil
 from collections.abc import Generator
 from pathlib import Path
 
+import nacl.bindings
 import pytest
 from hypothesis import HealthCheck, settings
 
 from node.net.leaks import forbid_leaks
-from tests.__main__ import TIERS
 from tests.alarm import cancel_first
 from tests.examples import EXAMPLES
+from tests.selection import LONG, MARKERS, TIERS, is_traced
 
-forbid_leaks()  # no test may reach off this machine, whatever it tests
+# Argon2id is a pure function, and the tests unlock the same vaults again and again. The modules that use it are imported
+# after this line.
+nacl.bindings.crypto_pwhash_alg = functools.lru_cache(maxsize=256)(nacl.bindings.crypto_pwhash_alg)
+
+forbid_leaks()
 _GUARDED = Path(__file__).with_name("guarded")
-if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:  # nor may a tor that it starts
+if shutil.which("tor") not in {None, str(_GUARDED / "tor")}:  # the wrapper keeps tor off the public network
     os.environ["PATH"] = f"{_GUARDED}{os.pathsep}{os.environ['PATH']}"
 
 settings.register_profile(
     "lucid",
     max_examples=EXAMPLES,
-    deadline=None,  # a loaded machine is slow, not wrong
+    deadline=None,  # a slow example on a busy machine is not a failure
     suppress_health_check=[HealthCheck.too_slow],
-    derandomize="LUCID_FUZZ" not in os.environ,  # only `./lucid fuzz` looks for new ones
-    database=None,  # a failure is kept as an @example in the test, where everybody has it
+    derandomize="LUCID_FUZZ" not in os.environ,  # only `./lucid fuzz` tries new examples
+    database=None,  # record a failing example with @example in the test, so that it is shared
     print_blob=True,
 )
 settings.load_profile("lucid")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    for marker in MARKERS:
+        config.addinivalue_line("markers", marker)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Exempt the imported modules and collected tests from garbage collection: they live until the process ends."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if is_traced(item.nodeid):
+        item.add_marker("traced")
+        if {"EXAMPLES", "run_state_machine_as_test"} & vars(item.module).keys():  # type: ignore[attr-defined]
+            item.add_marker("scaled")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -41,8 +72,9 @@ def pytest_timeout_set_timer() -> Generator[None, object, object]:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """In a tier only the files are imported that have tests of it; None leaves the decision to others."""
-    wanted = [tier for tier in TIERS if tier.marks == config.option.markexpr]
+    """Skip the import of files that have no tests of the selected tier. None leaves the decision to other plugins."""
+    expression = config.option.markexpr
+    wanted = [tier for tier in (*TIERS, LONG) if f"{expression} and ".startswith(f"{tier.marks} and ")]
     if not wanted or not collection_path.name.startswith("test_"):
         return None
     return None if wanted[0].may_have(collection_path.read_text()) else True

@@ -8,7 +8,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
@@ -20,6 +19,8 @@ from urllib.parse import urlsplit
 import pytest
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
+
+from tests.system.waiting import wait_blocking
 
 PATIENCE_S: Final = 180
 BROUGHT: Final = Path(__file__).parents[1] / ".run/mongodb/env/bin"
@@ -43,16 +44,8 @@ def program(name: str) -> str:
 
 
 def until(what: str, holds: Callable[[], object]) -> None:
-    """Returns once it is so; what is refused meanwhile is tried again."""
-    ends, why = time.monotonic() + PATIENCE_S, ""
-    while time.monotonic() < ends:
-        try:
-            if holds():
-                return
-        except PyMongoError as error:
-            why = str(error)
-        time.sleep(0.05)
-    raise AssertionError(f"after {PATIENCE_S} s: still no {what} {why}")
+    """Wait for a condition, treating MongoDB errors as "not yet"."""
+    wait_blocking(what, holds, PATIENCE_S, (PyMongoError,))
 
 
 def _is_whole(status: Mapping[str, Any]) -> bool:

@@ -27,8 +27,9 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Final, NamedTuple, NoReturn
 
-from tests.__main__ import BYTECODE, COVERED, ROOT
+from tests.__main__ import ROOT
 from tests.mistakes import Mutant, mutants_of, with_mistake
+from tests.selection import COVERED
 
 EXAMPLES: Final = "5"
 """Of each law; more of them find hardly more mistakes and take as much longer."""
@@ -340,7 +341,7 @@ def main(arguments: Sequence[str]) -> int:
     names = chosen.modules or [*known]
     os.chdir(ROOT)
     os.environ["LUCID_EXAMPLES"] = EXAMPLES
-    sys.pycache_prefix = str(BYTECODE)
+    sys.pycache_prefix = str(ROOT / ".run" / "bytecode")
     tallies = [Tally(path_of(name), known[name]) for name in names]
     say("loading, and measuring which tests run what")
     warm()

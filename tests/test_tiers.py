@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import ROOT, TIERS, Outcome, counts, total, verdict
+from tests.__main__ import ROOT, Outcome, counts, total, verdict
+from tests.selection import TIERS
 
 FINE, BAD, SKIPPED, IDLE = Outcome(passed=3), Outcome(passed=3, failed=1), Outcome(skipped=2), Outcome()
 
@@ -44,7 +45,7 @@ def test_a_failure_or_an_idle_tier_fails_the_whole(
 
 def test_the_mark_of_the_system_tier_stands_where_it_is_meant() -> None:
     """So that a file without it has none of its tests, and is not imported for them."""
-    for file in {*ROOT.joinpath("tests").rglob("*.py")} - {ROOT / "tests" / "__main__.py"}:
+    for file in {*ROOT.joinpath("tests").rglob("*.py")} - {ROOT / "tests" / "selection.py"}:
         for line in file.read_text().splitlines():
             if "mark." + "system" in line:
                 assert file.name.startswith("test_"), file
@@ -66,6 +67,8 @@ def test_errs(broken): pass
 def test_is_skipped(): pass
 @pytest.mark.component
 def test_of_another_tier(): pass
+@pytest.mark.long
+def test_passes_slowly(): pass
 """
 
 
@@ -88,6 +91,7 @@ def test_it_counts_what_pytest_did_and_closes_with_the_totals(tmp_path: Path) ->
     assert everything.returncode == 0
     assert everything.stdout.splitlines()[-1] == "2 passed, 0 failed, 0 skipped"
     assert re.findall(r"^== (\w+) tier,", everything.stdout, flags=re.MULTILINE) == ["unit", "component", "system"]
+    assert run("long").stdout.splitlines()[-1] == "1 passed, 0 failed, 0 skipped"
     unusable = run("unit", "--no-such-option")
     assert unusable.returncode == 1
     assert unusable.stdout.splitlines()[-1] == "0 passed, 1 failed, 0 skipped"

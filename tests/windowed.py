@@ -10,7 +10,7 @@ import trio
 
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, driven, firefox
-from tests.system.waiting import within
+from tests.system.waiting import awaited
 from tests.system.windows import window_manager
 
 BROWSERS = ("chromium", "firefox")
@@ -31,10 +31,7 @@ class Window:
 
     async def until(self, expression: str) -> Any:
         """Return the value of a JavaScript expression once it is true."""
-        with within(lambda: f"never true on the page: {expression}", 120):
-            while not (found := await self.page.run(f"return {expression}")):
-                await trio.sleep(0.1)
-        return found
+        return await awaited(f"true value of {expression}", lambda: self.page.run(f"return {expression}"))
 
     async def place(self, selector: str, pixel: tuple[int, int] | None = None) -> list[int]:
         """Return the screen position of an element's centre, or of a pixel of a canvas."""

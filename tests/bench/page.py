@@ -37,7 +37,8 @@ from tests.bench.play import of_frames
 from tests.bench.relay import Relay, relayed
 from tests.bench.sessions import fill
 from tests.browser import Browser, browser
-from tests.system.homes import Homes, free_port, typed
+from tests.reservations import free_port
+from tests.system.homes import Homes, typed
 
 OTHERS: Final = Path(sys.prefix) / "others"
 SEEKS: Final = (1800, 600, 1500)

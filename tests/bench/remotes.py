@@ -23,7 +23,7 @@ from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry, NoDisplayError, open_display, screen_size
 from tests.bench.desk import SIDE, SQUARES, told
-from tests.system.homes import free_port
+from tests.reservations import free_port
 
 SIZE: Final = (1280, 720)
 LOOK_S: Final = 0.004

@@ -47,7 +47,8 @@ from node.wallet.vault import Secrets
 from pipeline.child import child
 from tests.decade.fleet import holder_home, holders_running, owner_running
 from tests.decade.history import LABELLED, RECORDING_MS, YEAR_MS, History, Size, fingerprint, label_of
-from tests.system.homes import free_port, told
+from tests.reservations import free_port
+from tests.system.homes import told
 from tests.system.waiting import within
 
 FULL = Size(sessions=100_000, chunks_each=10, nodes=500)

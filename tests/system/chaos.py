@@ -35,9 +35,10 @@ from node.testbed.cli_runner import command
 from node.tor.network import TorNetwork, TorNode, tor_network
 from node.wallet.vault import open_vault
 from pipeline.child import Child
+from tests.reservations import free_port
 from tests.system.breaking import NodeDisk, lossy, refusal, within_namespaces
 from tests.system.exchanges import ROOT, Exchanges, Judged
-from tests.system.homes import Homes, free_port, typed
+from tests.system.homes import Homes, typed
 from tests.system.promises import PATIENCE_S, Promises
 from tests.system.waiting import awaited, within
 

@@ -29,6 +29,7 @@ import trio
 from pipeline.child import child
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.sources.testcard import read_clock
+from tests.reservations import free_display
 from tests.system.cards import card
 from tests.system.crash import answer, lucid
 from tests.system.waiting import PATIENCE_S, awaited
@@ -279,11 +280,11 @@ def _unlike(stream: str, gaps: list[tuple[int, int, str]], done: list[tuple[str,
             yield f"a gap of the {stream} that nothing caused: {(last - first) / 1000:.1f} s, {reason}"
 
 
-async def run(seconds: float, seed: int, number: int = 670, rest: tuple[float, float] = (2, 4)) -> Day:
+async def run(seconds: float, seed: int, rest: tuple[float, float] = (2, 4)) -> Day:
     """Record a desktop for so long, and compare."""
     with tempfile.TemporaryDirectory(prefix="lucid-day-") as folder:
         day, home, before = (
-            Day(number, Path(folder), random.Random(seed)),
+            Day(free_display(), Path(folder), random.Random(seed)),
             Path(folder) / "home",
             os.environ.get("XAUTHORITY"),
         )

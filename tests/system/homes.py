@@ -2,7 +2,6 @@
 
 import json
 import signal
-import socket
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -18,6 +17,7 @@ from node.testbed.cli_runner import command
 from node.testbed.devnet import Devnet
 from node.tor.control import open_control
 from pipeline.child import Child, child
+from tests.reservations import free_port
 from tests.system.enclosed import enclosed
 from tests.system.waiting import within
 
@@ -109,12 +109,6 @@ async def told(home: Path, holds: Callable[[Facts], bool], call: str = "status")
                 said += [facts] if not said or facts != said[-1] else []
             await trio.sleep(0.1)
     return said
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def typed_here(home: Path, *words: str) -> None:

@@ -12,10 +12,11 @@ import trio
 from web3 import HTTPProvider, Web3
 
 from pipeline.proofs.archive import entries
-from tests.system.homes import Facts, Homes, free_port, told, typed
+from tests.reservations import free_port
+from tests.system.homes import Facts, Homes, told, typed
 from tests.system.waiting import awaited, within
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 
 async def anchors(home: Path, holds: Callable[[Facts], bool]) -> Facts:

@@ -24,6 +24,7 @@ from pipeline.sources.audit import _Hearing, audit, key_class
 from pipeline.sources.desktop import virtual_display
 from pipeline.sources.display import COOKIE, FAMILY_LOCAL, AuthEntry
 from pipeline.stream import Fragment, Gap, Piece
+from tests.reservations import free_display
 from tests.system.waiting import awaited, within
 from tests.system.windows import window_manager
 
@@ -222,7 +223,7 @@ class Trail:
 async def test_the_trail_returns_with_the_x_server_and_a_gap_tells_how_long_it_was_away(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    number, trail, lost = 661, Trail(), list[str]()
+    number, trail, lost = free_display(), Trail(), list[str]()
     lose = _Hearing.lose
 
     def noted(hearing: _Hearing, reason: str, since: Millis | None = None) -> None:
@@ -259,7 +260,7 @@ async def test_a_stalled_server_leaves_a_gap_and_is_heard_again(
     monkeypatch.setattr("pipeline.sources.audit.BEAT_S", 0.1)
     monkeypatch.setattr("pipeline.sources.audit.SILENT_S", 1.0)
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
-    number, trail = 662, Trail()
+    number, trail = free_display(), Trail()
     async with trio.open_nursery() as nursery, x_server(number, tmp_path / "keys") as server:
         await nursery.start(trail.run, number)
         os.kill(server, signal.SIGSTOP)
@@ -279,7 +280,7 @@ async def test_a_stalled_server_leaves_a_gap_and_is_heard_again(
 
 async def test_a_watcher_that_dies_alone_is_replaced(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("XAUTHORITY", str(tmp_path / "keys"))
-    number, trail, killed = 663, Trail(), list[str]()
+    number, trail, killed = free_display(), Trail(), list[str]()
 
     def strange(keysym: int) -> str:
         if not killed:

@@ -11,7 +11,7 @@ from node.network_spec.network_file import TIMINGS, Carrier, Mode
 from node.testbed.devnet import devnet, started
 from tests.system.homes import Facts, connected, told, typed
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 TIMING = replace(TIMINGS[Mode.DEVNET], slot_s=2, rank_ms=150, vote_ms=1_200)
 """HOURs of 8 s."""

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
 def test_a_network_keeps_its_promises_after_a_full_disk_lost_packets_and_a_release_that_crashes() -> None:

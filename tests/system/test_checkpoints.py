@@ -15,7 +15,7 @@ from tests.system.crash import answer, lucid
 from tests.system.homes import Facts, Homes, told, typed
 from tests.system.waiting import awaited
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.wall_clock]
 
 
 async def test_a_newcomer_begins_at_a_file_and_has_the_chain_of_the_others() -> None:

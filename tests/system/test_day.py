@@ -4,7 +4,7 @@ import pytest
 
 from tests.system.day import EVENTS, run
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
 async def test_a_recording_is_true_through_all_that_happens_to_a_desktop() -> None:

@@ -5,7 +5,7 @@ import pytest
 from tests.decade.history import Size
 from tests.decade.scenario import decade, typed
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
 async def test_every_session_comes_back_from_the_key_export_and_the_network_file(tmp_path):

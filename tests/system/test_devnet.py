@@ -71,11 +71,15 @@ async def test_a_recording_is_played_from_the_others_after_its_machine_is_lost(f
             assert [line.split()[-1] for line in figures if line.startswith("lucid_sessions{")] == ["1"]
 
 
+@pytest.mark.long
 async def test_so_it_is_over_a_private_tor_network(folder: Path) -> None:
     said = await typed(folder, "devnet", "--nodes", "5", "--dir", str(folder / "net"), "--drill", seconds=420)
     assert said["same"]
     assert all(node["addresses"][0].startswith("/onion3/") for node in said["nodes"])
     assert said["recorded_s"] < said["replicated_s"] < said["lost_s"] < said["found_s"] < said["played_s"]
+
+
+async def test_the_loss_drill_needs_four_nodes(folder: Path) -> None:
     few = await typed(folder, "devnet", "--nodes", "3", "--drill", expected=2)
     assert "4 nodes" in few["error"]
 

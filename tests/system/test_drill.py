@@ -8,7 +8,7 @@ import pytest
 
 from node.exits import UNAVAILABLE
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
 
 @pytest.mark.timeout(1200)  # which its waits together may take on a busy machine

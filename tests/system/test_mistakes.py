@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import trio
 
 from node.control.client import answers
 from tests.node.test_beside import Recorder
@@ -72,7 +71,7 @@ import sys
 from pathlib import Path
 from node.cli import main
 from node.overlay.pubsub.gossip import Gossip
-from node.overlay.peer import Peer
+from node.overlay.peer import Drop, Peer
 from node.net.presence import Presence
 
 def failing(real, wanted):
@@ -90,6 +89,13 @@ def poisoned(real, file):
         return real(part, now, peer, *frame)
     return call
 
+def noted(real, file):
+    def call(*args):
+        file.touch()
+        return real(*args)
+    return call
+
+Drop.__init__ = noted(Drop.__init__, Path(sys.argv[1], "dropped"))
 Gossip.on_frame = poisoned(Gossip.on_frame, Path(sys.argv[1], "poison"))
 Peer._upkeep = failing(Peer._upkeep, Path(sys.argv[1], "node"))
 Presence._until = failing(Presence._until, Path(sys.argv[1], "presence"))
@@ -113,7 +119,8 @@ async def test_what_nobody_foresaw_ends_a_part_and_neither_the_node_nor_a_record
         (tmp_path / "poison.new").write_text(other)
         (tmp_path / "poison.new").rename(tmp_path / "poison")
         await homes.until(0, lambda facts: facts["failures"].get("node") == 2)
-        await trio.sleep(5)
+        (tmp_path / "dropped").unlink(missing_ok=True)
+        await awaited("refusal of the peer that reconnects", (tmp_path / "dropped").exists)
         facts = (await homes.until(0, lambda facts: True))[-1]
         assert (facts["failures"]["node"], facts["peers"]) == (2, []), "who sent it is refused from then on"
         assert running.process.poll() is None

@@ -28,7 +28,10 @@ def released(tmp_path):
     return ["env", f"PYTHONPATH={tmp_path / 'release'}", sys.executable, "-P", "-m", "node"]
 
 
-async def test_both_versions_replicate_to_each_other_and_restore_after_a_lost_disk(tmp_path, released):
+@pytest.mark.parametrize(
+    "lose_disks", [False, pytest.param(True, marks=pytest.mark.long)], ids=["replicate", "restore"]
+)
+async def test_both_versions_replicate_to_each_other_and_restore_after_a_lost_disk(tmp_path, released, lose_disks):
     homes = Homes(tmp_path, programs={OLD_OWNER: released, OLD_HOLDER: released})
     homes.make(range(4), *FAST)
     (passphrase := tmp_path / "passphrase").write_text("correct horse battery\n")
@@ -79,6 +82,9 @@ async def test_both_versions_replicate_to_each_other_and_restore_after_a_lost_di
                 for number in (OLD_OWNER, NEW_OWNER)
             ]
             await homes.until(OLD_HOLDER, lambda facts: facts["offsets"]["index"]["bytes"] >= max(logs))
+
+        if not lose_disks:
+            return
 
         async def lose_disk_and_restore(number):
             shutil.rmtree(homes.path(number))

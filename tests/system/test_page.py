@@ -11,7 +11,8 @@ import httpx
 import pytest
 import trio
 
-from tests.system.homes import Homes, free_port, typed
+from tests.reservations import free_port
+from tests.system.homes import Homes, typed
 
 pytestmark = pytest.mark.system
 

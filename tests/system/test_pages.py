@@ -16,9 +16,10 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.interop.js import PROGRAM
 from tests.node.web.test_accounts import new_code
+from tests.reservations import free_port
 from tests.system.cards import card
-from tests.system.homes import Homes, free_port, typed
-from tests.system.waiting import within
+from tests.system.homes import Homes, typed
+from tests.system.waiting import awaited, within
 
 pytestmark = pytest.mark.system
 
@@ -146,9 +147,7 @@ async def _sought(tab: Browser, page: str) -> None:
 
 
 async def _until(tab: Browser, holds: str) -> None:
-    with within(lambda: f"never held in the browser: {holds}", 60):
-        while not await tab.run(holds):
-            await trio.sleep(0.1)
+    await awaited(f"true value of {holds}", lambda: tab.run(holds))
 
 
 async def _handed_to_an_auditor(tab: Browser, where: str, place: str) -> None:

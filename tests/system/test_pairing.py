@@ -8,7 +8,8 @@ import pytest
 
 from node.config import Home
 from node.testbed.devnet import started
-from tests.system.homes import Facts, free_port, told, typed
+from tests.reservations import free_port
+from tests.system.homes import Facts, told, typed
 from tests.system.test_devnet import folder
 
 __all__ = ["folder"]

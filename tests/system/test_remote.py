@@ -14,7 +14,8 @@ from node.web.accounts import Accounts
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
-from tests.system.homes import Homes, free_port, typed
+from tests.reservations import free_port
+from tests.system.homes import Homes, typed
 from tests.system.test_desk import Program, holds, program
 from tests.system.test_pages import AXE, LOOK
 from tests.system.waiting import awaited

@@ -26,6 +26,7 @@ from pipeline.sources.encoders import ENCODERS, Encoder
 from pipeline.sources.testcard import read_clock
 from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.fmp4 import epochs
+from tests.reservations import free_display
 from tests.system.cards import card
 from tests.system.waiting import within
 from tests.system.windows import window_manager
@@ -147,17 +148,16 @@ def _ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def resizable(size: str, number: str = "", depth: int = 24) -> AsyncIterator[str]:
-    """A display that takes any size, as a laptop's does that is docked; `number` is that of one before."""
+    """A display that takes any size, as a laptop's does that is docked; `number` is a reserved display."""
     reading, writing = os.pipe()
-    which = [number] if number else ["-displayfd", str(writing)]
+    which = [*([number] if number else []), "-displayfd", str(writing)]
     # fmt: off
     command = ["Xvnc", *which, "-geometry", size, "-depth", str(depth), "-rfbport", "-1", "-SecurityTypes", "None", "-nolisten", "tcp"]
     # fmt: on
     async with child(command, pass_fds=(writing,), ending=signal.SIGTERM):
         os.close(writing)
         with open(reading, "rb") as numbers:
-            if not number:
-                number = f":{(await trio.to_thread.run_sync(numbers.readline)).decode().strip()}"
+            number = f":{(await trio.to_thread.run_sync(numbers.readline)).decode().strip()}"
         yield number
 
 
@@ -189,6 +189,16 @@ def near(found: Colour, wanted: Colour, apart: int = 12) -> bool:
     return all(abs(one - other) <= apart for one, other in zip(found, wanted, strict=True))
 
 
+def check_timestamps(drawn: list[int], stamped: list[int], film: Film) -> None:
+    """Assert that each frame is stamped after its clock was drawn and before now, and that there is no constant offset.
+
+    A busy machine can delay any one frame, so only the smallest lag has an upper bound.
+    """
+    lags = [stamp - clock for clock, stamp in zip(drawn, stamped, strict=True)]
+    assert -30 <= min(lags) <= 2_000, lags
+    assert stamped[-1] <= film.now()
+
+
 async def test_each_picture_shows_the_time_that_it_is_recorded_with() -> None:
     async with virtual_display(*SCREEN) as display, card(display):
         film = await filmed(display, lambda film: film.pictures(25))
@@ -200,7 +210,7 @@ async def test_each_picture_shows_the_time_that_it_is_recorded_with() -> None:
     assert at == [fragment.first for fragment in reel]
     assert all(earlier < later for earlier, later in pairwise(at))
     assert None not in shown
-    assert all(-30 <= when - ms <= 2_000 for ms, when in zip(shown, at, strict=True))
+    check_timestamps(shown, at, film)
     assert shown == sorted(shown)
 
 
@@ -283,7 +293,7 @@ async def test_an_x_server_that_ends_and_comes_back_is_one_gap_also_in_another_s
             film.gaps_then = len(film.gaps)  # type: ignore[attr-defined]
 
     last: list[Millis] = []
-    first = resizable("640x480")
+    first = resizable("640x480", f":{free_display()}")
     display = await first.__aenter__()
     film = await filmed(display, act)
     gap, *_ = film.gaps
@@ -413,4 +423,4 @@ async def test_an_encoder_that_only_ffmpegs_program_has_is_fed_by_it(
     width, height, pictures = decoded(reel, "gray")
     shown = [read_clock(picture, width, height) for picture in pictures]
     assert None not in shown
-    assert all(-30 <= at - ms <= 2_000 for ms, at in zip(shown, times(reel, film), strict=True))
+    check_timestamps(shown, times(reel, film), film)

@@ -8,6 +8,7 @@ from tests.system.workday import run
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.long
 async def test_a_guest_works_through_delay_and_stalls() -> None:
     day = await run(0, seed=1, browser="chromium")
     assert day.faults == [], day.summary()

@@ -1,25 +1,53 @@
-"""Waits that end, and tell what did not come."""
+"""The wait helpers for all tests. Every wait has a deadline and reports what it was waiting for."""
 
+import inspect
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import trio
 
 PATIENCE_S = 120
-"""For one thing, on a machine that is busy with others."""
+"""The deadline for a single event, long enough for a busy machine."""
+POLL_S = 0.05
 
 
 @contextmanager
 def within(describe: Callable[[], str], seconds: float = PATIENCE_S) -> Iterator[None]:
-    """Fails when the block takes longer, with a description from that moment."""
+    """Fail if the block takes longer than `seconds`. `describe` is called then, so it can report the latest state."""
     with trio.move_on_after(seconds) as waiting:
         yield
     if waiting.cancelled_caught:
         raise AssertionError(f"after {seconds:g} s: {describe()}")
 
 
-async def awaited(what: str, holds: Callable[[], object]) -> None:
-    """Returns as soon as it is so."""
-    with within(lambda: f"still no {what}"):
-        while not holds():
-            await trio.sleep(0.05)
+async def awaited(what: str, holds: Callable[[], object], seconds: float = PATIENCE_S) -> Any:
+    """Poll a function, which may be async, and return its first true result."""
+    with within(lambda: f"still no {what}", seconds):
+        while True:
+            result = holds()
+            if inspect.isawaitable(result):
+                result = await result
+            if result:
+                return result
+            await trio.sleep(POLL_S)
+
+
+def wait_blocking(
+    what: str,
+    holds: Callable[[], object],
+    seconds: float = PATIENCE_S,
+    not_ready: tuple[type[Exception], ...] = (),
+) -> Any:
+    """Like `awaited`, for code outside trio. The exceptions in `not_ready` count as a false result."""
+    deadline = time.monotonic() + seconds
+    cause = None
+    while time.monotonic() < deadline:
+        try:
+            if result := holds():
+                return result
+        except not_ready as error:
+            cause = error
+        time.sleep(POLL_S)
+    raise AssertionError(f"after {seconds:g} s: still no {what}") from cause

@@ -1,0 +1,160 @@
+"""A pytest plugin that keeps the workers of a test run from overloading the machine.
+
+Many tests mostly wait for daemons, so a run has more workers than cores. All workers of all tiers therefore share an
+admission gate. A worker may start a test file if
+
+    fewer files are running than the machine has cores,   or   half a core was idle during the last second.
+
+CPU-bound files thus run one per core, and waiting files overlap as long as CPU time is left. A file with `wall_clock`
+tests counts as all cores: it shares the machine only while there is idle time, and runs alone on a busy machine.
+
+The gate is a directory of lock files, so a worker that crashes releases its place.
+"""
+
+import fcntl
+import os
+import resource
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from xdist.scheduler import LoadFileScheduling  # type: ignore[import-untyped]
+
+from tests.selection import TIMES
+
+IDLE_CORES_MIN: Final = 0.5
+IDLE_WINDOW_S: Final = 1.0
+POLL_S: Final = 0.05
+TURN_S: Final = 15
+"""How long a worker may keep its place across files, so that short files do not each wait for an idle window."""
+
+TOR_TESTS: Final = "tests/node/tor/"
+"""These tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
+SLOWEST: Final = (
+    *("peerfaults", "torfaults", "liar", "checkpoints", "anchors", "mistakes", "leaving", "service", "chain"),
+    *("devnet", "deleting", "manual", "mixed_versions", "onion", "rdp"),
+)
+"""The system test files that start first, so that the run does not end with one long wait."""
+
+
+def idle_seconds() -> float:
+    """Return the total idle time of the CPUs that this process may use."""
+    usable = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    rows = [line.split() for line in Path("/proc/stat").read_text().splitlines()]
+    return sum(int(row[4]) + int(row[5]) for row in rows if row[0] in usable) / os.sysconf("SC_CLK_TCK")
+
+
+def cpu_seconds() -> float:
+    """Return the CPU time used by this process and by its finished children."""
+    usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+    return sum(usage.ru_utime + usage.ru_stime for usage in usages)
+
+
+class Gate:
+    """Admits the workers that share a directory; the module docstring has the rule."""
+
+    def __init__(self, directory: Path, cores: int, idle: Callable[[], float] = idle_seconds) -> None:
+        self.directory, self.cores, self._idle = directory, cores, idle
+
+    def load(self) -> int:
+        """Return the total weight of the workers that are currently admitted."""
+        total = 0
+        for path in self.directory.glob("place-*"):
+            with path.open() as place:
+                try:
+                    fcntl.lockf(place, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                except (BlockingIOError, PermissionError):
+                    total += int(place.read())
+        return total
+
+    @contextmanager
+    def admit(self, weight: int) -> Iterator[None]:
+        """Wait for admission and hold a place of this weight during the block.
+
+        The locks are POSIX locks, which a forked child does not inherit. A process holds one place at a time.
+        """
+        with (self.directory / f"place-{os.getpid()}").open("w") as place:
+            place.write(str(weight))
+            place.flush()
+            with (self.directory / "queue").open("w") as queue:
+                fcntl.lockf(queue, fcntl.LOCK_EX)
+                self._wait_for_capacity(weight)
+                fcntl.lockf(place, fcntl.LOCK_EX)
+            yield
+
+    def _wait_for_capacity(self, weight: int) -> None:
+        start, idle_at_start = time.monotonic(), self._idle()
+        while self.load() + weight > self.cores:
+            time.sleep(POLL_S)
+            now = time.monotonic()
+            if now - start >= IDLE_WINDOW_S:
+                idle = self._idle()
+                if (idle - idle_at_start) / (now - start) >= IDLE_CORES_MIN:
+                    return
+                start, idle_at_start = now, idle
+
+
+class GatedWorker:
+    """The hooks that pass a worker through the gate between test files and record each file's cost."""
+
+    def __init__(self, gate: Gate) -> None:
+        self._gate = gate
+        self._place = ExitStack()
+        self._weight = 0
+        self._admitted_at = 0.0
+        self._file_start: tuple[float, float] | None = None
+        self._wall_clock_files = set[Path]()
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        self._wall_clock_files = {item.path for item in session.items if item.get_closest_marker("wall_clock")}
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)  # outside pytest-timeout's timer, so that queueing is not timed
+    def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, Any, Any]:
+        if self._file_start is None:
+            self._enter(self._gate.cores if item.path in self._wall_clock_files else 1)
+            self._file_start = time.monotonic(), cpu_seconds()
+        result = yield
+        if nextitem is None or nextitem.path != item.path:
+            seconds = time.monotonic() - self._file_start[0]
+            cpu = cpu_seconds() - self._file_start[1]
+            with (self._gate.directory / TIMES).open("a") as times:
+                times.write(f"{seconds:.1f}\t{cpu:.1f}\t{item.nodeid.partition('::')[0]}\n")
+            self._file_start = None
+        if nextitem is None:
+            self._place.close()
+        return result
+
+    def _enter(self, weight: int) -> None:
+        if weight == self._weight and time.monotonic() - self._admitted_at < TURN_S:
+            return
+        self._place.close()
+        self._place.enter_context(self._gate.admit(weight))
+        self._weight, self._admitted_at = weight, time.monotonic()
+
+
+class FileScheduling(LoadFileScheduling):  # type: ignore[misc]
+    """Gives each worker whole files, and one worker all of TOR_TESTS."""
+
+    def _split_scope(self, nodeid: str) -> str:
+        return TOR_TESTS if nodeid.startswith(TOR_TESTS) else super()._split_scope(nodeid)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--gate", metavar="DIR", help="directory of the admission gate shared by all workers")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if (directory := config.getoption("gate")) is not None:
+        config.pluginmanager.register(GatedWorker(Gate(Path(directory), len(os.sched_getaffinity(0)))))
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    places = {f"tests/system/test_{name}.py": place for place, name in enumerate(SLOWEST)}
+    items.sort(key=lambda item: places.get(item.nodeid.partition("::")[0], len(SLOWEST)))
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> FileScheduling:
+    return FileScheduling(config, log)

@@ -1,0 +1,90 @@
+"""The admission gate, the division of tests among jobs, and reserved ports and displays."""
+
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests import scheduling
+from tests.__main__ import ROOT
+from tests.reservations import free_display, free_port, reserve
+from tests.scheduling import SLOWEST, Gate
+from tests.selection import UNTRACED
+
+pytestmark = pytest.mark.component
+
+WORKER = """
+import sys
+from pathlib import Path
+from tests.scheduling import Gate
+with Gate(Path(sys.argv[1]), 2).admit(int(sys.argv[2])):
+    print(flush=True)
+    input()
+"""
+
+
+@contextmanager
+def admitted_worker(directory: Path, weight: int) -> Iterator["subprocess.Popen[bytes]"]:
+    command = [sys.executable, "-c", WORKER, str(directory), str(weight)]
+    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+        try:
+            assert worker.stdout.readline() == b"\n"
+            yield worker
+        finally:
+            worker.kill()
+
+
+@pytest.mark.parametrize(("theirs", "ours", "has_to_wait"), [(1, 1, False), (1, 2, True), (2, 1, True)])
+def test_a_busy_machine_admits_no_more_than_its_cores_and_a_dead_worker_frees_its_place(
+    tmp_path, monkeypatch, theirs, ours, has_to_wait
+):
+    monkeypatch.setattr(scheduling, "IDLE_WINDOW_S", 0)
+    with admitted_worker(tmp_path, theirs) as worker:
+        readings = []
+
+        def never_idle() -> float:
+            readings.append(0.0)
+            if len(readings) == 4:
+                worker.kill()
+                worker.wait()
+            return 0.0
+
+        with Gate(tmp_path, 2, never_idle).admit(ours):
+            assert (worker.poll() is not None) == has_to_wait
+
+
+def test_idle_time_admits_more_workers_than_cores(tmp_path, monkeypatch):
+    monkeypatch.setattr(scheduling, "IDLE_WINDOW_S", 0)
+    gate = Gate(tmp_path, 2, time.monotonic)  # one core is always idle
+    with admitted_worker(tmp_path, 2):
+        assert gate.load() == 2
+        with gate.admit(1):
+            pass
+
+
+def test_the_tables_name_existing_tests():
+    for name in SLOWEST:
+        assert (ROOT / "tests" / "system" / f"test_{name}.py").exists(), name
+    for entry in UNTRACED:
+        file, _, test = entry.partition("::")
+        assert f"def {test.partition('[')[0]}" in (ROOT / file).read_text(), entry
+
+
+def test_a_port_is_free_reserved_and_never_handed_out_by_the_kernel():
+    low, high = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
+    first = free_port(also=10_000)
+    for port in (first, first + 10_000):
+        assert not low <= port <= high
+        assert not reserve("port", port)
+        socket.create_server(("127.0.0.1", port)).close()
+
+
+def test_another_process_gets_another_display():
+    ours = free_display()
+    code = f"from tests.reservations import *; assert not reserve('display', {ours}); print(free_display())"
+    assert int(subprocess.check_output([sys.executable, "-c", code], cwd=ROOT)) != ours
