@@ -1,7 +1,8 @@
-"""What becomes of a test that stands still in `trio.run`: it is cancelled as any task is, so its traceback says where each task stood.
+"""Timeout handling for tests that hang inside `trio.run`.
 
-pytest-timeout by itself raises wherever the main thread is. In trio's own loop that leaves a run behind which never ends, and the
-next test in the process fails of it.
+The test is cancelled like any trio task, so its traceback shows where each task was waiting. On its own, pytest-timeout
+raises wherever the main thread happens to be. Inside trio's event loop that leaves an unfinished run behind, which
+makes the next test in the process fail.
 """
 
 import signal
@@ -9,14 +10,14 @@ import signal
 import trio
 
 WINDING_UP_S = 60
-"""What a cancelled test has for its clean-up; then pytest-timeout has its way."""
+"""Time that a cancelled test gets for its clean-up before pytest-timeout fails it."""
 
 
 def cancel_first() -> None:
-    """Has the alarm that pytest-timeout has just set cancel what runs in trio, and ring again later."""
+    """Make the alarm that pytest-timeout has just set cancel the trio run first, and fire again later."""
     last_resort = signal.getsignal(signal.SIGALRM)
     if not callable(last_resort):
-        return  # it was told to use a thread
+        return  # pytest-timeout is using its thread method
 
     def ring(number: int, frame: object) -> None:
         try:
@@ -34,4 +35,4 @@ def cancel_first() -> None:
 def _cancel() -> None:
     root = trio.lowlevel.current_root_task()
     assert root is not None
-    root.child_nurseries[-1].cancel_scope.cancel(reason="the test did not end in time")  # the one of what was run
+    root.child_nurseries[-1].cancel_scope.cancel(reason="the test did not end in time")  # the nursery of the main task

@@ -1,6 +1,7 @@
-"""Real browsers for pages, driven by WebDriver (W3C): WebKitGTK, Chromium, which has fingers, and Firefox.
+"""Real browsers for tests, driven by W3C WebDriver: WebKitGTK, Chromium (which supports touch input) and Firefox.
 
-The first two have a display of their own and a driver. Firefox speaks WebDriver BiDi itself, and has a display only in `windowed`.
+WebKitGTK and Chromium each get their own display and a driver process. Firefox speaks WebDriver BiDi directly, and is
+headless except in `tests.windowed`.
 """
 
 import base64
@@ -24,22 +25,22 @@ from tests.system.waiting import PATIENCE_S, awaited, within
 SIZE: Final = (1_200, 1_600)
 START_S: Final = PATIENCE_S
 MESSAGE_BYTES_MAX: Final = 1 << 26
-"""Of Firefox's answers, which have pictures in them."""
+"""Size limit for Firefox's responses, which can contain screenshots."""
 WEBKIT_SETTINGS: Final = {
-    "WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS": "1",  # it runs as root, in places without user namespaces
-    "WEBKIT_DISABLE_COMPOSITING_MODE": "1",  # there is no graphics processor
+    "WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS": "1",  # tests run as root, sometimes without user namespaces
+    "WEBKIT_DISABLE_COMPOSITING_MODE": "1",  # there is no GPU
     "GSETTINGS_BACKEND": "memory",
     "NO_AT_BRIDGE": "1",
 }
-# Both browsers call their vendors' services in the background, and no set of switches stops them all. Without a resolver
-# they can reach nothing but loopback (tests/system/test_outside.py).
+# Both browsers call their vendors' services in the background, and no set of switches stops them all. Without a
+# resolver they can reach nothing but loopback (tests/system/test_outside.py).
 CHROMIUM_OFFLINE: Final = (
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost",
     "--no-proxy-server",
     "--no-first-run",
     "--disable-background-networking",
     "--disable-component-update",
-    "--disable-features=MediaRouter",  # it looks for screens on the local network
+    "--disable-features=MediaRouter",  # it searches the local network for screens
 )
 _FIREFOX_OFFLINE: Final = {
     "network.dns.disabled": True,
@@ -52,21 +53,21 @@ _FIREFOX_OFFLINE: Final = {
 
 
 def write_firefox_profile(folder: Path, settings: Mapping[str, object] | None = None) -> None:
-    """Write a new profile's preferences: these, and those that keep Firefox from outside hosts."""
+    """Write a new profile's preferences: the given settings, plus those that keep Firefox away from outside hosts."""
     chosen = {**(settings or {}), **_FIREFOX_OFFLINE}
     lines = [f"user_pref({json.dumps(name)}, {json.dumps(value)});\n" for name, value in chosen.items()]
     (folder / "user.js").write_text("".join(lines))
 
 
 class Browser:
-    """A session of it."""
+    """A WebDriver session."""
 
     def __init__(self, port: int) -> None:
         self._url = f"http://127.0.0.1:{port}"
         self._session = ""
 
     async def open(self, wanted: dict[str, Any]) -> None:
-        """Start the browser itself, as soon as its driver listens."""
+        """Start the browser as soon as its driver accepts connections."""
         with trio.fail_after(START_S):
             while not self._session:
                 try:
@@ -80,17 +81,17 @@ class Browser:
         await self._ask("DELETE", self._session)
 
     async def show(self, page: Path | str) -> None:
-        """Show a file, or what is at an address."""
+        """Open a file or a URL."""
         url = page if isinstance(page, str) else page.as_uri()
         await self._ask("POST", f"{self._session}/url", {"url": url})
 
     async def type(self, text: str) -> None:
-        """Press the keys that make a text; WebDriver has private characters for those that make none."""
+        """Type a text. WebDriver uses private-use characters for keys that produce no text."""
         keys = [{"type": kind, "value": letter} for letter in text for kind in ("keyDown", "keyUp")]
         await self._act({"type": "key", "id": "keys", "actions": keys})
 
     async def click(self, x: int, y: int) -> None:
-        """Press and release the first button at a place of the page."""
+        """Click the primary button at a position on the page."""
         way = [
             {"type": "pointerMove", "x": x, "y": y, "duration": 0},
             {"type": "pointerDown", "button": 0},
@@ -99,7 +100,7 @@ class Browser:
         await self._act({"type": "pointer", "id": "mouse", "actions": way})
 
     async def touch(self, *fingers: list[tuple[int, int]], hold_ms: int = 0) -> None:
-        """Put fingers on the page, draw each along its way, and lift them."""
+        """Touch the page with several fingers, move each along its path, and lift them."""
         hands = []
         for number, ((x, y), *way) in enumerate(fingers):
             down = [{"type": "pointerMove", "x": x, "y": y, "duration": 0}, {"type": "pointerDown", "button": 0}]
@@ -116,35 +117,35 @@ class Browser:
         await self._act(*hands)
 
     async def choose(self, field: str, *files: Path) -> None:
-        """Choose files in a field, which a selector names."""
+        """Select files in the input field with this CSS selector."""
         found = await self._ask("POST", f"{self._session}/element", {"using": "css selector", "value": field})
         (name,) = found.values()
         text = "\n".join(map(str, files))
         await self._ask("POST", f"{self._session}/element/{name}/value", {"text": text})
 
     async def send(self, action: str, **fields: str) -> None:
-        """Fill in the form of the page's main part that leads to an address, and send it."""
+        """Fill in and submit the form in <main> that has this action."""
         form = f"document.querySelector('main form[action={json.dumps(action)}]')"
         for name, value in fields.items():
             await self.run(f"{form}.querySelector('[name={name}]').value = {json.dumps(value)}")
         await self.run(f"{form}.querySelector('button').click()")
 
     async def says(self, words: str) -> None:
-        """Return once the page has these words."""
+        """Wait until the page contains this text."""
         text = ""
-        with within(lambda: f"the page never said {words!r}, but {text!r}", 60):
+        with within(lambda: f"the page does not contain {words!r}: {text!r}"):
             while words not in (text := await self.run("return document.body.innerText")):
                 await trio.sleep(0.1)
 
     async def picture(self) -> bytes:
-        """What it shows, as PNG."""
+        """Return a screenshot as PNG."""
         return base64.b64decode(await self._ask("GET", f"{self._session}/screenshot"))
 
     async def _act(self, *sources: dict[str, Any]) -> None:
         await self._ask("POST", f"{self._session}/actions", {"actions": sources})
 
     async def run(self, script: str) -> Any:
-        """What a script of the page's returns."""
+        """Run a script in the page and return its result."""
         return await self._ask("POST", f"{self._session}/execute/sync", {"script": script, "args": []})
 
     async def _ask(self, method: str, path: str, body: Any = None) -> Any:
@@ -165,7 +166,7 @@ class Browser:
 
 
 class Firefox(Browser):
-    """The same of a Firefox, by a connection to itself."""
+    """A Firefox session over a direct WebDriver BiDi connection."""
 
     def __init__(self, connection: WebSocketConnection) -> None:
         self._connection, self._asked, self._tab = connection, 0, ""
@@ -240,7 +241,7 @@ def _chromium(downloads: Path) -> tuple[list[str], dict[str, Any]]:
 
 @asynccontextmanager
 async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterator[Browser]:
-    """A browser that ends with the block: webkit, firefox, or chromium, which puts what it downloads into a folder."""
+    """Run webkit, firefox or chromium during the block. Chromium saves its downloads in `downloads`."""
     if kind == "firefox":
         async with firefox() as made:
             yield made
@@ -251,7 +252,7 @@ async def browser(kind: str = "webkit", downloads: Path = Path()) -> AsyncIterat
 
 @asynccontextmanager
 async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIterator[Browser]:
-    """WebKit or Chromium with a window on a display."""
+    """Run WebKit or Chromium in a window on the given display."""
     driver, wanted = _webkit() if kind == "webkit" else _chromium(downloads.absolute())
     port = free_port()
     settings = [f"{key}={value}" for key, value in {**WEBKIT_SETTINGS, "DISPLAY": display}.items()]
@@ -267,7 +268,7 @@ async def driven(kind: str, display: str, downloads: Path = Path()) -> AsyncIter
 
 @asynccontextmanager
 async def firefox(display: str = "") -> AsyncIterator[Browser]:
-    """Firefox with a window on a display, or headless."""
+    """Run Firefox in a window on the given display, or headless."""
     with tempfile.TemporaryDirectory(prefix="lf-", ignore_cleanup_errors=True) as profile:
         write_firefox_profile(Path(profile))
         place = Path(profile) / "WebDriverBiDiServer.json"

@@ -1,10 +1,11 @@
-"""The same seed on every CPython of this machine: `./lucid determinism [--folder DIR]`, asking the package index.
+"""`./lucid determinism [--folder DIR]`: check that a seed gives the same simulation on every installed CPython.
 
-For each interpreter found (this one, python3.11 to python3.14 on the PATH, those of pyenv) it builds an environment of its
-own from requirements.lock under `.run/`, runs small worlds of the whole peer there under two hash seeds, compares their
-trace digests, and removes the environments again. The component tests do the same with toy machines, which need no packages.
+For each interpreter found (this one, python3.11 to python3.14 on the PATH, and those of pyenv), it builds an
+environment from requirements.lock under `.run/`, runs small simulations of the whole peer with two hash seeds, compares
+their trace digests, and removes the environment. This uses the package index. The component tests do the same with toy
+state machines, which need no packages.
 
-Exit codes: 0 all digests agree, 1 they do not, 3 there was nothing to compare with, or an environment could not be built.
+Exit codes: 0 all digests agree, 1 they differ, 3 there is only one interpreter or an environment could not be built.
 """
 
 import argparse
@@ -33,7 +34,7 @@ print(digest_of(7, 12, {PLAN}, 90_000))
 
 
 class Trial(NamedTuple):
-    """A world of the whole peer: scenario, nodes, virtual minutes, and the options that are not the scenario's own."""
+    """One simulation: scenario, number of nodes, virtual minutes, and options that override the scenario's defaults."""
 
     scenario: str
     nodes: int
@@ -50,7 +51,7 @@ TRIALS: Final = (
 
 
 def peers(trials: Sequence[Trial]) -> str:
-    """A program that runs worlds and prints a JSON array for each: scenario, digest, events."""
+    """Return a program that runs the simulations and prints a JSON array for each: scenario, digest, events."""
     return f"""
 import json
 from netsim import durability, overlay, scenarios
@@ -66,7 +67,7 @@ for name, nodes, minutes, options in {[tuple(trial) for trial in trials]!r}:
 
 
 def version(python: str | Path) -> str | None:
-    """The version of an interpreter, as 3.12.1; None if it is no CPython that we support or has no venv."""
+    """Return an interpreter's version, such as 3.12.1, or None unless it is a supported CPython with venv."""
     program = "import ensurepip, platform as p, venv; print(p.python_implementation(), p.python_version())"
     try:
         done = subprocess.run([str(python), "-c", program], check=False, capture_output=True, text=True)
@@ -77,7 +78,7 @@ def version(python: str | Path) -> str | None:
 
 
 def interpreters() -> dict[str, Path]:
-    """The first interpreter of each minor version that we support, by its whole version, this one first."""
+    """Return one interpreter per supported minor version, keyed by full version, starting with the current one."""
     places = [Path(sys.executable)]
     for minor in VERSIONS:
         places += [Path(one) for folder in os.get_exec_path() if os.access(one := f"{folder}/python{minor}", os.X_OK)]
@@ -91,18 +92,22 @@ def interpreters() -> dict[str, Path]:
 
 
 def run(python: Path, program: str, environment: Mapping[str, str]) -> str:
-    """What a program prints that is run in our root; raises RuntimeError with the end of its stderr."""
+    """Run a program in the project root and return its output. Raise RuntimeError with the end of stderr if it
+    fails.
+    """
     whole = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1", **environment}
     done = subprocess.run(
         [str(python), "-c", program], check=False, cwd=ROOT, env=whole, capture_output=True, text=True
     )
     if done.returncode:
-        raise RuntimeError(f"{python} ended with {done.returncode}: {done.stderr[-1000:]}")
+        raise RuntimeError(f"{python} exited with {done.returncode}: {done.stderr[-1000:]}")
     return done.stdout
 
 
 def build(python: Path, folder: Path) -> Path:
-    """An environment with the packages of the program, without the project itself; its interpreter. Raises RuntimeError."""
+    """Build an environment with the runtime dependencies only, and return its interpreter. Raise RuntimeError on
+    failure.
+    """
     shutil.rmtree(folder, ignore_errors=True)
     made = folder / "bin" / "python"
     install: list[str | Path] = [
@@ -127,7 +132,7 @@ def build(python: Path, folder: Path) -> Path:
 
 
 def compare(found: Mapping[str, Path], folder: Path) -> int:
-    """Run everything everywhere and print what came out; the exit code."""
+    """Run all simulations on all interpreters, print the digests, and return the exit code."""
     seen: dict[str, list[str]] = {}
     for name, python in found.items():
         print(f"{name}: building its environment", file=sys.stderr, flush=True)
@@ -148,20 +153,22 @@ def compare(found: Mapping[str, Path], folder: Path) -> int:
         for line in others:
             scenario, digest, events = json.loads(line)
             print(f"  {scenario:<12} {digest}  {events:,} events")
-    print("one trace everywhere" if len(seen) == 1 else f"{len(seen)} different traces")
+    print("all traces are identical" if len(seen) == 1 else f"{len(seen)} different traces")
     return int(len(seen) > 1)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Compare all interpreters of this machine; the exit code."""
+    """Compare all installed interpreters and return the exit code."""
     parser = argparse.ArgumentParser(
-        prog="./lucid determinism", description="Compare the traces of every CPython of this machine."
+        prog="./lucid determinism", description="Compare simulation traces across all installed CPython versions."
     )
-    parser.add_argument("--folder", type=Path, default=ROOT / ".run" / "determinism", help="for the environments")
+    parser.add_argument(
+        "--folder", type=Path, default=ROOT / ".run" / "determinism", help="directory for the temporary environments"
+    )
     options = parser.parse_args(arguments)
     found = interpreters()
     if len(found) < 2:
-        print(f"there is only CPython {', '.join(found)} here: put another of {', '.join(VERSIONS)} on the PATH")
+        print(f"only CPython {', '.join(found)} is installed: put another of {', '.join(VERSIONS)} on the PATH")
         return 3
     try:
         return compare(found, options.folder.absolute())

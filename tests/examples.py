@@ -1,12 +1,12 @@
-"""How many examples a law is tried on."""
+"""The number of examples that property tests try."""
 
 import os
 from typing import Final
 
 EXAMPLES: Final = int(os.environ.get("LUCID_EXAMPLES", "20"))
-"""Of a law that does not say otherwise; `./lucid fuzz` sets it."""
+"""The default for a property test; `./lucid fuzz` raises it."""
 
 
 def examples(percent: int) -> int:
-    """How many for a law whose examples cost more or find less than others'."""
+    """Return a percentage of the default, for a test whose examples are expensive or rarely find anything."""
     return max(1, EXAMPLES * percent // 100)

@@ -43,13 +43,13 @@ def _text(alphabet: str) -> str:
 
 
 TEXTS = {layout: _text(alphabet) for layout, alphabet in _ALPHABETS.items()}
-"""200 characters for each layout, with every one of its alphabet."""
+"""A text of 200 characters for each layout, containing its whole alphabet."""
 
 
 class Shortcut(NamedTuple):
     modifiers: str
     key: str
-    """As a page sends it."""
+    """The key's name as the viewer sends it."""
     code: int
     """The physical key on a US keyboard."""
     arrives: str
@@ -108,7 +108,7 @@ class _DeviceInput(rq.Request):
 
 
 class Keyboard:
-    """The keyboard of a display, as the person in front of it uses it."""
+    """The keyboard of a display, operated as a local user would."""
 
     def __init__(self, display: str) -> None:
         self._name, self.connection = display, open_display(display)
@@ -152,7 +152,7 @@ class Keyboard:
         """Return the keys with which a person types a character in the current state."""
         if character in COMPOSED:
             return [self._chord(DEAD_CIRCUMFLEX), *self.chords(COMPOSED[character])]
-        if self.xkb.state().locked & X.LockMask and character in "éèàçùßµ":  # Caps Lock leaves no way to these
+        if self.xkb.state().locked & X.LockMask and character in "éèàçùßµ":  # these cannot be typed with Caps Lock on
             return [[CAPS_LOCK], self._chord(of_character(character), X.LockMask), [CAPS_LOCK]]
         return [self._chord(of_character(character))]
 
@@ -182,7 +182,7 @@ class Received(NamedTuple):
 
 
 class Receiver:
-    """xev with the focus: Xlib's reading of each key and button."""
+    """An xev window with the focus, which reports how Xlib interprets each key and button."""
 
     def __init__(self, log: Path, process: trio.Process) -> None:
         self._log, self._at, self.process = log, 0, process

@@ -1,6 +1,7 @@
-"""Real clusters of MongoDB on this machine: a replica set, and one shard behind a mongos. They end with whoever started them.
+"""Real local MongoDB clusters: a replica set, or one shard behind a mongos. They end with the process that started
+them.
 
-Each cluster has a loopback address of its own, so that its ports are free. `./lucid test` brings the programs to .run/mongodb.
+Each cluster has its own loopback address, so its ports are free. `./lucid test` installs the programs in .run/mongodb.
 """
 
 import atexit
@@ -32,14 +33,14 @@ _SMALL: Final = ("--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "64")
 
 @cache
 def program(name: str) -> str:
-    """Where mongod or mongos is; skips the test where there is none."""
+    """Return the path of mongod or mongos, or skip the test if it is not available."""
     found = shutil.which(name, path=os.pathsep.join([str(BROUGHT), os.environ.get("PATH", "")]))
     if found is None:
-        pytest.skip(f"{name} is not here: `./lucid test` brings it where micromamba is; {NAMED} can name a cluster")
-    if (done := subprocess.run([found, "--version"], capture_output=True, check=False)).returncode:
         pytest.skip(
-            f"{found} does not run on this machine (status {done.returncode}): MongoDB asks for a processor with AVX"
+            f"{name} is not installed: install micromamba and run `./lucid test`, or set {NAMED} to an existing cluster"
         )
+    if (done := subprocess.run([found, "--version"], capture_output=True, check=False)).returncode:
+        pytest.skip(f"{found} does not run on this machine (status {done.returncode}): MongoDB requires a CPU with AVX")
     return found
 
 
@@ -49,19 +50,19 @@ def until(what: str, holds: Callable[[], object]) -> None:
 
 
 def _is_whole(status: Mapping[str, Any]) -> bool:
-    """Whether there is a primary, and every other member has all that it has."""
+    """Return whether there is a primary and all other members are secondaries."""
     return sorted(one["stateStr"] for one in status["members"]) == ["PRIMARY"] + ["SECONDARY"] * (
         len(status["members"]) - 1
     )
 
 
 def free_address() -> str:
-    """A loopback address that nobody else has chosen."""
+    """Return a random loopback address, which another cluster is very unlikely to have."""
     return "127." + ".".join(str(SystemRandom().randrange(1, 255)) for _ in range(3))
 
 
 class Servers:
-    """Processes of one cluster at one address, a port for each."""
+    """The processes of one cluster, on different ports of one address."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.address = folder, free_address()
@@ -83,17 +84,17 @@ class Servers:
         self.running.pop(port).wait()
 
     def client(self, port: int) -> "MongoClient[dict[str, Any]]":
-        """One that asks this process alone."""
+        """Return a client that connects directly to one process."""
         return MongoClient(self.address, port, directConnection=True, serverSelectionTimeoutMS=1000)
 
     def replica_set(self, name: str, ports: range, *arguments: str) -> str:
-        """Members of a set that has a primary; its URL without a database."""
+        """Start a replica set, wait for its primary, and return its URL with {} in place of the database."""
         for port in ports:
             self.mongod(port, "--replSet", name, *arguments)
         members = [{"_id": at, "host": f"{self.address}:{port}"} for at, port in enumerate(ports)]
         for port in ports:
             with self.client(port) as asked:
-                until(f"answer of {name}", lambda asked=asked: asked.admin.command("ping"))
+                until(f"response from {name}", lambda asked=asked: asked.admin.command("ping"))
         config = {
             "_id": name,
             "members": members,
@@ -101,12 +102,12 @@ class Servers:
         }
         with self.client(ports[0]) as asked:
             asked.admin.command("replSetInitiate", config)
-            until(f"whole {name}", lambda: _is_whole(asked.admin.command("replSetGetStatus")))
+            until(f"healthy replica set {name}", lambda: _is_whole(asked.admin.command("replSetGetStatus")))
         hosts = ",".join(f"{self.address}:{port}" for port in ports)
         return f"mongodb://{hosts}/{{}}?replicaSet={name}"
 
     def sharded(self) -> str:
-        """One shard behind a mongos; its URL without a database."""
+        """Start one shard behind a mongos, and return its URL with {} in place of the database."""
         settings = self.replica_set("settings", range(PORT + 2, PORT + 3), "--configsvr")
         self.replica_set("shard", range(PORT + 1, PORT + 2), "--shardsvr")
         hosts = settings.removeprefix("mongodb://").partition("/")[0]
@@ -133,7 +134,7 @@ def servers() -> Iterator[Servers]:
 
 @cache
 def shared() -> str:
-    """The URL, with {} for a database, of a cluster that this process keeps until its end."""
+    """Return the URL of a cluster that lives as long as this process, with {} in place of the database."""
     if NAMED in os.environ:
         parts = urlsplit(os.environ[NAMED])
         return f"mongodb://{parts.netloc}/{{}}?{parts.query}"

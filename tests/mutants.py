@@ -1,11 +1,14 @@
-"""Would the tests notice a mistake in consensus: `python -m tests.mutants [MODULE…] [--jobs N] [--json]`, or `./lucid audit mutants`.
+"""Mutation testing for consensus: `./lucid audit mutants [MODULE…] [--jobs N] [--json]`.
 
-Each mutant is a module with one small mistake put in (`tests.mistakes`). It is killed if a test fails on it, and a mutant that
-survives is either a gap in the tests or no mistake at all. Which tests run what is measured once, under coverage, so that a
-mutant meets those alone that run its function, or, for what stands outside functions, that run anything of its module: those
-of the module's own test file first. Every mutant has a process of its own, forked from one in which the libraries are loaded.
+A mutant is a module with one small mistake inserted (see `tests.mistakes`). It is killed if a test fails on it. A
+survivor is either a gap in the tests or an equivalent program.
 
-Exit codes: 0 every module is at its floor in pyproject.toml (`tool.lucid.mutants`, percent) or above, 1 one is not, 2 usage.
+One run under coverage records which tests execute which lines. A mutant then meets only the tests that execute its
+function (or any part of the module, for module-level code), starting with the module's own test file. Each mutant runs
+in its own process, forked from one that has the libraries loaded.
+
+Exit codes: 0 every module reaches its floor (`tool.lucid.mutants` in pyproject.toml, in percent), 1 a module does not,
+2 usage error.
 """
 
 import argparse
@@ -32,32 +35,34 @@ from tests.mistakes import Mutant, mutants_of, with_mistake
 from tests.selection import COVERED
 
 EXAMPLES: Final = "5"
-"""Of each law; more of them find hardly more mistakes and take as much longer."""
+"""Examples per property test. More examples kill hardly any more mutants and take proportionally longer."""
 PATIENCE, GRACE_S = 5, 3.0
-"""A test that takes so many times its usual time, and so many seconds besides, hangs."""
+"""A test counts as hanging after PATIENCE times its usual duration plus GRACE_S seconds."""
 MEMORY: Final = 3 << 30
-"""Bytes of address space that a mutant gets, for those that collect without end."""
+"""Address space limit in bytes, for mutants that allocate without end."""
 FAILED, USAGE, NO_TESTS = 3, 4, 5
-"""Exit codes of pytest that no mutant may end with, but the first, which is a crash."""
+"""Exit codes of pytest. FAILED means that the mutant crashed it; the other two must not occur."""
 
 
 class Measured(NamedTuple):
-    """What a run of all tests on the module as it is has shown; a test is FILE::FUNCTION, whatever its parameters."""
+    """The results of running all tests on the unmodified modules. A test is named FILE::FUNCTION, without
+    parameters.
+    """
 
     seconds: Mapping[str, float]
-    """What each test took."""
+    """The duration of each test."""
     ran: Mapping[str, Mapping[int, frozenset[str]]]
-    """By file of a module and line, the tests that ran it."""
+    """The tests that executed each line, by module file and line number."""
 
     def running(self, module: str, function: tuple[int, int] | None) -> set[str]:
-        """The tests that ran something of a function, or of the module if none is given."""
+        """Return the tests that executed any line of a function, or of the module if no function is given."""
         lines = self.ran[module]
         first, last = function or (0, max(lines, default=0))
         return {test for line, tests in lines.items() if first <= line <= last for test in tests}
 
 
 def stages(module: str, tests: Iterable[str], seconds: Mapping[str, float]) -> list[list[str]]:
-    """In what order tests meet a mutant: the module's own test file, then the others, cheap files and cheap tests first."""
+    """Order the tests for a mutant: the module's own test file, then the rest, with cheap files and tests first."""
     cost: Counter[str] = Counter()
     for test in tests:
         cost[file_of(test)] += round(1e6 * seconds[test])
@@ -69,12 +74,12 @@ def stages(module: str, tests: Iterable[str], seconds: Mapping[str, float]) -> l
 
 
 def file_of(test: str) -> str:
-    """The file of a test."""
+    """Return the file part of a test's name."""
     return test.partition("::")[0]
 
 
 class _Measuring:
-    """A plugin of pytest that notes for each test how long it took and, with coverage, what it ran."""
+    """A pytest plugin that records each test's duration and, through coverage, the lines it executed."""
 
     def __init__(self, coverage: "object") -> None:
         self.micros: Counter[str] = Counter()
@@ -90,7 +95,7 @@ class _Measuring:
 
 
 class _Chosen:
-    """A plugin of pytest that runs the given tests alone, in their order, each for a limited time."""
+    """A pytest plugin that runs only the given tests, in order, each with a time limit."""
 
     def __init__(self, tests: Sequence[str], seconds: Mapping[str, float]) -> None:
         self._order = {test: number for number, test in enumerate(tests)}
@@ -101,7 +106,7 @@ class _Chosen:
         items[:] = sorted(kept, key=lambda item: self._order[self._name(item)])
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
-        # The signal's own action ends the process, in the midst of a long multiplication as well.
+        # The signal's default action ends the process even in the middle of a long multiplication.
         signal.setitimer(signal.ITIMER_REAL, GRACE_S + PATIENCE * self._seconds[nodeid.partition("[")[0]])
 
     @staticmethod
@@ -110,7 +115,7 @@ class _Chosen:
 
 
 class _Quick:
-    """A plugin of pytest that lets laws stop at their first counterexample, and try the same examples each time."""
+    """A pytest plugin that makes property tests deterministic and stops them at the first counterexample."""
 
     @staticmethod
     def pytest_sessionstart() -> None:
@@ -124,7 +129,7 @@ class _Quick:
 
 
 class _Mistaken(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Imports one module from code that is given."""
+    """An import hook that loads one module from the given code."""
 
     def __init__(self, name: str, code: CodeType) -> None:
         self._name, self._code = name, code
@@ -137,7 +142,7 @@ class _Mistaken(importlib.abc.MetaPathFinder, importlib.abc.Loader):
 
 
 def pytest_run(files: Iterable[str], *plugins: object) -> int:
-    """What pytest ends with on files of tests, stopping at the first failure."""
+    """Run pytest on the files until the first failure, and return its exit code."""
     import pytest
 
     options = ["-x", "-q", "--tb=no", "--no-header", "--assert=plain", "-m", "not system", "-o", "timeout=0"]
@@ -145,7 +150,9 @@ def pytest_run(files: Iterable[str], *plugins: object) -> int:
 
 
 def fork(work: Callable[[], int]) -> int:
-    """The process id of a child that does the work silently, with none of our modules loaded, and ends with its result."""
+    """Fork a child that unloads the project's modules, runs `work` silently and exits with its result. Return its
+    PID.
+    """
     sys.stdout.flush()
     child = os.fork()
     if not child:
@@ -171,7 +178,7 @@ def _work(work: Callable[[], int]) -> NoReturn:
 
 
 def measure(modules: Sequence[str]) -> Measured:
-    """Runs the tests that consensus is covered by, once; a ValueError if they fail on the modules as they are."""
+    """Run the tests that cover consensus once. Raise ValueError if they fail without any mutant."""
     with tempfile.TemporaryDirectory(prefix="lucid-mutants-") as folder:
         report = Path(folder, "report.json")
         _, status = os.waitpid(fork(lambda: _measure(modules, report)), 0)
@@ -205,10 +212,10 @@ def _measure(modules: Sequence[str], report: Path) -> int:
 
 
 def attempt(module: str, code: CodeType, tests: Sequence[str], seconds: Mapping[str, float]) -> int:
-    """Runs tests on a mutant, in this process, which is spent after that; what pytest ended with."""
+    """Run tests on a mutant and return pytest's exit code. The process cannot be reused afterwards."""
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
-    signal.setitimer(signal.ITIMER_REAL, 10 * GRACE_S)  # to import everything
+    signal.setitimer(signal.ITIMER_REAL, 10 * GRACE_S)  # time for the imports
     sys.meta_path.insert(0, _Mistaken(module.removesuffix(".py").replace("/", "."), code))
     files = dict.fromkeys(file_of(test) for test in tests)
     return pytest_run(files, _Chosen(tests, seconds))
@@ -216,7 +223,7 @@ def attempt(module: str, code: CodeType, tests: Sequence[str], seconds: Mapping[
 
 @dataclass(slots=True)
 class Tally:
-    """What became of a module's mutants."""
+    """The results for one module's mutants."""
 
     module: str
     floor: float
@@ -227,12 +234,12 @@ class Tally:
 
     @property
     def score(self) -> float:
-        """Percent that were killed or, which the tests would notice as well, did not end."""
+        """The percentage of mutants that were killed or timed out; the test suite would detect both."""
         return 100 * (self.killed + self.timed_out) / self.mutants if self.mutants else 100.0
 
 
 def judge(tally: Tally, measured: Measured, jobs: int) -> None:
-    """Tries all mutants of a module, some at a time, with progress on stderr."""
+    """Try all mutants of a module, `jobs` at a time, and report progress on stderr."""
     text = (ROOT / tally.module).read_text()
     waiting = deque(
         (mutant, stages(tally.module, measured.running(tally.module, mutant.function), measured.seconds))
@@ -270,7 +277,9 @@ def judge(tally: Tally, measured: Measured, jobs: int) -> None:
 
 
 def control(module: str, text: str, measured: Measured) -> None:
-    """A ValueError unless the module as it is survives: else what kills the mutants would be the way they are tried."""
+    """Raise ValueError unless the unmodified module survives; otherwise the harness itself would be killing the
+    mutants.
+    """
     code = compile(text, module, "exec")
     for tests in stages(module, measured.running(module, None), measured.seconds):
         _, status = os.waitpid(fork(lambda tests=tests: attempt(module, code, tests, measured.seconds)), 0)  # type: ignore[misc]
@@ -279,11 +288,11 @@ def control(module: str, text: str, measured: Measured) -> None:
 
 
 def progress(tally: Tally, seconds: float) -> str:
-    """One line: how far, how fast, and how long yet."""
+    """Return a line with the progress, the rate and the remaining time."""
     done = tally.killed + tally.timed_out + len(tally.survivors)
     rate = done / seconds if seconds else 0.0
-    left = f"{(tally.mutants - done) / rate:.0f} s left" if rate else "just begun"
-    return f"{tally.module}: {done} of {tally.mutants}, {len(tally.survivors)} survived, {rate:.1f} a second, {left}"
+    left = f"{(tally.mutants - done) / rate:.0f} s left" if rate else "just started"
+    return f"{tally.module}: {done} of {tally.mutants}, {len(tally.survivors)} survived, {rate:.1f} per second, {left}"
 
 
 def say(line: str) -> None:
@@ -291,7 +300,7 @@ def say(line: str) -> None:
 
 
 def told(tally: Tally) -> str:
-    """The survivors, a line each, and the figures of a module."""
+    """Format a module's survivors, one per line, followed by its totals."""
     lines = [f"{tally.module}:{one.line}: {one.original} → {one.mutated}" for one in tally.survivors]
     figures = f"{tally.killed} killed, {len(tally.survivors)} survived, {tally.timed_out} timed out"
     verdict = "" if tally.score >= tally.floor else f", BELOW ITS FLOOR of {tally.floor} %"
@@ -299,7 +308,7 @@ def told(tally: Tally) -> str:
 
 
 def as_json(tallies: Iterable[Tally]) -> str:
-    """The same as one object."""
+    """Format the results as one JSON object."""
     modules: dict[str, object] = defaultdict(dict)
     for tally in tallies:
         survivors = [{"line": one.line, "original": one.original, "mutated": one.mutated} for one in tally.survivors]
@@ -316,34 +325,36 @@ def as_json(tallies: Iterable[Tally]) -> str:
 
 
 def path_of(name: str) -> str:
-    """The file of a module of consensus, from the root; a ValueError unless there is exactly one."""
+    """Return the path of a consensus module relative to the root. Raise ValueError unless exactly one matches."""
     (path,) = (ROOT / "consensus").rglob(f"{name}.py")
     return path.relative_to(ROOT).as_posix()
 
 
 def floors() -> dict[str, float]:
-    """By module's name, percent of the mutants that have to be killed."""
+    """Return the percentage of mutants that must be killed, by module name."""
     table: dict[str, float] = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["lucid"]["mutants"]
     return table
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Tries the mutants of the modules that are named, or of all that have a floor."""
+    """Try the mutants of the named modules, or of all modules that have a floor."""
     known = floors()
-    parser = argparse.ArgumentParser(prog="./lucid audit mutants", description="Would the tests notice a mistake?")
-    parser.add_argument("modules", nargs="*", metavar="MODULE", help=f"of {', '.join(known)}; all if none is named")
-    parser.add_argument("--jobs", type=int, default=2, help="mutants at a time (2)")
-    parser.add_argument("--json", action="store_true", help="one object on stdout")
+    parser = argparse.ArgumentParser(
+        prog="./lucid audit mutants", description="Check that the tests detect small mistakes inserted into consensus."
+    )
+    parser.add_argument("modules", nargs="*", metavar="MODULE", help=f"any of {', '.join(known)} (default: all)")
+    parser.add_argument("--jobs", type=int, default=2, help="number of mutants to run in parallel (default: 2)")
+    parser.add_argument("--json", action="store_true", help="print the results as one JSON object")
     chosen = parser.parse_args(arguments)
     for name in chosen.modules:
         if name not in known:
-            parser.error(f"{name} has no floor in pyproject.toml; there are {', '.join(known)}")
+            parser.error(f"{name} has no floor in pyproject.toml: choose from {', '.join(known)}")
     names = chosen.modules or [*known]
     os.chdir(ROOT)
     os.environ["LUCID_EXAMPLES"] = EXAMPLES
     sys.pycache_prefix = str(ROOT / ".run" / "bytecode")
     tallies = [Tally(path_of(name), known[name]) for name in names]
-    say("loading, and measuring which tests run what")
+    say("measuring which tests cover which lines")
     warm()
     measured = measure([tally.module for tally in tallies])
     for tally in tallies:
@@ -356,7 +367,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def warm() -> None:
-    """Loads what every trial needs into this process: pytest, its plugins and the libraries under consensus."""
+    """Preload pytest, its plugins and the libraries that consensus uses, so that every fork has them."""
     kept = os.dup(1), os.dup(2)
     nowhere = os.open(os.devnull, os.O_WRONLY)
     try:

@@ -1,7 +1,7 @@
-"""Browsers that play a video over HTTP: a page does it, measures, and posts what it saw to the server that it came from.
+"""Plays a video over HTTP in real browsers. A page plays it, takes measurements and posts them back to the server.
 
-So no driver is needed, and all browsers are asked the same. The server listens on loopback alone, answers ranges as any
-server of files does, and counts what it sends.
+This needs no driver and treats all browsers alike. The server listens only on loopback, answers range requests like any
+file server, and counts the bytes it sends.
 """
 
 import base64
@@ -20,7 +20,7 @@ from typing import Any, Final
 from tests.browser import CHROMIUM_OFFLINE, WEBKIT_SETTINGS, write_firefox_profile
 
 BROWSERS: Final = {"chromium": "chromium", "firefox-esr": "firefox-esr", "MiniBrowser": "webkit2gtk-driver"}
-"""By the Debian package that has them."""
+"""The Debian package of each browser."""
 ANSWER_S: Final = 300
 _PIECE: Final = 1 << 16
 _FIREFOX_SETTINGS: Final = {"browser.shell.checkDefaultBrowser": False, "media.autoplay.default": 0}
@@ -80,15 +80,15 @@ class _Server(ThreadingHTTPServer):
         self.done = threading.Event()
 
     def handle_error(self, *_: object) -> None:
-        """A browser that has enough closes its connection: no news."""
+        """Ignore errors: a browser closes its connection when it has buffered enough."""
 
 
 class _Answer(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    server: _Server  # type: ignore[mutable-override]  # it serves no other
+    server: _Server  # type: ignore[mutable-override]  # only used with _Server
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
     def do_GET(self) -> None:
         match self.path:
@@ -130,7 +130,7 @@ class _Answer(BaseHTTPRequestHandler):
 
 
 def _command(browser: str, url: str, folder: Path) -> list[str]:
-    """How a browser that was never used is started with a page."""
+    """Return the command that opens a URL in a browser with a fresh profile."""
     if browser == "MiniBrowser":
         (program,) = Path("/usr/lib").glob("*/webkit2gtk-4.1/MiniBrowser")
         return ["env", *(f"{name}={value}" for name, value in WEBKIT_SETTINGS.items()), str(program), url]
@@ -158,9 +158,11 @@ def _started(command: Sequence[str], display: str | None) -> Iterator[None]:
 def watched(
     browser: str, video: Path, seeks: Sequence[float] = (), *, play_s: float = 0, display: str | None = None
 ) -> dict[str, Any]:
-    """What a browser says of a video: its first picture, one after each seek, and how far it came in `play_s` seconds.
+    """Return a browser's report on a video: the first frame, the frame after each seek, and the position after `play_s`
+    seconds.
 
-    Each has the time that it took, the bytes that were read by then, its size and itself as PNG. WebKit takes a display.
+    Each entry has the elapsed time, the bytes read so far, the frame size and the frame as PNG. WebKit requires a
+    display.
     """
     page = PAGE.replace("WANTED", json.dumps({"seeks": list(seeks), "play_s": play_s}))
     folder = Path(tempfile.mkdtemp(prefix="lucid-browser-"))
@@ -169,7 +171,9 @@ def watched(
         try:
             with _started(_command(browser, f"http://127.0.0.1:{server.server_port}/", folder), display):
                 if not server.done.wait(ANSWER_S):
-                    raise TimeoutError(f"{browser} said nothing for {ANSWER_S} s, and had read {server.sent} bytes")
+                    raise TimeoutError(
+                        f"{browser} did not report within {ANSWER_S} s, after reading {server.sent} bytes"
+                    )
         finally:
             server.shutdown()
             shutil.rmtree(folder, ignore_errors=True)

@@ -1,7 +1,8 @@
-"""Which pinned dependencies have no ready-made wheel for aarch64: `python -m tests.wheels`, asking the package index.
+"""`python -m tests.wheels`: query the package index for pinned dependencies that have no aarch64 wheel.
 
-An appliance with an ARM processor has no compiler, so such a dependency would have to be built elsewhere. What the last look found stands
-in pyproject.toml under `tool.lucid.wheels`, next to the digest of the pins that it looked at; the unit tests keep the two together.
+An ARM appliance has no compiler, so such a dependency would have to be built elsewhere. The last result is recorded in
+pyproject.toml under `tool.lucid.wheels`, with a digest of the pins that were checked. A unit test fails when the digest
+is out of date.
 """
 
 import hashlib
@@ -15,29 +16,29 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parent.parent
 PYTHONS: Final = ("3.11", "3.12")
-"""Those of Debian 12 and Ubuntu 24.04."""
+"""The versions in Debian 12 and Ubuntu 24.04."""
 
 
 def pins(lock: str) -> dict[str, str]:
-    """Name to version of each package in the text of a lock file."""
+    """Return the version of each package in the text of a lock file, by name."""
     return dict(re.findall(r"^([a-z0-9][a-z0-9._-]*)==([^\s;\\]+)", lock, flags=re.MULTILINE))
 
 
 def digest(lock: str) -> str:
-    """SHA-256 in hex over the sorted pins of a lock file, so that a change of comments or hashes asks for no new look."""
+    """Return the SHA-256 of a lock file's sorted pins in hex, so that changed comments or hashes need no new check."""
     return hashlib.sha256(
         "\n".join(f"{name}=={version}" for name, version in sorted(pins(lock).items())).encode()
     ).hexdigest()
 
 
 def recorded() -> dict[str, object]:
-    """What pyproject.toml says the last look found: `pins`, a digest, and `missing`, sorted names."""
+    """Return the result recorded in pyproject.toml: `pins` (a digest) and `missing` (sorted names)."""
     table: dict[str, object] = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["lucid"]["wheels"]
     return table
 
 
 def lacks_wheel(name: str, version: str, folder: Path) -> bool:
-    """Whether the index has no wheel of the release that an aarch64 machine with glibc 2.28 or newer could install."""
+    """Return whether the index has no wheel of this release for aarch64 with glibc 2.28 or newer."""
     platforms = [f"--platform=manylinux{tag}_aarch64" for tag in ("_2_28", "_2_17", "2014")]
     for python in PYTHONS:
         command = [
@@ -57,7 +58,7 @@ def lacks_wheel(name: str, version: str, folder: Path) -> bool:
 
 
 def main() -> int:
-    """Prints what it found and compares it with the record; exit code 1 when the record has to be brought up to date."""
+    """Print the result and compare it with the recorded one. Return 1 if the record must be updated."""
     lock = (ROOT / "requirements.lock").read_text()
     with tempfile.TemporaryDirectory(prefix="lucid-wheels-") as folder:
         missing = [name for name, version in sorted(pins(lock).items()) if lacks_wheel(name, version, Path(folder))]
@@ -66,7 +67,8 @@ def main() -> int:
     if found == recorded():
         return 0
     print(
-        f'pyproject.toml records something else; put there:\n\n[tool.lucid.wheels]\npins = "{found["pins"]}"\nmissing = {missing}'
+        "the record in pyproject.toml is out of date; replace it with:\n\n[tool.lucid.wheels]\npins = "
+        f'"{found["pins"]}"\nmissing = {missing}'
     )
     return 1
 

@@ -1,4 +1,4 @@
-"""`./lucid bench [seal|verify|record|netsim|engines|economy|lookup|striping|tor|net|…] [--rounds N]`: figures of this machine, side by side with the peers."""
+"""`./lucid bench [NAME…] [--rounds N]`: measure Lucid on this machine, side by side with comparable programs."""
 
 import argparse
 import sys
@@ -76,39 +76,58 @@ OVERLAY: Final[Mapping[str, Callable[[Path, int], object]]] = {
     "tron": tron.main,
     **NET,
 }
-"""Only when named: play takes browsers and some GB; a simulation of 1,000 nodes takes minutes, of 10,000 an hour; economy is a month of 1,000 nodes; disk is a quarter of an hour of five daemons; striping and tor make private Tor networks;
-`net` is those of NET, with 20 to 50 processes each."""
+"""Benchmarks that run only when named, because they are expensive.
+
+`play` needs browsers and several GB. Simulating 1,000 nodes takes minutes, and 10,000 an hour. `economy` simulates a
+month of 1,000 nodes, and `disk` runs five daemons for 15 minutes. `striping` and `tor` start private Tor networks.
+`net` runs all of NET, with 20 to 50 processes each.
+"""
 
 
 def _count(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"a whole number, at least 1, and not {text}")
+        raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, not {text}")
     return int(text)
 
 
 def main() -> int:
     """Run what was asked for, by default all of the pipeline."""
-    parser = argparse.ArgumentParser(prog="./lucid bench", description="Measure on this machine.")
+    parser = argparse.ArgumentParser(prog="./lucid bench", description="Run benchmarks on this machine.")
     parser.add_argument(
         "what",
         nargs="*",
         choices=[*PIPELINE, *OVERLAY, "net", []],
-        help=f"which ({', '.join(PIPELINE)} if none is named)",
+        help=f"benchmarks to run (default: {', '.join(PIPELINE)})",
     )
     parser.add_argument(
-        "--rounds", type=_count, help="counted rounds: after one to warm up for the pipeline (5), each a process (3)"
+        "--rounds",
+        type=_count,
+        help="measured rounds (default: 5 after a warm-up round for seal, verify and record; otherwise 3)",
     )
-    parser.add_argument("--large", action="store_true", help="netsim: 3,000 and 10,000 nodes as well, some hours")
-    parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a figure")
-    parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to measure beside this one")
     parser.add_argument(
-        "--only", nargs="+", default=(), metavar="PRODUCT", help="session: lucid, xrdp, xpra, tigervnc, freerdp"
+        "--large", action="store_true", help="netsim: also simulate 3,000 and 10,000 nodes (takes hours)"
     )
-    parser.add_argument("--rtt", nargs="+", type=int, default=(), metavar="MS", help="session: round trips (0 300 700)")
-    parser.add_argument("--tor", action="store_true", help="session: over onions of a private Tor network instead")
-    parser.add_argument("--json", action="store_true", help="session: print the figures as JSON, and nothing else")
+    parser.add_argument("--out", type=Path, metavar="DIR", help="netsim: write the table as CSV, and a chart")
+    parser.add_argument("--before", metavar="PROGRAM", help="sessions: another lucid-node to compare with")
     parser.add_argument(
-        "--folder", type=Path, default=Path(__file__).parents[2] / ".run" / "bench", help="for the input, 2 GB"
+        "--only",
+        nargs="+",
+        default=(),
+        metavar="PRODUCT",
+        help="session: measure only these of lucid, xrdp, xpra, tigervnc, freerdp",
+    )
+    parser.add_argument(
+        "--rtt", nargs="+", type=int, default=(), metavar="MS", help="session: round-trip times (default: 0 300 700)"
+    )
+    parser.add_argument(
+        "--tor", action="store_true", help="session: connect through onion services on a private Tor network"
+    )
+    parser.add_argument("--json", action="store_true", help="session: print only the results, as JSON")
+    parser.add_argument(
+        "--folder",
+        type=Path,
+        default=Path(__file__).parents[2] / ".run" / "bench",
+        help="directory for the input files, which take 2 GB",
     )
     options = parser.parse_args()
     out = None if options.out is None else options.out.absolute()

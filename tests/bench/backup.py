@@ -1,7 +1,8 @@
-"""A home with 2 GB of recordings to a server of S3 and back, beside restic and rclone crypt: interleaved, medians and ratios.
+"""A home with 2 GB of recordings to a server of S3 and back, beside restic and rclone crypt: interleaved, medians and
+ratios.
 
-All three get the same folder and the same server, rclone's, each with a bucket of its own; its CPU is not counted. A restore ends
-when its files are on the disk: lucid-node waits for that, and the others leave it to `sync`.
+All three get the same folder and the same server, rclone's, each with a bucket of its own; its CPU is not counted. A
+restore ends when its files are on the disk: lucid-node waits for that, and the others leave it to `sync`.
 """
 
 import os
@@ -78,7 +79,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
                 os.sync()  # what the server still writes is not this restore's
                 came = run(back, cwd=folder, environment=environment)
             if len(list((home / "chunks").rglob("*"))) > len(list((out / "new").rglob("*"))):
-                raise RuntimeError(f"{name} did not bring everything back")
+                raise RuntimeError(f"{name} did not restore everything")
             costs.setdefault(name, []).append((first, again, came, stored))
             took = f"{first.wall:.1f}, {again.wall:.1f} and {came.wall:.1f} s"
             print(f"  round {number + 1} of {rounds}, {name}: {took}", flush=True)
@@ -104,7 +105,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
         "",
         "backup MB/s",
         "CPU-s/GB",
-        "again s",
+        "unchanged, s",
         "restore MB/s",
         "CPU-s/GB",
         "stored",

@@ -1,9 +1,10 @@
-"""What the chain costs a node beside its work: a devnet of five over loopback, a worker that imports, and blocks of a year.
+"""What the chain costs a node beside its work: a devnet of five over loopback, a worker that imports, and blocks of a
+year.
 
 anchors: from the recorder's opening to a signed transaction that is on the disk and on its way, on node 1 of the devnet
-lateness: how late a task of the daemon's loop wakes while its worker imports 1,000 openings in blocks of 250
-memory: PSS of the processes of one node, after the anchors
-a year: blocks of 0, 5 and 50 openings on a disk, times 262,800: process time, what the rows grew by, and what of it stays
+lateness: how late a task of the daemon's loop wakes while its worker imports 1,000 openings in blocks of 250 memory:
+PSS of the processes of one node, after the anchors a year: blocks of 0, 5 and 50 openings on a disk, times 262,800:
+process time, what the rows grew by, and what of it stays
 """
 
 import math
@@ -61,7 +62,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     years = {count: _year(folder / f"year{count}", count) for count in (0, 5, 50)}
     table(
         [
-            ("a year of blocks", "CPU, hours", "executed rows, GB", "that stay, GB", "blocks, GB"),
+            ("a year of blocks", "CPU, hours", "executed rows, GB", "after pruning, GB", "blocks, GB"),
             *((f"{count} openings", *(f"{one:.2f}" for one in figures)) for count, figures in years.items()),
         ]
     )
@@ -186,7 +187,9 @@ async def _lateness(folder: Path) -> list[float]:
 
 
 def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
-    """Hours of process time, GB of rows, of those that stay, and of payloads of a year of blocks with so many openings."""
+    """Hours of process time, GB of rows, of those that stay, and of payloads of a year of blocks with so many
+    openings.
+    """
     with open_rows(folder) as rows:
         evm, nonces = Evm(rows, LAW), dict[bytes, int]()
         first = attributes(1, *(Grant(address_of(secret), 10**9) for secret in SECRETS))

@@ -1,4 +1,5 @@
-"""What the consensus costs: the draw and the window of 10,000 entities, a full block of 128 votes and 333 reports, the VRF.
+"""What the consensus costs: the draw and the window of 10,000 entities, a full block of 128 votes and 333 reports, the
+VRF.
 
 Everything is checked for real: libsodium's signatures, the VRF, every rule. In process time, one core.
 """
@@ -64,8 +65,8 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
             50,
             _times(rounds, lambda: ranks(LeaderRule.SORTITION, network, seed, rng.getrandbits(40), heavy)),
         ),
-        "a 7-day window of 10,000 afresh": (5_000, _times(rounds, lambda: recompute(hours))),
-        "one more HOUR of it": (None, _times(rounds, lambda: advance(whole, latest, HOURS))),
+        "a 7-day window of 10,000, recomputed": (5_000, _times(rounds, lambda: recompute(hours))),
+        "advancing it by one epoch": (None, _times(rounds, lambda: advance(whole, latest, HOURS))),
         "their weights": (None, _times(rounds, lambda: weights(whole.sums, live))),
         "a block of 128 votes, 333 reports": (400, _times(rounds, lambda: _validate(rules, parent, data))),
         "VRF verify": (5, _times(max(rounds, 50), lambda: vrf.verify(public, b"alpha", proof))),
@@ -74,14 +75,18 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     law, state = _settled_state(hours)
     snapshot = rows_of(state)
     rows_kept = {name: credits_row(hour) for name, hour in snapshot.hours.items()}
-    measured["what 10,000 nodes are used to"] = None, _times(rounds, lambda: usual(whole, USUAL_HOURS))
+    measured["usual work of 10,000 nodes"] = None, _times(rounds, lambda: usual(whole, USUAL_HOURS))
     measured["a snapshot of 10,000 nodes"] = None, _times(rounds, lambda: rows_of(state))
-    measured["beginning there"] = None, _times(min(rounds, 3), lambda: read(law, snapshot.snapshot, rows_kept.get))
-    rows: list[tuple[str, ...]] = [("", "ms", "at most")]
+    measured["loading that snapshot"] = (
+        None,
+        _times(min(rounds, 3), lambda: read(law, snapshot.snapshot, rows_kept.get)),
+    )
+    rows: list[tuple[str, ...]] = [("", "ms", "limit")]
     rows += [(name, spread(spent), "" if most is None else f"{most:,}") for name, (most, spent) in measured.items()]
     table(rows)
     print(
-        f"  the block has {len(data):,} bytes, the snapshot {len(snapshot.snapshot):,}, an HOUR's credits {len(credits_row(latest)):,}"
+        f"  sizes in bytes: block {len(data):,}, snapshot {len(snapshot.snapshot):,}, "
+        f"credits of one epoch {len(credits_row(latest)):,}"
     )
     return {name: spent for name, (_, spent) in measured.items()}
 
@@ -122,7 +127,9 @@ def _full_block() -> tuple[Rules, State, bytes]:
 
 
 def _settled_state(hours: list[HourCredits]) -> tuple[Constitution, State]:
-    """A state of 10,000 nodes with a full window, and the eight checkpoints that it remembers, an HOUR of credits apart."""
+    """A state of 10,000 nodes with a full window, and the eight checkpoints that it remembers, an HOUR of credits
+    apart.
+    """
     society = Society(1, ENTITIES, 128, MAINNET)
     whole = recompute(hours)
     names = tuple(Digest(one.hour.to_bytes(32, "big")) for one in hours)
@@ -145,4 +152,4 @@ def _validate(rules: Rules, parent: State, data: bytes) -> None:
         cached.cache_clear()
     block = read_block(data)
     if len(extend(rules, parent, block).happened.reports) != REPORTS_MAX:
-        raise RuntimeError("not every report was taken")
+        raise RuntimeError("not every report was accepted")

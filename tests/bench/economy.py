@@ -17,7 +17,7 @@ NODES: Final = (100, 300, 1000)
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
     """Measure and print; returns the figures."""
-    rows: list[tuple[str, ...]] = [("nodes", "slots", "wall s", "CPU s", "ms a slot", "MB")]
+    rows: list[tuple[str, ...]] = [("nodes", "slots", "wall s", "CPU s", "ms per slot", "MB")]
     figures: dict[str, object] = {}
     for nodes in NODES:
         words = ["run", "poot-baseline", "--nodes", str(nodes), "--seed", str(SEED), "--minutes", str(MONTH), "--json"]

@@ -1,9 +1,11 @@
-"""Our world beside SimPy and a bare heap of events, on one toy protocol: what a simulator costs that does no more than it must.
+"""Our world beside SimPy and a bare heap of events, on one toy protocol: what a simulator costs that does no more than
+it must.
 
 The machines are the same objects everywhere (tests/netsim/toys.py): a tick a second, a question to another node and its
-answer, ten rumours that each node passes on to three others; frames take 100 ms. In our world they travel over connections
-that are dialled, in order, with every event hashed into the trace and every write kept; the others hand an event over after its delay and keep
-the writes. So the difference is what our promises cost, and the heap is the least that anything in Python costs.
+answer, ten rumours that each node passes on to three others; frames take 100 ms. In our world they travel over
+connections that are dialled, in order, with every event hashed into the trace and every write kept; the others hand an
+event over after its delay and keep the writes. So the difference is what our promises cost, and the heap is the least
+that anything in Python costs.
 """
 
 import json
@@ -162,8 +164,10 @@ def measured(engine: str, nodes: int) -> dict[str, float]:
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
-    """Measure and print, engines in turn in each round; raises RuntimeError where not all rumours came, or the others disagree."""
-    rows, found = [("nodes", "engine", "events", "events/CPU-s", "beside ours")], {}
+    """Measure and print, engines in turn in each round; raises RuntimeError where not all rumours came, or the others
+    disagree.
+    """
+    rows, found = [("nodes", "engine", "events", "events/CPU-s", "relative to ours")], {}
     for nodes in NODES:
         runs: dict[str, list[dict[str, float]]] = {name: [] for name in (OURS, *ENGINES)}
         for _ in range(rounds):
@@ -171,9 +175,9 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
                 command = [sys.executable, "-P", "-m", "tests.bench.engines", name, str(nodes)]
                 done.append(answer_of(command, cwd=folder))
         if {run["known"] for done in runs.values() for run in done} != {RUMOURS * nodes}:
-            raise RuntimeError(f"{nodes} nodes: not everybody knows all rumours everywhere")
+            raise RuntimeError(f"{nodes} nodes: not every node received every message on every engine")
         if len({run["events"] for name in ENGINES for run in runs[name]}) > 1:
-            raise RuntimeError(f"{nodes} nodes: one protocol had different events on the other engines")
+            raise RuntimeError(f"{nodes} nodes: the same protocol produced different events on different engines")
         ours = [run["rate"] for run in runs[OURS]]
         for name, done in runs.items():
             rates = [run["rate"] for run in done]

@@ -1,4 +1,5 @@
-"""What the execution layer costs: blocks of 300 transactions of a kind, built by one node and executed by another, in memory.
+"""What the execution layer costs: blocks of 300 transactions of a kind, built by one node and executed by another, in
+memory.
 
 Per second of one core's process time; the store is a dict, so what a disk takes is not in it.
 """
@@ -23,7 +24,7 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
     """Measure and print; returns the figures in transactions a second."""
     openings = [_opening(number) for number in range(COUNT)]
     heads = [_head(number) for number in range(COUNT)]
-    measured: dict[str, list[float]] = {"open, built": [], "open": [], "head": [], "nothing, ms a block": []}
+    measured: dict[str, list[float]] = {"open, built": [], "open": [], "head": [], "empty block, ms": []}
     gas = {}
     for _ in range(rounds):
         builder, node = Evm(MemoryRows(), LAW), Evm(MemoryRows(), LAW)
@@ -44,9 +45,9 @@ def main(_folder: Path, rounds: int) -> dict[str, object]:
                 measured[name].append(COUNT / took)
                 gas[name] = done.gas_used // COUNT
             else:
-                measured["nothing, ms a block"].append(1_000 * took)
+                measured["empty block, ms"].append(1_000 * took)
             parent = made
-    rows: list[tuple[str, ...]] = [("", "a second", "gas", "at least")]
+    rows: list[tuple[str, ...]] = [("", "per second", "gas", "minimum")]
     for name, values in measured.items():
         rows.append(
             (name, spread(values), f"{gas[name]:,}" if name in gas else "", f"{WANTED}" if name == "open" else "")

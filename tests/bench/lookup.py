@@ -1,9 +1,10 @@
 """Our routing table and look-up beside those of PyPI's kademlia, on the same nodes, contacts, targets and alpha.
 
-Everybody answers truly. Each size and round runs in a process of its own, with other nodes. `rounds` is how many round trips
-follow upon each other when all take equally long, and what stands before it is of those look-ups too. `seconds` and the recall
-beside it are of the same look-ups with log-normal round trips, 1 s in the median (σ 0.5), as over built circuits of Tor: the
-package waits for the slowest of each round, here without its own time-out; ours passes over what takes longer than its patience.
+Everybody answers truly. Each size and round runs in a process of its own, with other nodes. `rounds` is how many round
+trips follow upon each other when all take equally long, and what stands before it is of those look-ups too. `seconds`
+and the recall beside it are of the same look-ups with log-normal round trips, 1 s in the median (σ 0.5), as over built
+circuits of Tor: the package waits for the slowest of each round, here without its own time-out; ours passes over what
+takes longer than its patience.
 """
 
 import gc
@@ -165,7 +166,7 @@ def _answer_recall(network: Network, side: str, at: int, target: int) -> float:
 COLUMNS: Final = {
     "build_ms": ("table, CPU ms", "{:.2f}"),
     "kb": ("KB", "{:.0f}"),
-    "answer": ("the nearest's answer: recall %", "{:.1f}"),
+    "answer": ("nearest node's answer: recall %", "{:.1f}"),
     "recall": ("look-up: recall %", "{:.1f}"),
     "nearest": ("nearest found %", "{:.1f}"),
     "queries": ("queries", "{:.1f}"),

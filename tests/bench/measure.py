@@ -1,4 +1,6 @@
-"""Running whole commands and saying what they cost: wall time, CPU of all their processes, peak memory of the largest."""
+"""Running whole commands and saying what they cost: wall time, CPU of all their processes, peak memory of the
+largest.
+"""
 
 import json
 import os
@@ -39,7 +41,7 @@ def run(command: Sequence[str] | str, *, cwd: Path, environment: dict[str, str])
         raise RuntimeError(f"{command} could not be started: {done.stderr[-500:]}")
     wall, cpu, peak_kb, status = map(float, done.stdout.split())
     if status:
-        raise RuntimeError(f"{command} ended with {status:.0f}: {done.stderr[-500:]}")
+        raise RuntimeError(f"{command} exited with {status:.0f}: {done.stderr[-500:]}")
     return Cost(wall, cpu, peak_kb / 1000)
 
 
@@ -50,7 +52,9 @@ def own_peak_mb() -> float:
 
 
 def answer_of(command: Sequence[str], *, cwd: Path) -> Any:
-    """What a command that measures itself prints as JSON on its last line; its stderr is ours. Raises CalledProcessError."""
+    """What a command that measures itself prints as JSON on its last line; its stderr is ours. Raises
+    CalledProcessError.
+    """
     done = subprocess.run(command, check=True, cwd=cwd, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)
     return json.loads(done.stdout.splitlines()[-1])
 
@@ -69,7 +73,7 @@ def spread(values: Sequence[float], form: str = "{:.2f}") -> str:
 
 def machine() -> str:
     """What this was measured on, in a line."""
-    model = "unknown processor"
+    model = "unknown CPU"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith(("model name", "Model")):
             model = line.partition(":")[2].strip()
@@ -77,7 +81,10 @@ def machine() -> str:
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9
     system = platform.freedesktop_os_release().get("PRETTY_NAME", platform.system())
     load = os.getloadavg()[0]
-    return f"{model}, {os.cpu_count()} CPUs, {memory:.0f} GB, {system}, Python {platform.python_version()}, load {load:.2f}"
+    return (
+        f"{model}, {os.cpu_count()} CPUs, {memory:.0f} GB, {system}, Python {platform.python_version()}, "
+        f"load {load:.2f}"
+    )
 
 
 def table(rows: Sequence[Sequence[str]]) -> None:

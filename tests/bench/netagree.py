@@ -1,10 +1,10 @@
 """Whether the simulator tells the truth: one scenario of 20 nodes in netsim and in 20 processes on loopback.
 
 The same machines, keys and limits: everybody begins with three bootstrap nodes, joins, subscribes, and 200 messages of
-200 B are published, 5 a second, by random nodes. A publisher tells its mesh alone (`flood_bytes_max` 0), since otherwise
-almost everything arrives in one hop. A delivery's hops are counted along who brought the message first. Both networks
-take 250 ms for every frame, the processes through a transport that holds back what comes: else the scheduler of a busy
-machine would decide who is first.
+200 B are published, 5 a second, by random nodes. A publisher tells its mesh alone (`flood_bytes_max` 0), since
+otherwise almost everything arrives in one hop. A delivery's hops are counted along who brought the message first. Both
+networks take 250 ms for every frame, the processes through a transport that holds back what comes: else the scheduler
+of a busy machine would decide who is first.
 
 Agreed is, stated before anything was measured: 100 % delivered on both sides, and over all rounds together the mean of
 hops within MEAN_APART and the shares of deliveries at each number of hops within SHARES_APART, summed and halved (the
@@ -112,7 +112,7 @@ def real(seed: int) -> Outcome:
         crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
         time.sleep(SETTLE_S)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, SETTLE_S):
-            raise RuntimeError(f"a mesh of fewer than {DEGREE_LOW} peers after two minutes")
+            raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers after two minutes")
         mesh, links = _means([(one["mesh"], one["links"]) for one in crowd.ask_all("state")])
         start = time.monotonic() + 1
         authors = [rng.randrange(NODES) for _ in range(MESSAGES)]
@@ -163,7 +163,7 @@ def main(_: Path, rounds: int) -> None:
     table(rows)
     apart = abs(means[0] - means[1])
     variation = sum(abs(shares[0].get(count, 0) - shares[1].get(count, 0)) for count in {*shares[0], *shares[1]}) / 2
-    print(f"  apart: mean {apart:.3f} (at most {MEAN_APART}), shares {variation:.3f} (at most {SHARES_APART})")
+    print(f"  difference: mean {apart:.3f} (limit {MEAN_APART}), shares {variation:.3f} (limit {SHARES_APART})")
     everything = all(one.delivered == MESSAGES * (NODES - 1) for outcomes in sides.values() for one in outcomes)
     if not (everything and apart <= MEAN_APART and variation <= SHARES_APART):
         raise RuntimeError("the simulator and the processes do not agree")

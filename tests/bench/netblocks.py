@@ -1,8 +1,8 @@
 """How often a block of 300 KB arrives at a node, in bytes received for it: in netsim, and in 20 processes on loopback.
 
-Blocks are published one after the other by changing nodes of a network at rest; what a node receives in as much time without
-one is taken off. The processes' network takes 250 ms for every frame (tests/bench/netlatency), netsim's is either the same or
-that of Tor, with its 500 KB/s a circuit.
+Blocks are published one after the other by changing nodes of a network at rest; what a node receives in as much time
+without one is taken off. The processes' network takes 250 ms for every frame (tests/bench/netlatency), netsim's is
+either the same or that of Tor, with its 500 KB/s a circuit.
 """
 
 import statistics
@@ -85,7 +85,7 @@ def real(seed: int) -> Outcome:
         crowd.ask({number: {"do": "meet", "all": crowd.addresses} for number in range(NODES)})
         time.sleep(SETTLE_S)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, SETTLE_S):
-            raise RuntimeError(f"a mesh of fewer than {DEGREE_LOW} peers after two minutes")
+            raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers after two minutes")
 
         def received() -> int:
             return sum(one["received"] for one in crowd.ask_all("state"))
@@ -116,12 +116,12 @@ def main(_: Path, rounds: int) -> None:
     seeds = range(1, rounds + 1)
     sides = {
         f"netsim, Tor, {NODES} nodes": [simulated(seed, NODES, TOR) for seed in seeds],
-        "the same by gossipsub 1.1": [simulated(seed, NODES, TOR, PLAIN) for seed in seeds],
+        "the same with gossipsub 1.1": [simulated(seed, NODES, TOR, PLAIN) for seed in seeds],
         "netsim, Tor, 100 nodes": [simulated(seed, 100, TOR) for seed in seeds],
-        "the same by gossipsub 1.1 ": [simulated(seed, 100, TOR, PLAIN) for seed in seeds],
+        "the same with gossipsub 1.1 ": [simulated(seed, 100, TOR, PLAIN) for seed in seeds],
         f"netsim, 250 ms, {NODES} nodes": [simulated(seed, NODES, LINKS) for seed in seeds],
         f"processes, 250 ms, {NODES}": [real(seed) for seed in seeds],
     }
-    rows = [["", "copies of a block a node", "there after s, median", "at the last", "peers in the mesh"]]
+    rows = [["", "block copies per node", "median delay, s", "longest delay, s", "peers in the mesh"]]
     rows += [[name, *map(spread, zip(*outcomes, strict=True))] for name, outcomes in sides.items()]
     table(rows)

@@ -47,7 +47,8 @@ class Crowd:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 bufsize=0,
-                start_new_session=True,  # the scheduler shares a machine out by sessions: each is to count like a daemon
+                # the scheduler shares a machine out by sessions: each is to count like a daemon
+                start_new_session=True,
             )
             for number in range(count)
         ]
@@ -91,7 +92,7 @@ class Crowd:
                 raise RuntimeError(f"node {number} did not answer within {PATIENCE_S:.0f} s")
             data = os.read(pipe.fileno(), 1 << 16)
             if not data:
-                raise RuntimeError(f"node {number} ended")
+                raise RuntimeError(f"node {number} exited")
             line, found, rest = (line + data).partition(b"\n")
         self._rest[number] = rest
         return json.loads(line)
@@ -113,7 +114,7 @@ class Crowd:
             self.ask({one: {"do": "dial", "to": to}})
         wait_until(lambda: sum(one["links"] for one in self.ask_all("state")) >= 2 * len(pairs), 60)
         if (links := sum(one["links"] for one in self.ask_all("state"))) != 2 * len(pairs):
-            raise RuntimeError(f"{links} ends of connections and not {2 * len(pairs)}")
+            raise RuntimeError(f"found {links} connection endpoints instead of {2 * len(pairs)}")
 
 
 def wait_until(holds: Callable[[], bool], most_s: float) -> bool:

@@ -1,9 +1,9 @@
 """Getting values from a DHT of 50 processes on loopback: ours beside js-libp2p's kad-dht, k = 20 both.
 
 Everybody begins with three nodes and looks itself up until every table has K contacts or FILLS rounds are over. Then
-random nodes put KEYS values, one after the other, and others get each of them GETS times. A get ends with the newest value:
-ours when a quorum of five has answered, js-libp2p's when its look-up ends. Ours checks an Ed25519 signature on every value, the
-other one nothing. Times are measured in the node that asks.
+random nodes put KEYS values, one after the other, and others get each of them GETS times. A get ends with the newest
+value: ours when a quorum of five has answered, js-libp2p's when its look-up ends. Ours checks an Ed25519 signature on
+every value, the other one nothing. Times are measured in the node that asks.
 """
 
 import random
@@ -90,7 +90,7 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
             seen[name].append(one := measure(commands[name], number))
             print(f"  round {number}, {name}: {one.found:.0f} %, p50 {one.p50_ms:.0f} ms", flush=True)
     print(f"  {NODES} processes, {KEYS} values, {KEYS * GETS} gets, {rounds} rounds; median [lowest … highest]")
-    heads = ("found %", "get p50 ms", "p90 ms", "CPU ms a get, all nodes", "contacts", "kept by")
+    heads = ("found %", "get p50 ms", "p90 ms", "CPU ms per get, all nodes", "contacts", "nodes per value")
     forms = ("{:.1f}", "{:.1f}", "{:.1f}", "{:.1f}", "{:.1f}", "{:.1f}")
     rows = [["", *heads]]
     for name, of in seen.items():

@@ -1,8 +1,10 @@
-"""Gossip beside the peers: 20 processes on loopback, 200 B messages, the same links and degrees (D 6, 4 to 12), StrictSign.
+"""Gossip beside the peers: 20 processes on loopback, 200 B messages, the same links and degrees (D 6, 4 to 12),
+StrictSign.
 
-Ours is the whole peer (its DHT, logs and replicas run too), theirs gossipsub alone. Each round starts every implementation
-anew, in random order, with the same links. CPU is all of all processes from the first message to the last delivery, divided
-by messages and nodes: heartbeats are in it. A phase ends when everything has arrived, or when nothing has for QUIET_S.
+Ours is the whole peer (its DHT, logs and replicas run too), theirs gossipsub alone. Each round starts every
+implementation anew, in random order, with the same links. CPU is all of all processes from the first message to the
+last delivery, divided by messages and nodes: heartbeats are in it. A phase ends when everything has arrived, or when
+nothing has for QUIET_S.
 """
 
 import random
@@ -27,7 +29,9 @@ PHASES: Final = {"4/s": (4, 60), "20/s": (20, 200)}
 """Messages a second from random nodes, and how many."""
 OURS, STOCK, JS = "ours", "py-libp2p", "js-libp2p"
 WARM_UP: Final = {OURS: 400, STOCK: 20, JS: 400}
-"""Messages before any is counted: JavaScript is compiled while it runs. py-libp2p is not, and would take minutes for so many."""
+"""Messages before any is counted: JavaScript is compiled while it runs. py-libp2p is not, and would take minutes for so
+many.
+"""
 
 
 class Phase(NamedTuple):
@@ -58,7 +62,7 @@ def measure(command: Sequence[str], seed: int, warm_up: int) -> Round:
     with Crowd(command, NODES) as crowd:
         crowd.link(seed, CYCLES)
         if not wait_until(lambda: min(one["mesh"] for one in crowd.ask_all("state")) >= DEGREE_LOW, 60):
-            raise RuntimeError(f"a mesh of fewer than {DEGREE_LOW} peers after a minute")
+            raise RuntimeError(f"a mesh still has fewer than {DEGREE_LOW} peers after a minute")
         time.sleep(SETTLE_S)
         _phase(crowd, _plan(rng, WARM_UP_RATE, range(warm_up)))
         time.sleep(SETTLE_S)
@@ -130,7 +134,7 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
             print(f"  round {number}, {name}: {', '.join(said)}", flush=True)
     print(f"  {NODES} processes, {rounds} rounds; median [lowest … highest]")
     for phase in (*PHASES, "burst"):
-        heads = ("delivered %", "CPU ms a message and node", "p50 ms", "p99 ms", "until the last, s")
+        heads = ("delivered %", "CPU ms per message and node", "p50 ms", "p99 ms", "last delivery, s")
         forms = ("{:.1f}", "{:.2f}", "{:.0f}", "{:.0f}", "{:.1f}")
         rows = [[phase, *heads]]
         for name, all_of in seen.items():
@@ -142,7 +146,7 @@ def main(_: Path, rounds: int) -> dict[str, list[Round]]:
             ratios = [ours.phases[phase].cpu_ms / theirs.phases[phase].cpu_ms for ours, theirs in pairs]
             print(f"  CPU of ours / {name}: {spread(ratios)}")
     table([
-        ("idle", "% of a core, a node", "MB a node", "peers in the mesh"),
+        ("idle", "% of a core per node", "MB per node", "peers in the mesh"),
         *(
             (name, spread([one.idle for one in of]), spread([one.mb for one in of], "{:.0f}"), spread([one.mesh for one in of], "{:.1f}"))
             for name, of in seen.items()

@@ -1,9 +1,10 @@
-"""What the simulator costs against the number of nodes: the scenario bootstrap with the whole peer, and a world of toy machines.
+"""What the simulator costs against the number of nodes: the scenario bootstrap with the whole peer, and a world of toy
+machines.
 
-Each run is a process of its own on one core. `events/CPU-s` counts processor time and so bears a busy machine; `events/s` is of
-real time. `machines %` is the share of a run's processor time that is spent in the peers' machines, the rest being the world's;
-counting it costs some, so one run of each size does it and nothing else. The toys (tests/netsim/toys.py) do little with an
-event and dial a new peer every second: they show what the world alone bears.
+Each run is a process of its own on one core. `events/CPU-s` counts processor time and so bears a busy machine;
+`events/s` is of real time. `machines %` is the share of a run's processor time that is spent in the peers' machines,
+the rest being the world's; counting it costs some, so one run of each size does it and nothing else. The toys
+(tests/netsim/toys.py) do little with an event and dial a new peer every second: they show what the world alone bears.
 """
 
 import json
@@ -43,7 +44,9 @@ class Series(NamedTuple):
 
 
 WHOLE: Final = Series("a virtual hour", 60, {"join_s": 60, "messages": 60, "look_ups": 200}, (100, 300, 1000))
-LARGE: Final = Series("a quarter, less to do", 15, {"join_s": 60, "messages": 10, "look_ups": 100}, (1000, 3000))
+LARGE: Final = Series(
+    "a quarter of an hour, lighter load", 15, {"join_s": 60, "messages": 10, "look_ups": 100}, (1000, 3000)
+)
 LARGEST: Final = Series(
     "twenty minutes, joining over five", 20, {"join_s": 300, "messages": 10, "look_ups": 100}, (10_000,)
 )
@@ -131,7 +134,7 @@ def main(folder: Path, rounds: int, *, large: bool = False, out: Path | None = N
     for series in (WHOLE, LARGE, LARGEST) if large else (WHOLE,):
         options = ", ".join(f"{key} = {value}" for key, value in series.options.items())
         print(f"  bootstrap, seed {SEED}, {series.minutes} virtual minutes, {options}; {rounds} rounds", flush=True)
-        shown = [("nodes", "virtual min", "events", *(head for head, _ in COLUMNS.values()), "machines %")]
+        shown = [("nodes", "virtual min", "events", *(head for head, _ in COLUMNS.values()), "state machines %")]
         for nodes in series.nodes:
             runs = _runs(series, nodes, rounds, folder)
             spreads = [spread([run[key] for run in runs], form) for key, (_, form) in COLUMNS.items()]
@@ -146,7 +149,7 @@ def main(folder: Path, rounds: int, *, large: bool = False, out: Path | None = N
             )
             rows.append(_row(series, runs))
             if runs[0]["broken"]:
-                print(f"    {nodes:,} nodes: broken: {runs[0]['broken']}")
+                print(f"    {nodes:,} nodes: violated: {runs[0]['broken']}")
         table(shown)
     if out is not None:
         write_csv(out / "netsim.csv", rows)
@@ -174,7 +177,7 @@ def _panel(rows: Sequence[Mapping[str, Any]], key: str, unit: str, more: Sequenc
         chosen = [row for row in rows if row["series"] == name]
         series.append(Drawn(name, "line", [(row["nodes"], row[key]) for row in chosen]))
         ends = [(row["nodes"], row[f"{key}_{end}"]) for row in chosen for end in ("min", "max")]
-        series.append(Drawn(f"{name}: least and most", "dots", ends))
+        series.append(Drawn(f"{name}: minimum and maximum", "dots", ends))
     return Panel(Axis("nodes", is_log=True), Axis(unit, is_log=True), (*series, *more))
 
 
@@ -182,9 +185,9 @@ def figure(rows: Sequence[Mapping[str, Any]]) -> Figure:
     """What it costs, as a figure."""
     toy = sorted({row["nodes"]: row["toy_events_per_cpu_s"] for row in rows}.items())
     panels = (
-        _panel(rows, "events_per_cpu_s", "events a CPU second", [Drawn("toy machines", "line", toy)]),
-        _panel(rows, "cpu_ms_per_node_hour", "CPU ms a node and virtual hour"),
-        _panel(rows, "kb_per_node", "KB a node"),
+        _panel(rows, "events_per_cpu_s", "events per CPU second", [Drawn("toy machines", "line", toy)]),
+        _panel(rows, "cpu_ms_per_node_hour", "CPU ms per node and virtual hour"),
+        _panel(rows, "kb_per_node", "KB per node"),
     )
     says = f"{rows[-1]['nodes']:,} nodes take {rows[-1]['mb']:,.0f} MB"
     return Figure("netsim", "Cost of simulating the whole peer, by the number of nodes", says, panels)

@@ -1,7 +1,9 @@
-"""What the chain takes of a disk, as daemons keep it and as `lucid-netsim what-if` reckons it: nothing is recorded, only blocks are made.
+"""What the chain takes of a disk, as daemons keep it and as `lucid-netsim what-if` reckons it: nothing is recorded,
+only blocks are made.
 
-Five daemons over loopback with slots of four seconds and mainnet's thirty an HOUR. Blocks mint once their publishers were granted
-coins, with the first ERA: from a third of an HOUR later on the files of one daemon are watched for a hundred slots.
+Five daemons over loopback with slots of four seconds and mainnet's thirty an HOUR. Blocks mint once their publishers
+were granted coins, with the first ERA: from a third of an HOUR later on the files of one daemon are watched for a
+hundred slots.
 """
 
 import tempfile
@@ -25,7 +27,7 @@ FROM: Final = TIMING.era_hours * TIMING.hour_slots + 20
 WATCHED: Final = 100
 A_YEAR: Final = 262_800
 """Slots of mainnet."""
-DATABASES: Final = {"what blocks execute": "chain/data.mdb", "the consensus, with payloads": "store/data.mdb"}
+DATABASES: Final = {"execution state": "chain/data.mdb", "consensus, with payloads": "store/data.mdb"}
 
 
 def main(folder: Path, rounds: int) -> dict[str, object]:
@@ -34,7 +36,7 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     with tempfile.TemporaryDirectory(prefix="bd-") as name:
         kept = trio.run(_watched, Path(name))
     reckoned = BLOCK_BYTES + _consensus()
-    rows = [("bytes a slot", "", "GB in a year of mainnet")]
+    rows = [("bytes per slot", "", "GB in a year of mainnet")]
     for what, size in (*kept.items(), ("together", sum(kept.values())), ("reckoned", reckoned)):
         rows.append((what, f"{size:,.0f}", f"{size * A_YEAR / 1e9:.2f}"))
     table(rows)

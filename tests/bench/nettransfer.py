@@ -1,8 +1,8 @@
 """A replica from one process to another over loopback: node/net/transfer on Noise and yamux, as the daemon fetches it.
 
-`memory`: bytes to bytes. `disk`: read from and written to the replica files as the daemon does, in worker threads, without
-the last check and sync. Beside it the same bytes over plain TCP between trio tasks of two processes. The last column is
-what a machine whose processors nobody else wants would carry. `far` is a line like that of a Tor circuit.
+`memory`: bytes to bytes. `disk`: read from and written to the replica files as the daemon does, in worker threads,
+without the last check and sync. Beside it the same bytes over plain TCP between trio tasks of two processes. The last
+column is what a machine whose processors nobody else wants would carry. `far` is a line like that of a Tor circuit.
 """
 
 import os
@@ -140,7 +140,7 @@ async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...
                         await ways[name]()
                         came = files.arrived(NAME) if name == DISK else sum(map(len, kept))
                         if came != BYTES:
-                            raise RuntimeError(f"{came} bytes came and not {BYTES}")
+                            raise RuntimeError(f"received {came} bytes instead of {BYTES}")
                     wall = time.perf_counter() - began
                     gigabytes = REPLICAS * BYTES / 1e9
                     spent = [(after - before) / gigabytes for before, after in zip(cpu, _cpu(pid), strict=True)]
@@ -170,7 +170,7 @@ async def _far(folder: Path) -> float:
             took = trio.current_time() - began
             nursery.cancel_scope.cancel()
     if came != FAR_REPLICAS * BYTES:
-        raise RuntimeError(f"{came} bytes came and not {FAR_REPLICAS * BYTES}")
+        raise RuntimeError(f"received {came} bytes instead of {FAR_REPLICAS * BYTES}")
     return took
 
 
@@ -179,12 +179,13 @@ def main(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...]]]:
     with tempfile.TemporaryDirectory(dir=folder) as place:
         found = trio.run(_measure, Path(place), rounds)
         far = [trio.run(_far, Path(place) / f"far-{number}") for number in range(rounds)]
-    print(f"  {REPLICAS} × {BYTES >> 20} MiB a round, {rounds} rounds; median [lowest … highest]")
+    print(f"  {REPLICAS} × {BYTES >> 20} MiB per round, {rounds} rounds; median [lowest … highest]")
     rows = [(name, *(spread(one, "{:.1f}") for one in zip(*seen, strict=True))) for name, seen in found.items()]
-    table([("", "MB/s", "CPU-s/GB of the holder", "of the asker", "MB per CPU-s of the busier"), *rows])
+    table([("", "MB/s", "CPU-s/GB, sender", "CPU-s/GB, receiver", "MB per CPU-s, busier side"), *rows])
     ideal = FAR_REPLICAS * BYTES / FAR_RATE
     print(
-        f"  far: {FAR_REPLICAS * BYTES >> 20} MiB over 600 ms and 2.4 MiB/s in {spread(far, '{:.1f}')} s; the line alone takes {ideal:.1f} s"
+        f"  slow link: {FAR_REPLICAS * BYTES >> 20} MiB at 600 ms and 2.4 MiB/s in {spread(far, '{:.1f}')} s; "
+        f"the link alone needs {ideal:.1f} s"
     )
     return found
 

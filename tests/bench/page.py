@@ -1,8 +1,9 @@
-"""The node's page: an hour of a desktop beside Guacamole's player and asciinema's, calls of its API, and the overview over Tor.
+"""The node's page: an hour of a desktop beside Guacamole's player and asciinema's, calls of its API, and the overview
+over Tor.
 
-All play the same hour (tests/bench/hour.py) in Chromium, through a relay that counts what comes; `others/` has their pages. Calls are
-asked one after the other on one connection, beside an application that does nothing on the same server. The private Tor network lies
-on this machine: a page's way has six relays, but no line of it is long.
+All play the same hour (tests/bench/hour.py) in Chromium, through a relay that counts what comes; `others/` has their
+pages. Calls are asked one after the other on one connection, beside an application that does nothing on the same
+server. The private Tor network lies on this machine: a page's way has six relays, but no line of it is long.
 """
 
 import io
@@ -70,12 +71,12 @@ async def _played(tab: Browser, relay: Relay, url: str, script: str = "") -> dic
     first, sent = time.perf_counter() - began, relay.bytes
     seeks = [await _sought(tab, second) for second in SEEKS]
     told = {
-        "first picture, s": first,
+        "first frame, s": first,
         "MB by then": sent / 1e6,
         "first seek, s": seeks[0],
-        "further, s": max(seeks[1:]),
+        "later seeks, s": max(seeks[1:]),
     }
-    return told | {"MB in the end": relay.bytes / 1e6, "memory of the tab, MB": _memory("--type=renderer")}
+    return told | {"MB in total": relay.bytes / 1e6, "memory of the tab, MB": _memory("--type=renderer")}
 
 
 async def _sought(tab: Browser, second: int) -> float:
@@ -269,7 +270,7 @@ def main(folder: Path, rounds: int) -> dict[str, Any]:
         calls = trio.run(_calls, many, rounds)
         table(
             [
-                [f"{MANY} sessions", "calls a second"],
+                [f"{MANY} sessions", "requests per second"],
                 *([what, spread(found, "{:.0f}")] for what, found in calls.items()),
             ]
         )

@@ -1,7 +1,8 @@
-"""What it takes to close a MONTH and to check another's list: 10,000 holders, and a block in each of a mainnet's 21,600 slots.
+"""What it takes to close a MONTH and to check another's list: 10,000 holders, and a block in each of a mainnet's 21,600
+slots.
 
-The holders are written into the token's storage at once; to send LUCID to each of them takes py-evm minutes. All else is the node's
-own way, in one process: rows of the chain in memory, the payrolls on the disk.
+The holders are written into the token's storage at once; to send LUCID to each of them takes py-evm minutes. All else
+is the node's own way, in one process: rows of the chain in memory, the payrolls on the disk.
 """
 
 import tempfile
@@ -48,9 +49,9 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
             found = trio.run(_node(hall, Path(made) / "two").check, read_payroll(data))
             measured["checked"].append(time.process_time() - began)
             if found != (None, ()) or len(payroll.rows()) != HOLDERS + 1:
-                raise RuntimeError(f"another payroll than it should be: {found}")
+                raise RuntimeError(f"unexpected payroll: {found}")
     rows = [(name, spread(values), f"{WANTED_S}") for name, values in measured.items()]
-    table([(f"{HOLDERS:,} holders, {SLOTS:,} blocks", "CPU s", "at most"), *rows])
+    table([(f"{HOLDERS:,} holders, {SLOTS:,} blocks", "CPU s", "limit"), *rows])
     return dict(measured)
 
 

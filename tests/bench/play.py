@@ -1,4 +1,6 @@
-"""How soon browsers show 12 hours of video over HTTP, and seek in them: as they were recorded, and with the index that `play` writes."""
+"""How soon browsers show 12 hours of video over HTTP, and seek in them: as they were recorded, and with the index that
+`play` writes.
+"""
 
 import json
 import os
@@ -97,17 +99,17 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
         [
             "browser",
             f"{HOURS} hours of video",
-            "first picture",
+            "first frame",
             "read by then",
-            "length told",
+            "reported length",
             "seek",
-            "read in the end",
+            "read in total",
         ]
     ]
     figures: dict[str, object] = {}
     for browser in ("chromium", "firefox-esr"):
         if shutil.which(browser) is None:
-            print(f"  {browser} is not measured: apt-get install {BROWSERS[browser]}")
+            print(f"  skipping {browser}, which is not installed: apt-get install {BROWSERS[browser]}")
             continue
         for name, film in films.items():
             told = [watched(browser, film, SEEKS) for _ in range(rounds)]

@@ -1,4 +1,6 @@
-"""Sealing 2 GB beside `zstd -3 | age`, restic, borg and cp: interleaved rounds, medians and ratios with their spread."""
+"""Sealing 2 GB beside `zstd -3 | age`, restic, borg and cp: interleaved rounds, medians and ratios with their
+spread.
+"""
 
 import json
 import os
@@ -22,7 +24,7 @@ def make_input(folder: Path) -> Path:
     whole = folder / "input.bin"
     if whole.exists() and whole.stat().st_size >= sum(SHARES.values()):
         return whole
-    print("making the input (about a minute) …", flush=True)
+    print("generating the input (about a minute) …", flush=True)
     draw = random.Random(7)
     partial = folder / "input.partial"
     # fmt: off
@@ -37,7 +39,7 @@ def make_input(folder: Path) -> Path:
                 out.write(data)
             video.kill()
         if out.tell() < SHARES["H.264"]:
-            raise RuntimeError("FFmpeg gave less video than the input needs")
+            raise RuntimeError("FFmpeg produced less video than the input needs")
         end, at = out.tell() + SHARES["audit log"], 1_790_000_000_000
         while out.tell() < end:
             out.write(b"".join(_event(draw, at := at + draw.randrange(500, 4000)) for _ in range(1000)))
@@ -102,9 +104,10 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
 
 def _report(costs: dict[str, list[Cost]], size: int) -> dict[str, object]:
     print(
-        f"  {size / 1e9:.2f} GB: {', '.join(f'{share / 1e9:.2f} GB {name}' for name, share in SHARES.items())}; key vault open"
+        f"  {size / 1e9:.2f} GB: {', '.join(f'{share / 1e9:.2f} GB {name}' for name, share in SHARES.items())}; "
+        "key vault open"
     )
-    rows = [("", "MB/s", "CPU-s/GB", "peak MB", "CPU against lucid", "throughput of lucid against it")]
+    rows = [("", "MB/s", "CPU-s/GB", "peak MB", "CPU relative to lucid", "lucid's relative throughput")]
     ours = costs["lucid"]
     for name, runs in costs.items():
         more = [theirs.cpu / mine.cpu for mine, theirs in zip(ours, runs, strict=True)]

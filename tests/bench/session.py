@@ -1,7 +1,9 @@
-"""A desktop over a slow line, beside other products: how soon a key shows, how much of what moves is seen, and what it costs.
+"""A desktop over a slow line, beside other products: how soon a key shows, how much of what moves is seen, and what it
+costs.
 
-Each product has its own viewer at the guest's end. A band at the top of the desktop tells which letter was typed last and which
-picture this is; what a guest sees of it is looked at every 4 ms. All go through one line: of 4 Mbit/s, or of onions.
+Each product has its own viewer at the guest's end. A band at the top of the desktop tells which letter was typed last
+and which picture this is; what a guest sees of it is looked at every 4 ms. All go through one line: of 4 Mbit/s, or of
+onions.
 """
 
 import json
@@ -93,7 +95,7 @@ async def _working(display: str, load: str) -> AsyncIterator[None]:
     async with trio.lowlevel.FdStream(reading) as said, child(command, stdout=writing, stderr=2):
         os.close(writing)
         if not await said.receive_some(64):
-            raise NoDisplayError(f"nobody can work on {display}")
+            raise NoDisplayError(f"{display} is not usable")
         yield
 
 
@@ -178,7 +180,7 @@ async def _measure(remotes: Sequence[Remote], rtts: Sequence[int], place: Path, 
             lines = {"Tor": (await until.enter_async_context(onions(place / "tor"))).line}
         for remote in remotes:
             if lacks := remote.lacks:
-                print(f"  {remote.name} is not measured, because {' and '.join(lacks)} is missing", file=sys.stderr)
+                print(f"  skipping {remote.name}: {' and '.join(lacks)} not installed", file=sys.stderr)
                 continue
             with tempfile.TemporaryDirectory(prefix="ses-") as folder:
                 async with remote.host(Path(folder)) as host:
@@ -194,7 +196,7 @@ def _print(rows: Sequence[Row], kind: str) -> None:
     for row in rows:
         if row.line == kind:
             found.setdefault(row.product, []).append(row)
-    lines = [[kind, "first s", *(f"key: {load}" for load in LOADS), "pictures/s", "kB/s", "% of a core"]]
+    lines = [[kind, "first s", *(f"key: {load}" for load in LOADS), "frames/s", "kB/s", "% of a core"]]
     for name, loads in found.items():
         keys = [f"{one.key_ms}/{one.key_worst_ms}" + " (lost some)" * (one.keys_seen < len(KEYS)) for one in loads]
         figures = [

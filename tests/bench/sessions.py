@@ -1,4 +1,5 @@
-"""What it costs to have recorded much: lists of 100, 1,000 and 10,000 sessions, and the daemon of a home with 10,000 old ones.
+"""What it costs to have recorded much: lists of 100, 1,000 and 10,000 sessions, and the daemon of a home with 10,000
+old ones.
 
 The home is made here, with the records that a recorder leaves and a daemon has filed, but without sealed files.
 """
@@ -137,7 +138,9 @@ def _lists(home: Path, programs: Programs, rounds: int) -> Iterator[tuple[str, .
 
 
 async def _beside(home: Path, program: str) -> tuple[float, float, int]:
-    """The daemon of a home while nothing happens, and beside a recorder: per cent of a core; and how many records it kept."""
+    """The daemon of a home while nothing happens, and beside a recorder: per cent of a core; and how many records it
+    kept.
+    """
     with (home / "log").open("ab") as log:
         async with child([program, "run", "--home", str(home)], stderr=log.fileno(), ending=signal.SIGTERM) as daemon:
             with trio.fail_after(600):
@@ -189,7 +192,7 @@ def main(folder: Path, rounds: int, before: str | None = None) -> None:
             trio.run(fill, Home(homes.path(0)), count)
             rows += [(what, str(count), *costs) for what, *costs in _lists(homes.path(0), programs, rounds)]
         table(rows)
-        rows = [("daemon", "sessions", "quiet, % of a core", "beside a recorder", "chunks kept")]
+        rows = [("daemon", "sessions", "idle, % of a core", "while recording", "chunks stored")]
         for count in (COUNTS[0], COUNTS[-1]):
             for name, program in programs.items():
                 quiet, busy, kept = zip(*_daemons(home / str(count) / "0", program, rounds), strict=True)

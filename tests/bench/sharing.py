@@ -1,4 +1,5 @@
-"""Lucid's shared desktop, to be measured: `lucid-node share` with all that it records, and a guest who decodes its frames.
+"""Lucid's shared desktop, to be measured: `lucid-node share` with all that it records, and a guest who decodes its
+frames.
 
 The bench stands where the daemon brings guests: it says who comes. Between them is the line, as Tor would be.
 """
@@ -74,7 +75,7 @@ class Decoding:
                     await trio.to_thread.run_sync(self._show, message.content[4 + BEFORE_PICTURE :])
                     await self._say(Said.SHOWN, message.content[:4])
                 case Said.NO:
-                    raise RuntimeError(f"the desktop says: {json.loads(message.content)}")
+                    raise RuntimeError(f"the desktop reported: {json.loads(message.content)}")
                 case _:
                     pass
 
@@ -119,7 +120,7 @@ async def _shared(place: Path) -> AsyncIterator[Host]:
             while b'"invitation"' not in said or not said.endswith(b"\n"):
                 more = await out.receive_some(4096)
                 if not more:
-                    raise RuntimeError(f"`lucid-node share` ended: {said.decode()}")
+                    raise RuntimeError(f"`lucid-node share` exited: {said.decode()}")
                 said += bytes(more)
             invitation = read(
                 next(json.loads(line)["invitation"] for line in said.splitlines() if b'"invitation"' in line)

@@ -1,7 +1,7 @@
 """Records a second through the contract of a Store: in LMDB, and in replica sets of MongoDB on this machine.
 
-One caller waits for each commit; fifty wait for theirs at once, and share transactions; one commits a hundred rows at a time. Reads are
-by `peek`, and beside them what it would take to ask MongoDB for each row.
+One caller waits for each commit; fifty wait for theirs at once, and share transactions; one commits a hundred rows at a
+time. Reads are by `peek`, and beside them what it would take to ask MongoDB for each row.
 """
 
 import shutil
@@ -45,7 +45,9 @@ async def opened(folder: Path, url: str | None) -> AsyncIterator[tuple[Store, Mo
 
 
 async def measured(store: Store, rows: MongoRows | None) -> list[float]:
-    """Records a second: of one caller, of fifty, of one with a hundred in each commit; rows read here, and from MongoDB."""
+    """Records a second: of one caller, of fifty, of one with a hundred in each commit; rows read here, and from
+    MongoDB.
+    """
     figures, begun = [], time.perf_counter()
 
     def note(count: int) -> None:
@@ -86,7 +88,7 @@ def main(folder: Path, rounds: int) -> None:
         async with opened(folder / "store", url) as (store, rows):
             return await measured(store, rows)
 
-    heads = ["records a second", "one caller", "fifty callers", "a hundred in each commit", "read", "read from MongoDB"]
+    heads = ["records per second", "one caller", "fifty callers", "100 per commit", "read", "read from MongoDB"]
     found = dict[str, list[list[float]]]()
     with mongod.servers() as one, mongod.servers() as three:
         places = {

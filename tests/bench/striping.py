@@ -1,7 +1,8 @@
-"""One replica from one holder, and from two to four at once, over a private Tor network: what isolated circuits add up to.
+"""One replica from one holder, and from two to four at once, over a private Tor network: what isolated circuits add up
+to.
 
-Holders and asker are whole swarms, each with a tor of its own; a fetch ends when every byte is there and decoded. Rounds are
-interleaved; each holder is connected beforehand, so that no dial is counted.
+Holders and asker are whole swarms, each with a tor of its own; a fetch ends when every byte is there and decoded.
+Rounds are interleaved; each holder is connected beforehand, so that no dial is counted.
 """
 
 import os
@@ -83,7 +84,7 @@ async def _rounds(place: Path, rounds: int) -> dict[int, list[float]]:
                 began = trio.current_time()
                 whole = await gather(swarms[0], BYTES, [one.source for one in random.sample(holders, count)], count)
                 if bytes(whole or b"") != sealed:
-                    raise RuntimeError("what came is not what was sent")
+                    raise RuntimeError("the received data differs from the sent data")
                 if number:
                     rates[count].append(BYTES / (1 << 20) / (trio.current_time() - began))
         nursery.cancel_scope.cancel()
@@ -99,4 +100,4 @@ def main(_: Path, rounds: int) -> None:
         (str(count), spread(seen), spread([one / base for one, base in zip(seen, alone, strict=True)]))
         for count, seen in rates.items()
     ]
-    table([("holders at once", "MiB/s", "of one holder's"), *rows])
+    table([("storage nodes in parallel", "MiB/s", "relative to one node"), *rows])

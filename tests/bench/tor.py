@@ -1,8 +1,9 @@
 """From nothing to a byte through an onion on a private network, and from a killed tor to the next byte.
 
-Each round makes a network in an empty folder and has two nodes with tors of their own. Times add up to `in all`. Then the server
-comes back in three ways, each until the client has dialled it anew: its tor is killed, and its onion published by another; its
-connections stay open and silent, as of a machine that moved or slept; its tor is frozen, and another machine has its onion.
+Each round makes a network in an empty folder and has two nodes with tors of their own. Times add up to `in all`. Then
+the server comes back in three ways, each until the client has dialled it anew: its tor is killed, and its onion
+published by another; its connections stay open and silent, as of a machine that moved or slept; its tor is frozen, and
+another machine has its onion.
 """
 
 import os
@@ -55,7 +56,7 @@ async def _answered(tor: Tor, onion: Onion, isolation: str) -> None:
                 await echoed(stream)
                 return
         except DialFailedError as failed:
-            print(f"  again, because {failed}", flush=True)
+            print(f"  retrying: {failed}", flush=True)
 
 
 async def _signal(folder: Path, number: signal.Signals) -> None:
@@ -81,7 +82,7 @@ async def _round(place: Path) -> dict[str, float]:
             laps.mark("published")
             await _answered(client, onion, "a")
             laps.mark("dialled")
-            laps.seconds["in all"] = laps.last - laps.began
+            laps.seconds["total"] = laps.last - laps.began
             await _answered(client, onion, "a")
             laps.mark("dialled again")
             await _signal(place / "a", signal.SIGKILL)

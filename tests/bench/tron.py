@@ -1,7 +1,7 @@
 """The sandbox beside TRON's mainnet: what the same work takes there, in bytes, energy and TRX.
 
-USDT was so busy in 2026 that its energy was multiplied by 4.4, the most there is. Our USDT does what Tether's does and is other code,
-so its own energy differs; what a new balance takes does not.
+USDT was so busy in 2026 that its energy was multiplied by 4.4, the most there is. Our USDT does what Tether's does and
+is other code, so its own energy differs; what a new balance takes does not.
 """
 
 from collections.abc import Iterator
@@ -52,8 +52,8 @@ def figures(path: Path) -> Iterator[Figure]:
     for factor, known in ((0, (14_650, 29_650)), (BUSY, (64_285, 130_285))):
         stage.box.set_factor(usdt, factor)
         new, old = (paid(b"%d" % factor, MY_KEY)["receipt"]["energy_usage_total"] for _ in range(2))
-        yield Figure(f"a transfer of USDT, {factor / 100:g} % dearer, energy", old, known[0], is_same=False)
-        yield Figure("… to somebody who has none", new, known[1], is_same=False)
+        yield Figure(f"a USDT transfer with a {factor / 100:g} % surcharge, energy", old, known[0], is_same=False)
+        yield Figure("… to an account without USDT", new, known[1], is_same=False)
         yield Figure("… the difference", new - old, known[1] - known[0])
     yield Figure("its bytes", paid(b"", MY_KEY)["receipt"]["net_fee"] // 1_000, 345)
     keys = tuple((one, 1) for one in PEOPLE[1:4])
@@ -61,7 +61,7 @@ def figures(path: Path) -> Iterator[Figure]:
     told = stage.done(UpdatePermissions(ME, TronPermission("owner", 2, keys), (pays,)), MY_KEY)
     yield Figure("new permissions, sun", told["fee"] - told["receipt"]["net_fee"], 100 * TRX)
     told = paid(b"", *KEYS[1:3], permission=2)
-    yield Figure("a transfer of USDT by two of three, bytes", told["receipt"]["net_fee"] // 1_000, 414)
+    yield Figure("a 2-of-3 multisig USDT transfer, bytes", told["receipt"]["net_fee"] // 1_000, 414)
     fee = told["fee"] - told["receipt"]["net_fee"] - told["receipt"]["energy_fee"]
     yield Figure("… its second signature, sun", fee, TRX)
     stage.box.close()

@@ -1,4 +1,6 @@
-"""A payment of USDT from the wish to the broadcast, by us and by tronweb, on one sandbox: what it costs, signed, sent."""
+"""A payment of USDT from the wish to the broadcast, by us and by tronweb, on one sandbox: what it costs, signed,
+sent.
+"""
 
 import json
 import statistics
@@ -66,5 +68,5 @@ def main(folder: Path, rounds: int) -> dict[str, object]:
     """Measure and print."""
     found = trio.run(_measured, folder, max(20, rounds))
     rows = [(name, *(f"{one:.0f}" for one in (min(ms), statistics.median(ms), max(ms)))) for name, ms in found.items()]
-    table([("a payment until it is broadcast, ms", "least", "median", "most"), *rows])
+    table([("time to broadcast a payment, ms", "minimum", "median", "maximum"), *rows])
     return {f"payment_{name}_ms": round(statistics.median(ms), 1) for name, ms in found.items()}

@@ -1,1 +1,1 @@
-"""Ten years of one owner: the history, the network that grew around it, and the restore after its disk is lost."""
+"""The ten-year check: one owner's recordings in a growing network, restored after the owner's disk is lost."""

@@ -1,4 +1,4 @@
-"""`./lucid decade [SESSIONS [NODES]]`: the ten-year check at full size, or at another one. Exits with 1 unless everything comes back."""
+"""`./lucid decade [SESSIONS [NODES]]`: run the ten-year check, and exit with 1 unless every session is restored."""
 
 import argparse
 import shutil
@@ -20,15 +20,23 @@ def progress():
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./lucid decade", description=__doc__.partition(": ")[2])
-    parser.add_argument("sessions", type=int, nargs="?", default=FULL.sessions, help="of 10 chunks (default: 100000)")
-    parser.add_argument("nodes", type=int, nargs="?", default=FULL.nodes, help="in the end (default: 500)")
+    parser.add_argument(
+        "sessions",
+        type=int,
+        nargs="?",
+        default=FULL.sessions,
+        help="number of sessions, with 10 chunks each (default: 100000)",
+    )
+    parser.add_argument(
+        "nodes", type=int, nargs="?", default=FULL.nodes, help="final size of the network (default: 500)"
+    )
     options = parser.parse_args()
     if options.sessions < 3 or options.nodes < 4:
-        parser.error("it takes at least 3 sessions and 4 nodes")
+        parser.error("at least 3 sessions and 4 nodes are required")
     folder = Path(__file__).parents[2] / ".run" / "decade"
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    print(f"The homes are in {folder}, and stay there if the check fails.")
+    print(f"The data directories are in {folder}, and are kept if the check fails.")
 
     async def check() -> None:
         async with decade(folder, replace(FULL, sessions=options.sessions, nodes=options.nodes), progress()):

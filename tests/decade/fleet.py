@@ -1,7 +1,7 @@
-"""Hundreds of real daemons in one process, each with a store on disk and a port on loopback, at a time of the test's choice.
+"""Hundreds of real daemons in one process, each with a store on disk and a loopback port, and with an adjustable clock.
 
-One process cannot carry the gossip, DHT and mutual challenges of so many. The holders therefore answer everything and start
-nothing, and the test hands them the directory.
+One process cannot carry the gossip, DHT traffic and mutual challenges of so many nodes. The storage nodes therefore
+only answer requests, and the test fills in their peer directories.
 """
 
 import random
@@ -41,7 +41,7 @@ from tests.system.waiting import awaited
 
 
 class SeededReplicas(ReplicaFiles):
-    """Replica files, and beside them the replicas that `History` has put into the store."""
+    """Replica files, plus the replicas that `History` has written to the store."""
 
     def __init__(self, folder: Path, store: Store) -> None:
         super().__init__(folder)
@@ -103,7 +103,7 @@ async def _daemon(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: in
 async def holders_running(
     homes: Sequence[OpenHome], terms: NetworkTerms, log: EventLog, ago_ms: int = 0
 ) -> AsyncIterator[list[Daemon]]:
-    """The daemons of these homes, with clocks that are so far behind, once each has the whole directory."""
+    """Run the daemons with their clocks `ago_ms` behind, and yield once each has the full peer directory."""
     daemons = list[Daemon]()
     async with trio.open_nursery() as nursery:
         for desk in homes:

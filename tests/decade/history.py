@@ -1,6 +1,7 @@
-"""Writes eight years of recording into an owner's home and its holders' stores, as the daemons of those years left them.
+"""Writes eight years of recordings into the stores of an owner and its storage nodes, as their daemons would have.
 
-Everything is signed and placed by the real rules, for the network of its day. Only the chunks are synthetic: 64 bytes each.
+Everything is signed and placed by the real rules, for the network as it was on that day. Only the chunks are synthetic:
+64 bytes each.
 """
 
 import random
@@ -33,9 +34,9 @@ from pipeline.stream import Stream
 YEAR_MS = 365 * 86_400_000
 RECORDING_MS = 8 * YEAR_MS
 REPLICA_BYTES = "replica bytes"
-"""A table in which the holders keep these replicas; millions of files would measure the file system."""
+"""The table in which storage nodes keep these replicas. Millions of files would mostly measure the file system."""
 LABELLED = 10
-"""Every so many sessions has a label."""
+"""One session in this many has a label."""
 COMMIT_SESSIONS = 2000
 
 
@@ -46,7 +47,7 @@ class Size:
     nodes: int
 
     def nodes_at(self, number: int) -> int:
-        """A club of four for the first half, then geometric growth."""
+        """Return the network's size at a session: four nodes for the first half, then geometric growth."""
         grown = max(0.0, 2 * number / (self.sessions - 1) - 1)
         return round(4 * (self.nodes / 4) ** grown)
 
@@ -56,13 +57,15 @@ def label_of(number: int) -> str:
 
 
 def fingerprint(kept: Kept) -> int:
-    """Of all records of a session; the sum over sessions does not depend on their order."""
+    """Hash all records of a session. Fingerprints are added up, so the order of sessions does not matter."""
     parts = [kept.opening_bytes, kept.manifest_bytes or b"", *map(pack, kept.rows), *map(pack, kept.heads)]
     return int.from_bytes(blake2b(b"".join(parts), digest_size=16).digest())
 
 
 class History:
-    """`holders` are the other nodes in the order in which they joined; their receipts are those of `now`."""
+    """The generator of the history. `holders` are the other nodes in order of joining; their receipts date from
+    `now`.
+    """
 
     def __init__(
         self, size: Size, owner: Secrets, holders: Sequence[KeyPair], network: Network, calendar: Timeline, now: Millis
@@ -78,7 +81,7 @@ class History:
         self.checksum = 0
 
     async def write(self, stores: dict[NodeId, Store], progress: Callable[[int], None]) -> None:
-        """Fill the stores, the owner's among them."""
+        """Fill the stores, including the owner's."""
         index = Index(self.owner.masters)
         for number in range(self.size.sessions):
             opening = self._session(number)
@@ -162,7 +165,7 @@ class History:
         return Kept(*signed, tuple(Row(chunk, ()) for chunk in chunks), (sign(head, ephemeral, network),))
 
     def _place(self, opening: Opening, data: bytes, registry: Sequence[Registrant]) -> Placement:
-        """Give a file to the three holders that the seed of its day drew."""
+        """Place a file on the three storage nodes selected by that day's seed."""
         session, network, chunk = opening.session, self.network, Digest(blake3(data).digest())
         secret = replica_secret(self.owner.session_secret(opening.key_generation, session), session)
         replicas = [encode(data, replica_key(secret, chunk, j)) for j in range(REPLICAS)]

@@ -1,8 +1,8 @@
-"""Eight years of recording in a growing network, with two key rotations; two years switched off; then the disk is lost.
+"""Eight years of recording in a growing network with two key rotations, two years offline, and then a lost disk.
 
-The holders are daemons in this process. After the loss the owner is a real `lucid-node`, which gets the newest key export and
-the network file and nothing else. The network has mainnet's slots, epochs and eras, and no chain: a chain of ten years cannot be
-produced here, and a restore does not use it.
+The storage nodes are daemons in this process. After the loss the owner is a real `lucid-node` that gets only the newest
+key export and the network file. The network has mainnet's slots, epochs and eras, but no chain: ten years of blocks
+cannot be produced here, and a restore does not use them.
 """
 
 import json
@@ -60,7 +60,7 @@ Say = Callable[[str], None]
 
 @dataclass(frozen=True)
 class Restored:
-    """The owner's new home, with its daemon and the network still running."""
+    """The owner's new data directory, with its daemon and the network still running."""
 
     home: Path
     pid: int
@@ -91,7 +91,7 @@ def network_of(founder: Secrets, now: Millis) -> NetworkTerms:
 
 @asynccontextmanager
 async def decade(folder: Path, size: Size, say: Say) -> AsyncIterator[Restored]:
-    """Live through it; raises AssertionError unless everything comes back."""
+    """Run the scenario. Raise AssertionError unless everything is restored."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     patience_s = 240 + size.sessions * size.chunks_each / 50
     rng, now = random.Random(size.nodes), Millis(time.time_ns() // 1_000_000)
@@ -134,14 +134,14 @@ async def decade(folder: Path, size: Size, say: Say) -> AsyncIterator[Restored]:
         daemon = await owner_stack.enter_async_context(child(command, stderr=errors.fileno(), ending=signal.SIGTERM))
         await told(new, lambda _facts: True)
         say("restoring")
-        with within(lambda: "`restore --all` has not ended", 4 * patience_s):
+        with within(lambda: "`restore --all` has not finished", 4 * patience_s):
             result = await typed(new, "restore", "--all")
         say(f"restored: {result}")
         assert (result["known"], result["chunks"]) == (size.sessions, size.sessions * size.chunks_each)
         await _compare(new, history)
         await _replicas_are_known(new, size, patience_s)
         assert not any(one.parts.failures for one in daemons)
-        say("every session is back, and has its three holders")
+        say("every session is restored and has three replicas")
         yield Restored(new, daemon.pid, daemons, owner_stack.aclose)
 
 
@@ -155,7 +155,7 @@ async def _index_is_placed(owner: Daemon, size: Size, patience_s: float, say: Sa
         ):
             await trio.sleep(0.5)
     assert not owner.parts.failures
-    say(f"the index is with its holders: {catalog.status()}")
+    say(f"the index is replicated: {catalog.status()}")
 
 
 async def _compare(home: Path, history: History) -> None:

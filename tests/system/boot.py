@@ -1,9 +1,9 @@
-"""A machine that becomes a node by its seed alone: booted in qemu, of a kernel of Debian's and the packages that are installed here.
+"""`./lucid image boot`: check in qemu that a seed alone turns a machine into a node. Requires root.
 
-It sees /usr, /etc and dpkg's list of this machine, and writes to a layer over them that is gone afterwards. The seed is on a second
-disk, as on a card's boot partition, and cloud-init does the rest. The program is unpacked already, since an emulated processor
-would take an hour to install it. There is no network, and what the node says of that shows at the end. `./lucid image boot` runs
-it, which takes root.
+The virtual machine boots a Debian kernel and sees this machine's /usr, /etc and dpkg database through a temporary
+overlay. The seed is on a second disk, like the boot partition of an SD card, and cloud-init does the rest. Lucid is
+already unpacked, because installing it on an emulated CPU would take an hour. There is no network, which the node
+reports at the end.
 """
 
 import argparse
@@ -41,7 +41,7 @@ OWNER: Final = """\
 until mv /run/lucid-seed/lucid-recovery-* /srv/kit 2>/dev/null; do sleep 5; done
 cp /srv/kit/lucid-receipt-* /run/lucid-seed/
 """
-"""What the owner does with the recovery kit."""
+"""The owner's part: take the recovery kit and confirm its receipt."""
 _INIT: Final = """\
 #!/bin/busybox sh
 /bin/busybox --install -s /bin
@@ -84,7 +84,7 @@ StandardError=journal+console
 
 
 def kernel() -> None:
-    """Debian's kernel, and a first file system that finds the rest; kept for the next time."""
+    """Download Debian's kernel and build the initrd. Both are kept for the next run."""
     ours = {"init": _INIT, "asked": ASKED, "owner": OWNER, "asked.service": _UNIT}
     if (KEPT / "initrd").exists() and all((KEPT / "root" / name).read_text() == text for name, text in ours.items()):
         return
@@ -117,7 +117,7 @@ def kernel() -> None:
 
 
 def seeded(folder: Path, package: Path) -> Path:
-    """A disk with the seed, as the boot partition of a card."""
+    """Create a disk image with the seed, like the boot partition of an SD card."""
     home, network, seed = ["--home", str(folder / "home")], str(folder / "trial.network"), str(folder / "seed")
     onion = f"/onion3/{onion_of(bytes(32))}:4001"
     subprocess.run(["mformat", "-C", "-i", seed, "-v", "CIDATA", "-T", str(512 << 11), "-F", "::"], check=True)
@@ -132,7 +132,7 @@ def seeded(folder: Path, package: Path) -> Path:
 
 
 def unpacked(package: Path) -> None:
-    """The program as its package installs it."""
+    """Unpack Lucid as its package would install it."""
     shutil.rmtree(PROGRAM, ignore_errors=True)
     subprocess.run(["dpkg", "-x", package, PROGRAM], check=True)
     compiling = ["-m", "compileall", "-q", "-j0", "--invalidation-mode", "unchecked-hash", PROGRAM]
@@ -140,7 +140,7 @@ def unpacked(package: Path) -> None:
 
 
 def run(package: Path, *, kvm: bool) -> int:
-    """Boot it, and show what it says; 1 where no node came up."""
+    """Boot the machine and print its console. Return 1 if no node came up."""
     kernel()
     unpacked(package)
     with tempfile.TemporaryDirectory(prefix="boot-") as name:
@@ -168,20 +168,20 @@ def run(package: Path, *, kvm: bool) -> int:
         said = console.read_text(errors="replace")
     (KEPT / "console").write_text(said)
     print(said[-20_000:])
-    print(f"all that it said is in {KEPT / 'console'}")
-    print(f"{time.monotonic() - began:.0f} s from switching it on to switching it off")
+    print(f"the full console log is in {KEPT / 'console'}")
+    print(f"{time.monotonic() - began:.0f} s from power-on to power-off")
     return 0 if "This Lucid node runs." in said else 1
 
 
 if __name__ == "__main__":
     arguments = argparse.ArgumentParser(prog="lucid image boot", description=__doc__)
     arguments.add_argument(
-        "--package", type=Path, help="a Debian package of the program for this machine (built of this checkout)"
+        "--package", type=Path, help="Lucid's Debian package for this architecture (default: built from this checkout)"
     )
     arguments.add_argument(
-        "--kvm", action="store_true", help="by this machine's processor, where its /dev/kvm serves Debian's kernel"
+        "--kvm", action="store_true", help="use hardware virtualisation, if /dev/kvm can run Debian's kernel"
     )
     found = arguments.parse_args()
     if os.geteuid() != 0:
-        sys.exit("only root can show all of /etc to the machine: type the same with sudo")
+        sys.exit("only root can share all of /etc with the virtual machine: run this command with sudo")
     sys.exit(run(found.package or debian.built(ROOT, "3.11", "x86_64", KEPT.parent), kvm=found.kvm))

@@ -1,4 +1,4 @@
-"""The machine within this one (node/testbed/booted), for tests: where there can be none, they are skipped."""
+"""The systemd container of node/testbed, for tests. They are skipped where it cannot run."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +14,7 @@ __all__ = ["ROOT", "USER", "Booted", "booted"]
 
 @contextmanager
 def booted(folder: Path) -> Iterator[Booted]:
-    """A booted machine while the block runs."""
+    """Run a booted container during the block."""
     try:
         with machines.booted(folder) as one:
             yield one

@@ -1,7 +1,7 @@
-"""Faults of a machine that a test has to itself, in namespaces of its own: disks that are full, and packets that are lost.
+"""Full disks and packet loss, confined to a test's own namespaces.
 
-`within_namespaces` is the command that runs another one in them: there is nothing but a loopback, and what is mounted vanishes with the
-last process.
+`within_namespaces` wraps a command so that it runs in them. They have only a loopback interface, and their mounts
+vanish with the last process.
 """
 
 import os
@@ -14,7 +14,7 @@ from typing import Final
 from tests.system.enclosed import UNSHARE
 
 ROOMY: Final = 4 << 30
-"""A disk's size: of it only what is written takes memory."""
+"""The size of a disk. Only the data written to it uses memory."""
 _LOSSY: Final = """
 table inet chaos {{
     chain input {{
@@ -26,20 +26,20 @@ table inet chaos {{
 
 
 def within_namespaces(command: Sequence[str]) -> list[str]:
-    """The command, in namespaces of its own."""
+    """Return a command that runs the given one in new network and mount namespaces."""
     up = 'ip link set lo up; exec "$@"'
     return [*UNSHARE[:-1], "--mount", "--", "sh", "-euc", up, "sh", *command]
 
 
 def refusal() -> str:
-    """Why there can be no such namespaces, empty where there can."""
+    """Return why the namespaces are unavailable, or an empty string if they work."""
     tried = within_namespaces(["nft", "list", "ruleset"])
     return subprocess.run(tried, capture_output=True, text=True, check=False).stderr.strip()
 
 
 @contextmanager
 def lossy(percent: int) -> Iterator[None]:
-    """So many of a hundred packets do not come, between whoever uses the loopback of this namespace."""
+    """Drop this percentage of all packets on the namespace's loopback interface during the block."""
     subprocess.run(["nft", "-f", "-"], input=_LOSSY.format(percent=percent), text=True, check=True)
     try:
         yield
@@ -48,7 +48,7 @@ def lossy(percent: int) -> Iterator[None]:
 
 
 class NodeDisk:
-    """A disk at a folder, which is made; in memory, so that nothing of it stays."""
+    """A tmpfs mounted at a new directory."""
 
     def __init__(self, place: Path) -> None:
         self._place = place
@@ -56,7 +56,7 @@ class NodeDisk:
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"mode=700,size={ROOMY}", "chaos", place], check=True)
 
     def fill(self) -> None:
-        """Have no room, by becoming as small as what is on it: what is freed later is free."""
+        """Shrink the disk to its contents, so that it is full. Space freed later is usable."""
         while True:
             disk = os.statvfs(self._place)
             used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
@@ -64,13 +64,13 @@ class NodeDisk:
                 return
 
     def free(self) -> None:
-        """Have room again."""
+        """Restore the disk's full size."""
         assert self._resized(ROOMY)
 
     def _resized(self, size: int) -> bool:
-        command = ["mount", "-o", f"remount,size={size}", self._place]  # refused while more than that is on it
+        command = ["mount", "-o", f"remount,size={size}", self._place]  # fails if more than that is in use
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
     def remove(self) -> None:
-        """Take it off, with all that is on it."""
+        """Unmount the disk and discard its contents."""
         subprocess.run(["umount", "--lazy", self._place], check=True)

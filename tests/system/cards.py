@@ -1,4 +1,4 @@
-"""The test card on a display, from the moment at which its clock can be read."""
+"""The test card, which shows a machine-readable clock on a display."""
 
 import sys
 from collections.abc import AsyncIterator
@@ -14,7 +14,7 @@ from tests.system.waiting import awaited
 
 
 def has_clock(display: str) -> bool:
-    """Whether one can be read on a screen."""
+    """Return whether a readable clock is on the screen."""
     with closing(open_display(display)) as connection:
         root = connection.screen().root
         width = root.get_geometry().width
@@ -24,7 +24,7 @@ def has_clock(display: str) -> bool:
 
 @asynccontextmanager
 async def card(display: str, *words: str) -> AsyncIterator[Child]:
-    """Runs it until the context is left: what is recorded shows the time from its first picture on."""
+    """Show the test card during the block, which starts once the clock is readable, so every recorded frame has it."""
     command = [sys.executable, "-m", "pipeline.sources.testcard", "--display", display, *words]
     async with child(command) as shown:
         await awaited(f"clock on {display}", partial(has_clock, display))

@@ -1,10 +1,12 @@
-"""A network under random faults, which follow from a seed, and what it promised, looked at once they are over.
+"""`./lucid chaos [MINUTES] [SEED]`: inject random faults into a network, then check its guarantees.
 
-Each of some nodes records, pays, and votes while their programs are killed or stand still, disks are full or lost, packets are lost, clocks are
-set, and programs are updated, also to releases that crash. Then: nothing that was sealed is lost, every session verifies, has three holders and is final on
-the chain, all nodes have one final chain, which goes on, no transfer came twice, and as many LUCID are there as slots have earned.
+The nodes record, pay and vote while their processes are killed or frozen, disks fill up or are lost, packets are
+dropped, clocks jump, and updates arrive, including releases that crash. The seed determines the faults. The run has its
+own namespaces, so the disk and packet faults affect only these nodes.
 
-`./lucid chaos [MINUTES] [SEED]` runs it, in namespaces of its own, so that disk and packets are those of these nodes alone.
+Afterwards, no sealed data may be lost; every session must verify, have three replicas and be final on the chain; all
+nodes must share one finalised chain that still advances; no transfer may have been made twice; and the LUCID supply
+must equal the slot rewards.
 """
 
 import argparse
@@ -43,12 +45,12 @@ from tests.system.promises import PATIENCE_S, Promises
 from tests.system.waiting import awaited, within
 
 NODES: Final = 4
-"""One that records, and three who hold."""
+"""One node that records and three that store its replicas."""
 QUICK: Final = ("slot_s=1", "hour_slots=3", "era_hours=100", "month_hours=100", "rank_ms=100", "vote_ms=650")
-"""HOURs of 3 s, where no Tor network is between the nodes."""
+"""Epochs of 3 s, for runs without Tor."""
 ENCLOSED: Final = "--enclosed"
 KEPT: Final = ROOT / ".run" / "chaos"
-"""Where the homes of a run are looked at whose promises were broken."""
+"""Where the data directories of a failed run are kept."""
 CLOCK: Final = """
 import time
 from pathlib import Path
@@ -61,11 +63,11 @@ def set_by(of, unit, file=Path({file!r})):
     return told
 time.time, time.time_ns = set_by(time.time, 1), set_by(time.time_ns, 10**9)
 """
-"""A clock for every Python of one node, which is set by so many seconds as a file says."""
+"""A sitecustomize module that shifts the clock of a node's Python processes by the seconds given in a file."""
 
 
 class Chaos:
-    """Faults on the nodes of some homes."""
+    """The fault injector for a set of nodes."""
 
     def __init__(
         self, homes: Homes, seed: int, until: AsyncExitStack, relays: Sequence[TorNode], *, enclosed: bool
@@ -78,19 +80,19 @@ class Chaos:
         self.befell = Counter[str]()
         self.faults: Final[dict[str, Callable[[int], Awaitable[None]]]] = {
             "killed": self._killed,
-            "a process of it killed": self._child_killed,
-            "stands still": self._still,
-            "a process of it stands still": self._child_still,  # over Tor one of them is its tor
+            "child process killed": self._child_killed,
+            "frozen": self._still,
+            "child process frozen": self._child_still,  # over Tor, this can be its tor
             "disk lost": self._disk_lost,
-            "clock set": self._clock_set,
+            "clock shifted": self._clock_set,
             "updated": self._updated,
             "updated to a release that crashes": self._updated_badly,
-            **({"a relay between them stands still": self._relay_still} if relays else {}),
+            **({"Tor relay frozen": self._relay_still} if relays else {}),
             **({} if not enclosed else {"disk full": self._disk_full, "packets lost": self._packets_lost}),
         }
 
     async def begin(self, *timing: str) -> None:
-        """Make all nodes, and start them."""
+        """Create and start all nodes."""
         if "disk full" in self.faults:
             for number in range(NODES):
                 self._disks[number] = NodeDisk(self.homes.path(number))
@@ -104,7 +106,7 @@ class Chaos:
         for number in range(NODES):
             (self.homes.path(number) / "log").symlink_to(
                 self.homes.folder / f"log{number}"
-            )  # a full disk hides nothing
+            )  # so that a full disk loses no log lines
             folder = self.homes.folder / f"clock{number}"
             folder.mkdir()
             (folder / "sitecustomize.py").write_text(CLOCK.format(file=str(folder / "seconds")))
@@ -118,12 +120,12 @@ class Chaos:
         self.running[number] = await self._until.enter_async_context(self.homes.daemon(number, self._clock(number)))
 
     async def fault(self, count: int) -> str:
-        """One of them, on one node, while any node records; what follows from the seed and how many there were."""
-        turn, place = divmod(count, len(self.faults))  # each comes once before any comes again
+        """Inject one fault into one node while some node records. The seed and `count` determine the choice."""
+        turn, place = divmod(count, len(self.faults))  # every fault occurs once before any repeats
         what = random.Random(f"{self._seed} turn {turn}").sample([*self.faults], len(self.faults))[place]
         self._draw = random.Random(f"{self._seed} {count}")
         number, owner = self._draw.randrange(NODES), self._draw.randrange(NODES)
-        if what == "disk lost" and owner == number:  # what is in no backup and with no holder yet goes with it
+        if what == "disk lost" and owner == number:  # data without a backup or replica would really be lost
             owner = (owner + 1) % NODES
         self.befell[what] += 1
         self.promises.send(self._draw.choice([number, owner]))
@@ -134,7 +136,7 @@ class Chaos:
         return f"node {number}: {what}; node {owner} recorded"
 
     async def _record(self, number: int, has_room: bool = True) -> None:
-        """Have a node record; where there is no room for it, it may say so instead."""
+        """Record a session on a node. Without disk space the command may fail as unavailable."""
         with tempfile.NamedTemporaryFile(dir=self.homes.folder) as source:
             source.write(os.urandom(100_000))
             source.flush()
@@ -153,8 +155,8 @@ class Chaos:
         await self._begun_anew(number)
 
     async def _disk_lost(self, number: int) -> None:
-        """A moment after its backup, from which the home comes back."""
-        await self.promises.agreed()  # the chain is in no backup: it does not outlive all its copies
+        """Wipe a node's disk just after a backup, and restore from that backup."""
+        await self.promises.agreed()  # backups do not contain the chain, so other nodes must have it
         home, place = Home(self.homes.path(number)), FolderPlace(self.homes.folder / "backups")
         place.root.mkdir(exist_ok=True)
         await typed(home.path, "backup", "--chunks", "--to", place.title)
@@ -206,7 +208,7 @@ class Chaos:
             await self._stopped(self._draw.choice(found))
 
     async def _relay_still(self, _number: int) -> None:
-        """What it carries does not come, and nobody is told."""
+        """Freeze a relay, so that its traffic stalls without any error."""
         await self._stopped(self._draw.choice(self._relays).running().pid)
 
     async def _stopped(self, pid: int) -> None:
@@ -225,12 +227,12 @@ class Chaos:
         file.unlink()
 
     async def _packets_lost(self, _number: int) -> None:
-        """Of all that goes between any of them."""
+        """Drop a share of the packets between all nodes."""
         with lossy(self._draw.choice([1, 5, 20, 50])):
             await self._lasts()
 
     async def _disk_full(self, number: int) -> None:
-        """For all that this node writes, until it has said so; what it gives up itself is taken as well."""
+        """Keep a node's disk full, including any space that it frees, until it has logged the problem."""
         log = self.homes.folder / f"log{number}"
         known = log.read_text().count("disk.full")
         async with trio.open_nursery() as nursery:
@@ -248,28 +250,28 @@ class Chaos:
 
 
 def children(pid: int) -> list[int]:
-    """The processes that a process has started."""
+    """Return the PIDs of a process's children."""
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
 def keep(homes: Homes) -> None:
-    """Put the homes where they outlive this run; all but the releases."""
+    """Copy the data directories and logs, without the releases, to KEPT."""
     shutil.rmtree(KEPT, ignore_errors=True)
     KEPT.mkdir(parents=True)
     for place in (*map(homes.path, range(NODES)), *homes.folder.glob("log*")):
         subprocess.run(["cp", "-a", "--sparse=always", place, KEPT], check=False)
-    tell(f"the homes and logs of the nodes are kept in {KEPT}")
+    tell(f"the nodes' data directories and logs are kept in {KEPT}")
 
 
 async def chaos(
     seed: int, goes_on: Callable[[int], bool], *, enclosed: bool, tor: TorNetwork | None = None
 ) -> list[str]:
-    """Faults while it goes on, by how many there were; the promises that do not hold then. Without a Tor network over loopback."""
+    """Inject faults while `goes_on(count)` is true, and return the violated guarantees. Without `tor`, use loopback."""
     with tempfile.TemporaryDirectory(prefix="ch") as name:
         homes = Homes(Path(name), "" if tor is None else tor.torrc)
         async with AsyncExitStack() as until:
             net = Chaos(homes, seed, until, () if tor is None else tor.relays, enclosed=enclosed)
-            count, broken = 0, ["it did not end"]
+            count, broken = 0, ["the run did not finish"]
             try:
                 await net.begin(*(QUICK if tor is None else ()))
                 while goes_on(count):
@@ -281,13 +283,13 @@ async def chaos(
                     keep(homes)
             tell(f"{count} faults: {', '.join(f'{what} {times}' for what, times in sorted(net.befell.items()))}")
             kept = net.promises
-            tell(f"sessions sealed: {len(kept.sealed)}, HOURs final: {kept.final}")
-            tell(f"transfers asked for: {len(kept.transfers)}, made once: {kept.arrived}")
+            tell(f"sessions sealed: {len(kept.sealed)}, epochs finalised: {kept.final}")
+            tell(f"transfers requested: {len(kept.transfers)}, made exactly once: {kept.arrived}")
             return broken
 
 
 async def over_tor(seed: int, minutes: float, *, enclosed: bool) -> list[str]:
-    """The same for so many minutes, on a private Tor network."""
+    """Run `chaos` for some minutes on a private Tor network."""
     with tempfile.TemporaryDirectory(prefix="ct") as name:
         async with tor_network(Path(name) / "tor") as tor:
             ends = time.monotonic() + 60 * minutes
@@ -295,17 +297,20 @@ async def over_tor(seed: int, minutes: float, *, enclosed: bool) -> list[str]:
 
 
 def tell(said: str) -> None:
-    """A line with its time, by which the nodes' logs can be read."""
+    """Print a line with the time, so that it can be matched with the nodes' logs."""
     print(time.strftime("%H:%M:%S"), said, flush=True)
 
 
 def main() -> int:
-    """Exit 1 when a promise was broken."""
+    """Run the check, and return 1 if a guarantee was violated."""
     options = argparse.ArgumentParser(prog="./lucid chaos", description=__doc__)
     options.add_argument("minutes", type=float, nargs="?", default=60)
     options.add_argument("seed", type=int, nargs="?", default=time.time_ns() % 10**9)
     options.add_argument(
-        "--loopback", type=int, metavar="N", help="N faults without a Tor network, in place of minutes"
+        "--loopback",
+        type=int,
+        metavar="N",
+        help="inject N faults over loopback, instead of running over Tor for some minutes",
     )
     options.add_argument(ENCLOSED, action="store_true", help=argparse.SUPPRESS)
     args = options.parse_args()
@@ -314,7 +319,7 @@ def main() -> int:
             words = [sys.executable, "-P", "-m", "tests.system.chaos", ENCLOSED, f"{args.minutes}", f"{args.seed}"]
             words += [] if args.loopback is None else ["--loopback", f"{args.loopback}"]
             os.execvp("unshare", within_namespaces(words))
-        tell(f"no packet is lost and no disk is full, since there can be no namespaces for that: {why}")
+        tell(f"skipping packet loss and full disks, because namespaces are unavailable: {why}")
     if args.loopback is None:
         tell(f"{args.minutes:g} minutes of faults, seed {args.seed}")
         broken = trio.run(partial(over_tor, args.seed, args.minutes, enclosed=args.enclosed))
@@ -322,8 +327,8 @@ def main() -> int:
         tell(f"{args.loopback} faults, seed {args.seed}")
         broken = trio.run(partial(chaos, args.seed, lambda count: count < args.loopback, enclosed=args.enclosed))
     for sentence in broken:
-        tell(f"broken: {sentence}")
-    tell(f"broken promises: {len(broken)}")
+        tell(f"violated: {sentence}")
+    tell(f"violated guarantees: {len(broken)}")
     return 1 if broken else 0
 
 

@@ -1,4 +1,4 @@
-"""The private Tor network of the other tiers, for daemons as well."""
+"""Makes the private Tor network of the component tests available to the system tests."""
 
 from tests.node.tor.conftest import private_tor
 

@@ -1,8 +1,8 @@
-"""Kill the recorder of a real desktop at random moments and measure what its recovery brings back.
+"""`./lucid crash N`: kill the recorder of a real desktop at random moments and measure how much is recovered.
 
-Each round: `lucid-node record` on a virtual display whose picture shows the time, SIGKILL at a random moment, then
-`recover`, `verify`, `play`, and the time is read from the last frame that the recording shows. Half of the rounds use
-small chunks, so that kills also fall into cutting and sealing. `./lucid crash N` runs it.
+Each round runs `lucid-node record` on a virtual display that shows the time, sends SIGKILL at a random moment, runs
+`recover`, `verify` and `play`, and reads the time from the last frame. Half of the rounds use small chunks, so that
+kills also hit chunking and sealing.
 """
 
 import json
@@ -29,7 +29,7 @@ SMALL = "65536:131072"
 
 @dataclass(slots=True)
 class Outcome:
-    """What the rounds showed."""
+    """The results of the rounds."""
 
     rounds: int = 0
     before_opening: int = 0
@@ -38,32 +38,32 @@ class Outcome:
     broken: list[str] = field(default_factory=list)
 
     def summary(self) -> str:
-        """One line."""
+        """Return the results as one line."""
         if not self.lost_ms:
-            return f"{self.rounds} rounds, none with a picture"
+            return f"{self.rounds} rounds, none with video"
         lost = sorted(self.lost_ms)
         return (
-            f"{self.rounds} kills: {self.before_opening} before the session was opened, {len(lost)} with a picture; "
-            f"lost ms: median {statistics.median(lost):.0f}, worst {lost[-1]}; "
-            f"chunks a session up to {max(self.chunks)}; broken promises: {len(self.broken)}"
+            f"{self.rounds} kills: {self.before_opening} before the session was opened, {len(lost)} with video; ms "
+            f"lost: median {statistics.median(lost):.0f}, worst {lost[-1]}; "
+            f"up to {max(self.chunks)} chunks per session; violated guarantees: {len(self.broken)}"
         )
 
 
 def lucid(home: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    """Run a command line to its end."""
+    """Run lucid-node and wait for it to exit."""
     command = [sys.executable, "-m", "node", "--home", str(home), "--json", *words]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
 
 
 def answer(done: subprocess.CompletedProcess[str]) -> dict[str, object]:
-    """The JSON object on a command's last line."""
+    """Return the JSON object on the last line of a command's output."""
     assert done.stdout, done.stderr
     found: dict[str, object] = json.loads(done.stdout.splitlines()[-1])
     return found
 
 
 def last_clock(video: Path, width: int = WIDTH, height: int = HEIGHT) -> int | None:
-    """The time that the last readable frame of a recording shows, in Unix milliseconds."""
+    """Return the time shown by the last readable frame of a recording, in Unix milliseconds."""
     command = ["ffmpeg", "-v", "error", "-i", str(video), "-f", "rawvideo", "-pix_fmt", "gray", "-"]
     frames = subprocess.run(command, capture_output=True, check=True, timeout=120).stdout
     size = width * height
@@ -79,20 +79,20 @@ def _one(home: Path, display: str, delay: float, number: int, place: Path, outco
         command + (["--chunk-bytes", SMALL] if number % 2 else []), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     while number % 4 and recorder.poll() is None and not list(home.glob("journals/*/0-*.journal")):
-        time.sleep(0.01)  # only each fourth may die before it records, however busy the machine is
+        time.sleep(0.01)  # only every fourth round may be killed before it records, even on a busy machine
     try:
         recorder.wait(delay)
     except subprocess.TimeoutExpired:
         recorder.send_signal(signal.SIGKILL)
     else:
-        outcome.broken.append(f"the recorder ended by itself with {recorder.returncode}")
+        outcome.broken.append(f"the recorder exited unexpectedly with {recorder.returncode}")
         return
     killed = time.time_ns() // 1_000_000
     recorder.wait()
     outcome.rounds += 1
     recovered = lucid(home, "recover")
     if recovered.returncode:
-        outcome.broken.append(f"recover ended with {recovered.returncode}: {recovered.stderr}")
+        outcome.broken.append(f"recover exited with {recovered.returncode}: {recovered.stderr}")
         return
     closed = answer(recovered)["closed"]
     assert isinstance(closed, list)
@@ -108,7 +108,7 @@ def _one(home: Path, display: str, delay: float, number: int, place: Path, outco
     video.unlink(missing_ok=True)
     played = lucid(home, "play", session, "--out", str(video))
     if played.returncode:
-        outcome.broken.append(f"after {delay:.2f} s: play ended with {played.returncode}: {played.stderr}")
+        outcome.broken.append(f"after {delay:.2f} s: play exited with {played.returncode}: {played.stderr}")
         return
     shown = last_clock(video) if video.stat().st_size else None
     started = verdict["started"]
@@ -121,11 +121,11 @@ def _one(home: Path, display: str, delay: float, number: int, place: Path, outco
     assert isinstance(chunks, int)
     outcome.chunks.append(chunks)
     if lost > PROMISE_MS:
-        outcome.broken.append(f"killed after {delay:.2f} s: {lost} ms are lost")
+        outcome.broken.append(f"killed after {delay:.2f} s: {lost} ms were lost")
 
 
 async def crash_rounds(rounds: int, seed: int, *, say: bool = False) -> Outcome:
-    """Kill and recover so many times; the seed draws the moments."""
+    """Kill and recover the recorder `rounds` times, at moments determined by the seed."""
     draw, outcome = random.Random(seed), Outcome()
     with tempfile.TemporaryDirectory(prefix="lucid-crash-") as folder:
         home = Path(folder) / "home"
@@ -142,7 +142,7 @@ async def crash_rounds(rounds: int, seed: int, *, say: bool = False) -> Outcome:
 
 
 def main() -> int:
-    """`python -m tests.system.crash [N] [SEED]`: exit 1 when a promise was broken."""
+    """Run `python -m tests.system.crash [N] [SEED]`, and return 1 if a guarantee was violated."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 200
     seed = int(sys.argv[2]) if len(sys.argv) > 2 else time.time_ns()
     print(f"{rounds} kills, seed {seed}")

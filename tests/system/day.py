@@ -1,10 +1,10 @@
-"""A day at a desktop, recorded and compared frame by frame with the clock on its screen.
+"""`./lucid desktop [MINUTES] [SEED]`: record a desktop and compare every frame with the clock on its screen.
 
-The desktop is resized, suspended, locked, logged out of and in again, again and again; then the recording is played and
-verified. Each frame has to show the time at which it stands in the video; each stretch without the desktop has to be a gap in
-the picture and in the audit trail, and nothing else; each key press has to be in the trail.
-A suspend is played: every process of the desktop stands still, and the clock that rests while a machine sleeps rests as well.
-`./lucid desktop [MINUTES] [SEED]` runs it.
+The desktop is repeatedly resized, suspended, locked, and logged out and in again. The recording is then played and
+verified. Each frame must show the time of its position in the video. Each interval without a desktop, and nothing else,
+must be a gap in the video and in the audit trail. Each key press must be in the audit trail.
+
+A suspend is simulated by stopping every process of the desktop and holding back the monotonic clock.
 """
 
 import json
@@ -36,12 +36,12 @@ from tests.system.waiting import PATIENCE_S, awaited
 
 SIZES = ((640, 360), (1280, 720), (960, 540), (800, 450))
 VIEW = (640, 40)
-"""What is looked at of each frame: the band with the clock."""
+"""The part of each frame that is examined: the band with the clock."""
 EVENTS = ("resize", "suspend", "lock", "logout")
 AWAY_MS = 750
-"""How far a frame may stand from the time that it shows, on a machine that is busy with other things."""
+"""The allowed difference between a frame's position and the time it shows, on a busy machine."""
 SLACK_MS = 3_000
-"""How much longer a gap may be than what caused it: programs start anew."""
+"""How much longer than its cause a gap may be, because programs have to restart."""
 
 RESTING = """
 import pathlib, sys, time
@@ -58,15 +58,15 @@ def now() -> int:
 
 @dataclass(slots=True)
 class Day:
-    """What was done, and what the recording shows of it."""
+    """The events of a run, and the results of checking its recording."""
 
     number: int
     folder: Path
     draw: random.Random
     done: list[tuple[str, int, int]] = field(default_factory=list)
-    """Event, and from when to when there was no desktop."""
+    """Each event, with the start and end of the interval without a desktop."""
     left: list[str] = field(default_factory=list)
-    """Events that are to come before they come again."""
+    """The events that must occur before any is repeated."""
     keys: int = 0
     slept_ms: int = 0
     frames: int = 0
@@ -79,18 +79,19 @@ class Day:
         return f":{self.number}"
 
     def summary(self) -> str:
-        """One line."""
+        """Return the results as one line."""
         counts = ", ".join(f"{sum(one[0] == event for one in self.done)} × {event}" for event in EVENTS)
         away = sorted(map(abs, self.away)) or [0]
         return (
-            f"{counts}; {self.frames} frames, {len(self.away)} with a clock; away from it: median {statistics.median(away):.0f} ms, "
-            f"99 of 100 below {away[len(away) * 99 // 100]}, worst {away[-1]}; {self.keys} keys; wrong: {len(self.wrong)}"
+            f"{counts}; {self.frames} frames, {len(self.away)} with a clock; offset: median "
+            f"{statistics.median(away):.0f} ms, p99 {away[len(away) * 99 // 100]}, worst {away[-1]}; {self.keys} keys; "
+            f"errors: {len(self.wrong)}"
         )
 
 
 @asynccontextmanager
 async def login(day: Day, width: int, height: int) -> AsyncIterator[int]:
-    """An X server with a new key and any size, on the same display; its pid."""
+    """Start an X server with a new cookie and the given size on the run's display, and yield its PID."""
     entry = AuthEntry(FAMILY_LOCAL, socket.gethostname().encode(), b"", COOKIE, day.draw.randbytes(16)).pack()
     (day.folder / "xauthority").write_bytes(entry)
     # fmt: off
@@ -105,13 +106,13 @@ async def login(day: Day, width: int, height: int) -> AsyncIterator[int]:
 
 
 def family(pid: int) -> list[int]:
-    """A process and all below it."""
+    """Return the PIDs of a process and all its descendants."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     return [pid, *(one for below in children for one in family(int(below)))]
 
 
 async def suspend(day: Day, pids: list[int], seconds: float) -> None:
-    """Nothing of the desktop runs for so long, and a clock rests."""
+    """Stop the desktop's processes for some seconds, and hold back the monotonic clock by as much."""
     for pid in pids:
         os.kill(pid, signal.SIGSTOP)
     begun = time.monotonic()
@@ -124,7 +125,7 @@ async def suspend(day: Day, pids: list[int], seconds: float) -> None:
 
 
 async def resize(day: Day, width: int, height: int) -> None:
-    """Another size of the same desktop, as when a laptop is docked."""
+    """Resize the desktop, as docking a laptop does."""
     name = f"{width}x{height}"
     mode = [width, width + 8, width + 16, width + 24, height, height + 3, height + 6, height + 9]
     for words in (
@@ -136,16 +137,16 @@ async def resize(day: Day, width: int, height: int) -> None:
 
 
 async def work(day: Day, recorder: int, server: int, until: float, rest: tuple[float, float]) -> bool:
-    """Use the desktop, with an event after each stretch of work, until somebody logs out; True when the day is over.
+    """Alternate work and events until a logout. Return True if the run is over instead.
 
-    It is over when the time is and everything has happened equally often, and ends with work.
+    The run is over when its time is up and every event has occurred equally often. It always ends with work.
     """
     while True:
         async with card(day.display, "--busy", "0") as clock:
             await trio.sleep(day.draw.uniform(*rest))
             await trio.run_process(["xdotool", "key", "F5"], env={**os.environ, "DISPLAY": day.display})
             day.keys += 1
-            await trio.sleep(1)  # a key is counted with its half second
+            await trio.sleep(1)  # keys are counted in intervals of half a second
             if not day.left:
                 if day.done and trio.current_time() >= until:
                     return True
@@ -167,12 +168,12 @@ async def work(day: Day, recorder: int, server: int, until: float, rest: tuple[f
 
 
 def has_begun(recorder: "subprocess.Popen[str]", home: Path) -> bool:
-    """Whether a picture is recorded, or never will be."""
+    """Return whether the recorder has captured a frame or has exited."""
     return recorder.poll() is not None or bool(list(home.rglob("0-*.journal")))
 
 
 async def live(day: Day, home: Path, seconds: float, rest: tuple[float, float]) -> dict[str, Any]:
-    """Record the desktop for so long; what the recorder says in the end."""
+    """Record the desktop for some seconds, and return the recorder's JSON result."""
     recorder: subprocess.Popen[str] | None = None
     until = trio.current_time() + seconds
     while True:
@@ -193,14 +194,14 @@ async def live(day: Day, home: Path, seconds: float, rest: tuple[float, float]) 
                 recorder.send_signal(signal.SIGTERM)
                 out, err = await trio.to_thread.run_sync(partial(recorder.communicate, timeout=PATIENCE_S))
                 if recorder.returncode:
-                    day.wrong.append(f"the recorder ended with {recorder.returncode}: {err}")
+                    day.wrong.append(f"the recorder exited with {recorder.returncode}: {err}")
                 found: dict[str, Any] = json.loads(out.splitlines()[-1])
                 return found
         await trio.sleep(day.draw.uniform(*rest))
 
 
 def frames(day: Day, video: Path) -> Iterator[tuple[int, int | None]]:
-    """Each frame's place in the video in ms, and the time that it shows."""
+    """Yield each frame's position in the video in ms, and the time that it shows."""
     width, height = VIEW
     asked = [
         "ffprobe",
@@ -240,12 +241,12 @@ def frames(day: Day, video: Path) -> Iterator[tuple[int, int | None]]:
 
 
 def compare(day: Day, home: Path, session: str, told: list[dict[str, Any]]) -> None:
-    """Whether the recording is true: its frames, its gaps, its keys."""
+    """Check the recording's frames, gaps and keys against the events of the run."""
     video, trail = day.folder / "video.mp4", day.folder / "trail"
     for stream, out in (("video", video), ("audit", trail)):
         played = lucid(home, "play", session, "--stream", stream, "--out", str(out))
         if played.returncode:
-            day.wrong.append(f"play ended with {played.returncode}: {played.stderr}")
+            day.wrong.append(f"play exited with {played.returncode}: {played.stderr}")
             return
     shown = list(frames(day, video))
     day.frames = len(shown)
@@ -261,7 +262,7 @@ def compare(day: Day, home: Path, session: str, told: list[dict[str, Any]]) -> N
     lines = [json.loads(one) for one in trail.read_text().splitlines()]
     heard = sum(one["n"].get("fn", 0) for one in lines if one["k"] == "key")
     if heard != day.keys:
-        day.wrong.append(f"{heard} key presses are in the trail, {day.keys} were made")
+        day.wrong.append(f"the audit trail has {heard} key presses, but {day.keys} were made")
     for stream in ("video", "audit"):
         gaps = [(one["first"], one["last"], one["reason"]) for one in told if one["stream"] == stream]
         day.gaps += [f"gap of {(last - first) / 1000:.1f} s in the {stream}: {reason}" for first, last, reason in gaps]
@@ -269,19 +270,19 @@ def compare(day: Day, home: Path, session: str, told: list[dict[str, Any]]) -> N
 
 
 def _unlike(stream: str, gaps: list[tuple[int, int, str]], done: list[tuple[str, int, int]]) -> Iterator[str]:
-    """What gaps and absences say of each other."""
+    """Yield the mismatches between recorded gaps and the intervals without a desktop."""
     for event, first, last in done:
         if event in {"suspend", "logout"}:
             found = [gap for gap in gaps if gap[0] <= first + SLACK_MS and gap[1] >= last - 200 and gap[1] > first]
             if not found:
-                yield f"no gap of the {stream} tells of a {event} of {(last - first) / 1000:.1f} s: {gaps}"
+                yield f"the {stream} has no gap for a {event} of {(last - first) / 1000:.1f} s: {gaps}"
     for first, last, reason in gaps:
         if not any(one[1] - SLACK_MS <= first and last <= one[2] + 3 * SLACK_MS for one in done):
-            yield f"a gap of the {stream} that nothing caused: {(last - first) / 1000:.1f} s, {reason}"
+            yield f"the {stream} has an unexplained gap: {(last - first) / 1000:.1f} s, {reason}"
 
 
 async def run(seconds: float, seed: int, rest: tuple[float, float] = (2, 4)) -> Day:
-    """Record a desktop for so long, and compare."""
+    """Record a desktop for some seconds, and check the recording."""
     with tempfile.TemporaryDirectory(prefix="lucid-day-") as folder:
         day, home, before = (
             Day(free_display(), Path(folder), random.Random(seed)),
@@ -296,7 +297,7 @@ async def run(seconds: float, seed: int, rest: tuple[float, float] = (2, 4)) -> 
             session = str(told["session"])
             verdict = answer(lucid(home, "verify", session))
             if not (verdict["valid"] and verdict["complete"]):
-                day.wrong.append(f"it does not verify: {verdict['faults']}, {verdict['reason']}")
+                day.wrong.append(f"verification failed: {verdict['faults']}, {verdict['reason']}")
             await trio.to_thread.run_sync(compare, day, home, session, told["gap_notes"])
         finally:
             os.environ.pop("XAUTHORITY")
@@ -306,11 +307,11 @@ async def run(seconds: float, seed: int, rest: tuple[float, float] = (2, 4)) -> 
 
 
 def main() -> int:
-    """`python -m tests.system.day [MINUTES] [SEED]`: exit 1 when the recording is not true."""
+    """Run `python -m tests.system.day [MINUTES] [SEED]`, and return 1 if the recording is wrong."""
     minutes = float(sys.argv[1]) if len(sys.argv) > 1 else 60
     seed = int(sys.argv[2]) if len(sys.argv) > 2 else time.time_ns()
-    print(f"{minutes:g} minutes at a desktop, seed {seed}", flush=True)
-    day = trio.run(run, 60 * minutes, seed, 671, (2, 4) if minutes < 5 else (5, 60))
+    print(f"recording a desktop for {minutes:g} minutes, seed {seed}", flush=True)
+    day = trio.run(run, 60 * minutes, seed, (2, 4) if minutes < 5 else (5, 60))
     for event, first, last in day.done:
         print(f"{event} for {(last - first) / 1000:.1f} s")
     for sentence in day.gaps + day.wrong[:50]:

@@ -1,10 +1,10 @@
-"""A program in a network namespace of its own, which shares the ports of its choice with the one outside, and nothing else.
+"""Runs a program in its own network namespace, from which only chosen ports outside are reachable.
 
-    inside:  lo, with a listener on each shared ADDRESS:PORT ── its socket, handed out ──→ outside: accept, dial ADDRESS:PORT there
+    inside: lo, with a listener on each shared ADDRESS:PORT ── socket passed out ──→ outside: accept, connect there
 
-With no port to share not even lo is up, and whatever is no unix socket fails. A listener belongs to the namespace that it was
-made in, whoever accepts from it: so nothing has to be routed, and nobody needs more than a namespace (`unshare --net`; with
-`--map-root-user` where we are not root). `python -P enclosed.py FD ADDRESS:PORT… -- PROGRAM` is the inside.
+With no shared port, not even lo is up and only Unix sockets work. A listener stays in the namespace where it was
+created, no matter which process accepts from it. So no routing is needed, and no privilege beyond `unshare --net` (with
+`--map-root-user` when not root). The inside part is `python -P enclosed.py FD ADDRESS:PORT… -- PROGRAM`.
 """
 
 import errno
@@ -32,7 +32,7 @@ _SHARED_MAX: Final = 100
 
 @asynccontextmanager
 async def enclosed(command: Sequence[str], shared: Sequence[tuple[str, int]], stderr: int) -> AsyncIterator[Child]:
-    """The command in a namespace that reaches those ports of ours, for as long as the block runs."""
+    """Run the command during the block, in a namespace that can reach only the shared ports."""
     ours, theirs = socket.socketpair()
     ports = [f"{host}:{port}" for host, port in shared]
     inside = [
@@ -69,7 +69,7 @@ async def _hand_over(place: tuple[str, int], inner: trio.SocketStream) -> None:
 
 
 async def _copy(source: trio.SocketStream, sink: trio.SocketStream, both: trio.CancelScope) -> None:
-    """Until either end has closed, which ends the other direction too, as tor's connections do."""
+    """Copy until either end closes, then cancel the other direction too, as tor's connections do."""
     with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
         async for data in source:
             await sink.send_all(data)
@@ -77,16 +77,16 @@ async def _copy(source: trio.SocketStream, sink: trio.SocketStream, both: trio.C
 
 
 def main(words: Sequence[str]) -> None:
-    """The inside: make the listeners, hand them out, prove that nothing else is reached, and become the program."""
+    """Inside the namespace: create the listeners, pass them out, check the isolation, and exec the program."""
     cut = words.index("--")
-    assert [name for _, name in socket.if_nameindex()] == ["lo"], "this is no network namespace of its own"
+    assert [name for _, name in socket.if_nameindex()] == ["lo"], "not in a private network namespace"
     shared = [(host, int(port)) for host, _, port in (word.rpartition(":") for word in words[1:cut])]
     if shared:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
             fcntl.ioctl(any_socket, _SIOCSIFFLAGS, struct.pack("16sh14x", b"lo", _IFF_UP))
     for place in (OFF_THIS_MACHINE, *(() if shared else (("127.0.0.1", 9),))):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            assert probe.connect_ex(place) == errno.ENETUNREACH, f"{place} is within reach"
+            assert probe.connect_ex(place) == errno.ENETUNREACH, f"{place} is reachable"
     listeners = [socket.create_server(place) for place in shared]
     with socket.socket(fileno=int(words[0])) as out:
         socket.send_fds(out, [b"."], [listener.fileno() for listener in listeners])
@@ -94,7 +94,7 @@ def main(words: Sequence[str]) -> None:
 
 
 def relays_of(folder: Path) -> list[tuple[str, int]]:
-    """Where the relays of the private Tor network in a folder are reached."""
+    """Return the addresses of the relays of the private Tor network in a directory."""
     lines = [line.split() for torrc in folder.glob("*/torrc") for line in torrc.read_text().splitlines()]
     places = [words[1].rpartition(":") for words in lines if words[:1] in (["ORPort"], ["DirPort"])]
     return [(host, int(port)) for host, _, port in places]

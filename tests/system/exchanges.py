@@ -1,7 +1,7 @@
-"""Releases of this checkout, and daemons that are switched from one to the other as `lucid-node update` does it.
+"""Releases built from this checkout, and daemons switched between them as `lucid-node update` does.
 
-A release is the program under another version, in a folder of its own, whose packages are those of our environment. What is
-installed is shared by all nodes; each has its own links and its own state, as if it were a machine of its own.
+A release is the program under another version number, in its own directory, using the packages of the test environment.
+All nodes share the installed versions, but each has its own links and update state, like a separate machine.
 """
 
 import sysconfig
@@ -24,11 +24,11 @@ from tests.system.homes import TOGETHER_S
 
 ROOT: Final = Path(__file__).parents[2]
 WELL_S: Final = 3
-"""So long a release has to do well here, where a real node takes a minute."""
+"""How long a release must stay healthy here; a real node waits a minute."""
 
 
 class Judged(ServedNode):
-    """A daemon that no service runs, judged as one that systemd does."""
+    """A daemon started by the test, with the same health check as one run by systemd."""
 
     def __init__(
         self, home: Path, versions: Versions, begin: Callable[[], Awaitable[None]], runs: Callable[[], bool]
@@ -46,12 +46,13 @@ class Judged(ServedNode):
         why = ProgramAlone.trouble(self, version) or watched(
             state, self._answer, WELL_S, TOGETHER_S, time.monotonic, time.sleep
         )
-        assert not (why and self._runs()), f"{why}: {self._answer()}"  # a bad release of ours ends, it does not ail
+        # our bad releases exit; they never keep running unhealthily
+        assert not (why and self._runs()), f"{why}: {self._answer()}"
         return why
 
 
 class Exchanges:
-    """The releases, in a folder."""
+    """The releases in a directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder, self._wheels = folder, folder / "wheels"
@@ -65,7 +66,7 @@ class Exchanges:
         self.first = self._installed(self.of(0))
 
     def of(self, number: int) -> Versions:
-        """Those of a node, which begins with the first one."""
+        """Return a node's installed versions."""
         folder = self._folder / str(number)
         versions = Versions(folder)
         if not folder.exists():
@@ -74,14 +75,16 @@ class Exchanges:
         return versions
 
     def begin(self, number: int) -> Sequence[str]:
-        """Have a node run the first one; the program that it runs from now on, whatever version that is."""
+        """Put a node on the first release, and return a command that always runs its current version."""
         versions = self.of(number)
         versions.point(versions.current, self.first)
         versions.keep(UpdateState(proven=(self.first,)))
         return [str(versions.current / "bin" / "lucid-node")]
 
     def exchange(self, number: int, judged: Judged, *, bad: bool) -> str:
-        """Switch a node to a newer release; what is wrong with what runs in the end, empty if nothing is."""
+        """Switch a node to a newer release. Return an error message if it ends up on the wrong version, else an empty
+        string.
+        """
         versions = self.of(number)
         before, wanted = versions.running, self._installed(versions, bad=bad)
         switch(versions, judged, wanted, self._minor, Millis(time.time_ns() // 1_000_000))

@@ -1,4 +1,4 @@
-"""Homes of one network, the daemons that run in them, and what these say of themselves."""
+"""Data directories and daemons of a test network, and helpers that query them."""
 
 import json
 import signal
@@ -23,13 +23,13 @@ from tests.system.waiting import within
 
 Facts = dict[str, Any]
 TOGETHER_S = 240
-"""For what nodes do together: some of it takes them many of their HOURs."""
+"""The deadline for things that nodes do together, some of which take many epochs."""
 
 
 class Homes:
-    """Homes by number in a folder, over the private Tor network of a torrc, without one over loopback.
+    """Numbered data directories whose nodes connect over the private Tor network of `torrc`, or else over loopback.
 
-    `programs` are what some of them run in the place of lucid-node.
+    `programs` replaces lucid-node with another command for some of them.
     """
 
     def __init__(self, folder: Path, torrc: str = "", programs: Mapping[int, Sequence[str]] | None = None) -> None:
@@ -39,7 +39,9 @@ class Homes:
         return self.folder / str(number)
 
     def make(self, numbers: Sequence[int], *timing: str) -> None:
-        """These homes; home 0 makes the network, of a devnet's timing but for what is set, and its file names home 0 alone."""
+        """Create the data directories. Node 0 creates a devnet with the `timing` overrides and is its only bootstrap
+        node.
+        """
         file = str(self.folder / "file")
         for number in numbers:
             home = self.path(number)
@@ -57,7 +59,7 @@ class Homes:
                 typed_here(home, "network", "join", file)
 
     def set(self, number: int, settings: str) -> None:
-        """Give a home these settings, and room for others' replicas."""
+        """Write a node's settings, including space for other nodes' replicas."""
         (self.path(number) / "config.toml").write_text(f"[store]\nreplicas_gb = 1\n{settings}")
 
     def command(self, number: int) -> list[str]:
@@ -68,7 +70,9 @@ class Homes:
     async def daemon(
         self, number: int, before: Sequence[str] = (), shared: Sequence[tuple[str, int]] | None = None
     ) -> AsyncIterator[Child]:
-        """A daemon, behind a command, and with `shared` in a namespace that reaches those ports."""
+        """Run a daemon, prefixed by the command `before`. With `shared`, run it in a namespace that reaches only those
+        ports.
+        """
         with (self.path(number) / "log").open("ab") as log:
             whole = [*before, *self.command(number)]
             if shared is not None:
@@ -79,11 +83,11 @@ class Homes:
                     yield running
 
     async def until(self, number: int, holds: Callable[[Facts], bool]) -> list[Facts]:
-        """All that a daemon said of itself until it was so."""
+        """Poll a daemon's status until it meets the condition, and return all distinct responses."""
         return await told(self.path(number), holds)
 
     async def met(self, numbers: Sequence[int]) -> None:
-        """Returns when these all are connected to each other."""
+        """Wait until these nodes are all connected to each other."""
         ids = {number: (await self.until(number, lambda facts: True))[-1]["node"] for number in numbers}
         for number in numbers:
             others = {ids[other] for other in numbers if other != number}
@@ -95,12 +99,12 @@ class Homes:
 
 
 async def told(home: Path, holds: Callable[[Facts], bool], call: str = "status") -> list[Facts]:
-    """All that a daemon answered to a call until it was so; generously, for machines that do other things as well."""
+    """Repeat a daemon call until its response meets the condition, and return all distinct responses."""
     said = list[Facts]()
 
     def describe() -> str:
         log = (home / "log").read_text().splitlines()[-20:] if (home / "log").exists() else []
-        return f"the node of {home} said last {said[-1:]}, and its log ends with {log}"
+        return f"the last response of {home} was {said[-1:]}, and its log ends with {log}"
 
     with within(describe, TOGETHER_S):
         while not said or not holds(said[-1]):
@@ -116,16 +120,16 @@ def typed_here(home: Path, *words: str) -> None:
 
 
 async def connected(net: Devnet) -> None:
-    """Returns when all of a devnet are."""
-    with within(lambda: f"not all are connected: {net.said}", TOGETHER_S):
+    """Wait until all nodes of a devnet are connected."""
+    with within(lambda: f"not all nodes are connected: {net.said}", TOGETHER_S):
         while net.connected_s is None:
             await net.look()
             await trio.sleep(0.3)
 
 
 async def typed(home: Path, *words: str, expected: int = 0, seconds: float = TOGETHER_S) -> Facts:
-    """What a command of a home answers."""
-    with within(lambda: f"`lucid-node {' '.join(words)}` has not ended", seconds):
+    """Run lucid-node in a data directory, check its exit code, and return its JSON result."""
+    with within(lambda: f"`lucid-node {' '.join(words)}` has not finished", seconds):
         done = await trio.run_process(command(home, words), capture_stdout=True, capture_stderr=True, check=False)
     assert done.returncode == expected, done.stderr.decode()
     answer: Facts = json.loads(done.stdout.splitlines()[-1])

@@ -1,7 +1,7 @@
-"""A node that lies about what it holds: `python -m tests.system.liar run --home DIR` is `lucid-node run`, but for the disk.
+"""A dishonest storage node: `python -m tests.system.liar run --home DIR` is `lucid-node run` with corrupted reads.
 
-It signs for every replica that it is offered, shows other segments than it was asked for under the right proofs, and serves
-other bytes; what it does it says on stderr. Nothing else of it is changed, so its peers meet it like any other.
+It signs receipts for every replica offered, answers challenges with wrong segments under the right proofs, serves wrong
+bytes, and logs each lie to stderr. Otherwise it is unchanged, so its peers treat it like any other node.
 """
 
 import sys
@@ -16,19 +16,19 @@ _segments, _read = ReplicaFiles.segments, ReplicaFiles.read
 
 
 def turned(data: bytes) -> bytes:
-    """Each bit the other way."""
+    """Invert every bit."""
     return bytes(byte ^ 0xFF for byte in data)
 
 
 def segments(self: ReplicaFiles, name: Digest, indexes: Sequence[int]) -> tuple[Segment, ...] | None:
-    """What is true but for the data."""
+    """Return the right proofs with inverted data."""
     print(f"showed {len(indexes)} false segments", file=sys.stderr, flush=True)
     shown = _segments(self, name, indexes)
     return None if shown is None else tuple(one._replace(data=turned(one.data)) for one in shown)
 
 
 def read(self: ReplicaFiles, name: Digest, offset: int, most: int) -> bytes:
-    """What is true, turned."""
+    """Return the replica's bytes, inverted."""
     print("served false bytes", file=sys.stderr, flush=True)
     return turned(_read(self, name, offset, most))
 

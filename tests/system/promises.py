@@ -1,4 +1,4 @@
-"""What a network has promised while faults befell it, and whether it holds once they are over."""
+"""The guarantees that a network must keep during a chaos run, checked after the faults have ended."""
 
 import json
 import os
@@ -20,62 +20,62 @@ from tests.system.waiting import within
 
 PATIENCE_S: Final = 600
 TOLD_EVERY: Final = 100
-"""Sessions that were verified, and tries of one."""
+"""Report progress after this many verified sessions, or this many attempts at one."""
 
 
 @dataclass
 class Transfer:
-    """One wei, to an account that nobody else sends any."""
+    """A transfer of one wei to an account that receives nothing else."""
 
     sender: int
     asked: Facts
     is_remembered: bool = True
-    """Whether its sender still has the disk on which it was written down."""
+    """Whether the sender still has the disk on which the transfer was recorded."""
 
 
 class Promises:
-    """Those of some nodes; node 0 answers JSON-RPC."""
+    """The guarantees of a set of nodes. Node 0 serves JSON-RPC."""
 
     def __init__(self, homes: Homes, nodes: range, tell: Callable[[str], None]) -> None:
         self.homes, self._nodes, self._tell = homes, nodes, tell
         self.sealed: list[tuple[int, str]] = []
-        """The sessions whose `record` ended well, with their node."""
+        """The node and ID of each session whose `record` succeeded."""
         self.transfers = list[Transfer]()
         self.arrived = 0
         self.final = 0
-        """The last HOUR that all nodes had for final at the end."""
+        """The last epoch that all nodes had finalised at the end."""
         self._asking = ThreadPoolExecutor(64)
 
     def send(self, number: int) -> None:
-        """Ask a node for a transfer, without waiting for it."""
+        """Request a transfer from a node without waiting for it."""
         asked = {"to": os.urandom(20).hex(), "amount": "1", "name": os.urandom(16).hex()}
         self._asking.submit(ask, self.homes.path(number), "send_coins", asked)
         self.transfers.append(Transfer(number, asked))
 
     def disk_lost(self, number: int) -> None:
-        """What that node had not sent yet is gone."""
+        """Note that this node has lost any transfers that it had not sent yet."""
         for one in self.transfers:
             one.is_remembered &= one.sender != number
 
     async def agreed(self, more: int = 0) -> None:
-        """Returns when all nodes have for final what any has now, and so many HOURs more."""
+        """Wait until all nodes have finalised the newest epoch that any has now, plus `more` epochs."""
 
         async def finals() -> list[int]:
             return [(await self.homes.until(one, bool))[-1]["chain"]["final_hour"] for one in self._nodes]
 
         found = await finals()
         self.final = max(found) + more
-        with within(lambda: f"HOUR {self.final} is not final for all: {found}", PATIENCE_S):
+        with within(lambda: f"epoch {self.final} is not final on all nodes: {found}", PATIENCE_S):
             while min(found) < self.final:
                 await trio.sleep(1)
                 found = await finals()
 
     async def broken(self) -> list[str]:
-        """Those that do not hold, once what they take time for had it."""
-        with within(lambda: "a transfer is in no block", PATIENCE_S):
+        """Let the network settle, then return the violated guarantees."""
+        with within(lambda: "a transfer was not included in any block", PATIENCE_S):
             async with trio.open_nursery() as nursery:
                 for one in self.transfers:
-                    if one.is_remembered:  # as whoever got no answer does
+                    if one.is_remembered:  # retry, as a client without a response would
                         nursery.start_soon(self._asked, one.sender, "send_coins", one.asked)
         await self.agreed(3)
         broken, left = list[str](), self.sealed[::-1]
@@ -103,7 +103,7 @@ class Promises:
                 broken.append(f"{session} of node {number}: {verdict['faults'] or verdict['anchored_why']}")
 
     async def _replicated(self) -> list[str]:
-        """Sessions that the others do not hold."""
+        """Return an error for each session that is not replicated."""
         ends = trio.current_time() + PATIENCE_S
         while True:
             rows = [row for number in self._nodes for row in (await self._asked(number, "sessions", {}))["sessions"]]
@@ -115,7 +115,7 @@ class Promises:
             await trio.sleep(min(20, len(lacking)))
 
     async def _transferred(self) -> list[str]:
-        """Transfers that came twice, or not at all from a node that knows of them."""
+        """Return an error for each transfer made twice, or never although its sender remembers it."""
         broken = []
         address = (await self._asked(0, "status", {}))["rpc"]["address"]
         for one in self.transfers:
@@ -125,11 +125,11 @@ class Promises:
                 times = int(json.load(rpc.getresponse())["result"], 16)
             self.arrived += times == 1
             if times > 1 or (times == 0 and one.is_remembered):
-                broken.append(f"a transfer of node {one.sender} came {times} times to 0x{one.asked['to']}")
+                broken.append(f"a transfer from node {one.sender} to 0x{one.asked['to']} was made {times} times")
         return broken
 
     def _histories(self) -> list[str]:
-        """HOURs of which nodes hold different blocks for final."""
+        """Return an error for each epoch in which nodes finalised different blocks."""
         known = dict[str, set[str]]()
         for number in self._nodes:
             log = (self.homes.path(number) / "log").read_text()
@@ -137,11 +137,13 @@ class Promises:
                 known.setdefault(hour, set()).add(block)
         assert known
         return [
-            f"HOUR {hour} became final with {' and '.join(blocks)}" for hour, blocks in known.items() if len(blocks) > 1
+            f"epoch {hour} was finalised with {' and '.join(blocks)}"
+            for hour, blocks in known.items()
+            if len(blocks) > 1
         ]
 
     async def _paid(self) -> list[str]:
-        """Slots that were paid for twice, and whether there are other LUCID than slots earned."""
+        """Return an error for each slot rewarded twice, and one if the LUCID supply differs from the rewards."""
         now = time.time_ns() // 1_000_000
         (all_of_it,) = (await self._asked(0, "holdings", {"times": [now]}))["holdings"]
         slots, earned = list[int](), 0
@@ -154,7 +156,7 @@ class Promises:
                 earned += sum(one["lucid"] for one in found)
         broken = [f"slot {slot} was paid for twice" for slot in {*slots} if slots.count(slot) > 1]
         if earned * 10**18 != int(all_of_it["supply"]):
-            broken.append(f"slots earned {earned} LUCID, and there are {int(all_of_it['supply']) / 10**18}")
+            broken.append(f"slots earned {earned} LUCID, but the supply is {int(all_of_it['supply']) / 10**18}")
         return broken
 
     async def _asked(self, number: int, call: str, args: Facts) -> Facts:

@@ -12,6 +12,6 @@ def test_a_network_keeps_its_promises_after_a_full_disk_lost_packets_and_a_relea
     command = [sys.executable, "-P", "-m", "tests.system.chaos", "--loopback", "3", "0", "41"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    if "there can be no namespaces" in done.stdout:
+    if "namespaces are unavailable" in done.stdout:
         pytest.skip(f"only other faults were tried: {done.stdout}")
     assert "3 faults: disk full 1, packets lost 1, updated to a release that crashes 1" in done.stdout

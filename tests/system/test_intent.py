@@ -18,7 +18,7 @@ from tests.system.indicator import click_button, enabled_button, find_indicator
 from tests.system.test_desk import folder, program
 from tests.system.test_rdp import Eyes
 from tests.system.waiting import awaited, within
-from tests.system.windows import window_manager
+from tests.system.windows import FREERDP, window_manager
 from tests.windowed import BROWSERS, windowed, xdotool
 
 __all__ = ["folder", "walls"]
@@ -276,7 +276,7 @@ async def test_a_pause_disconnects_an_rdp_client_and_its_user_is_told_why(folder
     ):
         invitation = (await sharing.until("lucid-node connect ")).split()[-1]
         async with program(guest, "connect", invitation, "--rdp") as visit:
-            freerdp, eyes = (await visit.until("xfreerdp /v:")).split(), Eyes(display, folder)
+            freerdp, eyes = (await visit.until(f"{FREERDP} /v:")).split(), Eyes(display, folder)
             async with eyes.client(*freerdp):
                 await typed(owner, "pause")
                 await visit.until("paused the recording")

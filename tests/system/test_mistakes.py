@@ -68,6 +68,7 @@ async def test_a_node_that_reaches_no_network_records_and_says_how_far_it_is(tmp
 
 FAILING = """
 import sys
+from dataclasses import replace
 from pathlib import Path
 from node.cli import main
 from node.overlay.pubsub.gossip import Gossip
@@ -89,13 +90,22 @@ def poisoned(real, file):
         return real(part, now, peer, *frame)
     return call
 
-def noted(real, file):
+def noting_drops(real, file):
     def call(*args):
-        file.touch()
-        return real(*args)
+        actions = real(*args)
+        if any(isinstance(action, Drop) for action in actions):
+            file.touch()
+        return actions
     return call
 
-Drop.__init__ = noted(Drop.__init__, Path(sys.argv[1], "dropped"))
+def with_quick_upkeep(real):
+    def call(peer, now):
+        peer.limits = replace(peer.limits, upkeep_ms=1000)
+        return real(peer, now)
+    return call
+
+Peer.handle = noting_drops(Peer.handle, Path(sys.argv[1], "dropped"))
+Peer.start = with_quick_upkeep(Peer.start)
 Gossip.on_frame = poisoned(Gossip.on_frame, Path(sys.argv[1], "poison"))
 Peer._upkeep = failing(Peer._upkeep, Path(sys.argv[1], "node"))
 Presence._until = failing(Presence._until, Path(sys.argv[1], "presence"))
@@ -104,7 +114,9 @@ sys.exit(main(sys.argv[2:]))
 
 
 async def test_what_nobody_foresaw_ends_a_part_and_neither_the_node_nor_a_recording(tmp_path: Path) -> None:
-    homes = Homes(tmp_path, programs={0: (sys.executable, "-P", "-c", FAILING, str(tmp_path))})
+    (unharmed := tmp_path / "unharmed").mkdir()
+    program = (sys.executable, "-P", "-c", FAILING)
+    homes = Homes(tmp_path, programs={0: (*program, str(tmp_path)), 1: (*program, str(unharmed))})
     homes.make([0, 1])
     async with homes.daemon(0) as running, homes.daemon(1):
         (other,) = (await homes.until(0, lambda facts: facts["peers"]))[-1]["peers"]
@@ -116,10 +128,10 @@ async def test_what_nobody_foresaw_ends_a_part_and_neither_the_node_nor_a_record
                 recorder.give(200_000)
             assert recorder.end() == 0
         await homes.until(0, lambda facts: facts["peers"] == [other])
+        (tmp_path / "dropped").unlink(missing_ok=True)
         (tmp_path / "poison.new").write_text(other)
         (tmp_path / "poison.new").rename(tmp_path / "poison")
         await homes.until(0, lambda facts: facts["failures"].get("node") == 2)
-        (tmp_path / "dropped").unlink(missing_ok=True)
         await awaited("refusal of the peer that reconnects", (tmp_path / "dropped").exists)
         facts = (await homes.until(0, lambda facts: True))[-1]
         assert (facts["failures"]["node"], facts["peers"]) == (2, []), "who sent it is refused from then on"

@@ -18,7 +18,7 @@ from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.homes import connected, typed
 from tests.system.test_desk import Program, program
 from tests.system.waiting import awaited, within
-from tests.system.windows import window_manager
+from tests.system.windows import FREERDP, window_manager
 
 __all__ = ["walls"]  # a fixture
 
@@ -91,7 +91,7 @@ async def one_at_a_time(sharing: Program, other: Path) -> None:
     await sharing.type("invite")
     invitation = (await sharing.until("lucid-node connect ")).split()[-1]
     async with program(other, "connect", invitation, "--rdp") as visiting:
-        host, _, port = (await visiting.until("xfreerdp /v:")).split()[1][3:].partition(":")
+        host, _, port = (await visiting.until(f"{FREERDP} /v:")).split()[1][3:].partition(":")
         async with await trio.open_tcp_stream(host, int(port)):
             assert await visiting.wait() == 1
 
@@ -115,7 +115,7 @@ async def test_a_guest_with_an_rdp_client_types_and_loses_the_keyboard_and_the_m
             async with program(owner.home.path, "share", "--rdp", "--allow", "keyboard") as sharing:
                 invitation = (await sharing.until("lucid-node connect ")).split()[-1]
                 async with program(guest.home.path, "connect", invitation, "--rdp") as visiting:
-                    freerdp = (await visiting.until("xfreerdp /v:")).split()
+                    freerdp = (await visiting.until(f"{FREERDP} /v:")).split()
                     profile = folder / "profile.remmina"
                     profile.write_text(
                         f"[remmina]\nname=x\nprotocol=RDP\nserver={freerdp[1][3:]}\nusername=guest\npassword=guest\ncert_ignore=1\n"

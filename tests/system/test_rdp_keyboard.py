@@ -15,7 +15,7 @@ from pipeline.sources.desktop import virtual_display
 from tests.keyboards import CTRL, Keyboard, Setting, receiver, text_of
 from tests.node.sharing.test_virtual_desktop import walls
 from tests.system.waiting import awaited, within
-from tests.system.windows import window_manager
+from tests.system.windows import FREERDP, window_manager
 from tests.windowed import xdotool
 
 __all__ = ["walls"]  # a fixture
@@ -64,7 +64,7 @@ async def test_text_and_ctrl_c_arrive_with_locks_that_were_set_while_the_keyboar
 
         address = f"/v:127.0.0.1:{listener.socket.getsockname()[1]}"
         async with child(
-            ["env", f"DISPLAY={display}", f"HOME={tmp_path}", "xfreerdp", address, "/u:g", "/p:g", "/cert:ignore"]
+            ["env", f"DISPLAY={display}", f"HOME={tmp_path}", FREERDP, address, "/u:g", "/p:g", "/cert:ignore"]
         ):
             await allow()
             with within(lambda: "xfreerdp does not connect"):

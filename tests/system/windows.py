@@ -1,6 +1,7 @@
-"""openbox on a display, from the moment at which it takes windows."""
+"""X11 programs for tests: the openbox window manager and the FreeRDP client."""
 
 import os
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -9,12 +10,16 @@ import trio
 from pipeline.child import child
 from tests.system.waiting import within
 
+FREERDP = "xfreerdp" if shutil.which("xfreerdp") else "xfreerdp3"
+"""The command of FreeRDP 2 (Debian 12) or FreeRDP 3 (Debian 13)."""
+
 
 @asynccontextmanager
 async def window_manager(display: str) -> AsyncIterator[None]:
-    """Runs it until the context is left.
+    """Run openbox during the block, which starts once it manages windows.
 
-    What asks to be shown while it starts never is, long after its first properties are there: so it says itself when it is up.
+    A window mapped while openbox starts is never shown, even long after its first properties appear. So openbox reports
+    its own readiness through --startup.
     """
     reading, writing = os.pipe()
     command = ["env", f"DISPLAY={display}", "openbox", "--startup", "echo up"]
@@ -24,5 +29,5 @@ async def window_manager(display: str) -> AsyncIterator[None]:
         with within(lambda: f"openbox is not up on {display}"):
             while not said.endswith(b"up\n") and (more := await told.receive_some(4096)):
                 said += more
-        assert said.endswith(b"up\n"), f"openbox ended as it began: {said!r}"
+        assert said.endswith(b"up\n"), f"openbox exited during start-up: {said!r}"
         yield
