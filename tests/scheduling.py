@@ -31,8 +31,8 @@ POLL_S: Final = 0.05
 TURN_S: Final = 15
 """How long a worker may keep its place across files, so that short files do not each wait for an idle window."""
 
-TOR_TESTS: Final = "tests/node/tor/"
-"""These tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
+TOR_TESTS: Final = ("tests/node/tor/", "tests/system/test_onion.py", "tests/system/test_torfaults.py")
+"""Within a tier these tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
 SLOWEST: Final = (
     *("peerfaults", "torfaults", "liar", "checkpoints", "anchors", "mistakes", "leaving", "service", "chain"),
     *("devnet", "deleting", "manual", "mixed_versions", "onion", "rdp"),
@@ -139,7 +139,7 @@ class FileScheduling(LoadFileScheduling):  # type: ignore[misc]
     """Gives each worker whole files, and one worker all of TOR_TESTS."""
 
     def _split_scope(self, nodeid: str) -> str:
-        return TOR_TESTS if nodeid.startswith(TOR_TESTS) else super()._split_scope(nodeid)
+        return "tor" if nodeid.startswith(TOR_TESTS) else super()._split_scope(nodeid)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -148,8 +148,8 @@ def test_the_verdict_of_a_module_counts_what_hangs_as_noticed() -> None:
 
 def test_progress_tells_the_rate_and_what_is_left() -> None:
     tally = Tally("m", 0.0, mutants=10, killed=3, survivors=[SURVIVOR])
-    assert progress(tally, 2.0) == "m: 4 of 10, 1 survived, 2.0 a second, 3 s left"
-    assert progress(Tally("m", 0.0, mutants=10), 2.0).endswith("just begun")
+    assert progress(tally, 2.0) == "m: 4 of 10, 1 survived, 2.0 per second, 3 s left"
+    assert progress(Tally("m", 0.0, mutants=10), 2.0).endswith("just started")
 
 
 def test_a_module_without_a_floor_is_refused(capsys: pytest.CaptureFixture[str]) -> None:

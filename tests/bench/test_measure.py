@@ -22,7 +22,7 @@ def test_a_program_is_not_charged_with_the_memory_of_the_bench(tmp_path: Path) -
 
 
 def test_a_command_that_fails_is_told_with_what_it_said(tmp_path: Path) -> None:
-    with pytest.raises(RuntimeError, match=r"ended with 3: gone\n"):
+    with pytest.raises(RuntimeError, match=r"exited with 3: gone\n"):
         run("echo gone >&2; exit 3", cwd=tmp_path, environment=dict(os.environ))
 
 
