@@ -23,19 +23,19 @@ STOP_GRACE_S: Final = 30.0
 """Time for cleanup after SIGTERM or SIGHUP; well below the 90 s after which systemd sends SIGKILL by default."""
 
 
-def run(work: Callable[[], int], tell: Tell, folders: Sequence[Path] = ()) -> int:
+def run(work: Callable[[], int], report: Tell, folders: Sequence[Path] = ()) -> int:
     """Run `work` and return its exit code. After a crash, the traceback goes to the first writable one of `folders`."""
-    with _ending_by_signals(tell):
+    with _ending_by_signals(report):
         try:
             code = work()
         except SystemExit:
             _finish_output()
             raise
         except BaseException as error:
-            sentence, code = explain(error, folders)
-            if sentence:
+            message, code = explain(error, folders)
+            if message:
                 with suppress(OSError, CommandError):  # if the message cannot be printed, the exit code must suffice
-                    tell(sentence, code)
+                    report(message, code)
         return _finish_output() or code
 
 
@@ -102,7 +102,7 @@ def _kept(error: BaseException, folders: Sequence[Path]) -> str:
 
 
 @contextmanager
-def _ending_by_signals(tell: Tell) -> Iterator[None]:
+def _ending_by_signals(report: Tell) -> Iterator[None]:
     """Handle SIGTERM and SIGHUP like Ctrl-C, so that the work can clean up; a signal that nohup ignores stays
     ignored.
     """
@@ -113,7 +113,7 @@ def _ending_by_signals(tell: Tell) -> Iterator[None]:
     def abandon() -> None:
         # Cleanup is waiting for a thread or a server. Every write is safe against a crash at any point, so exit now.
         with suppress(OSError, CommandError):
-            tell("interrupted", UNAVAILABLE)
+            report("interrupted", UNAVAILABLE)
         os._exit(UNAVAILABLE)
 
     deadline = threading.Timer(STOP_GRACE_S, abandon)

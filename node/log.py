@@ -67,12 +67,12 @@ class ListenerLog(logging.Handler):
     def __init__(self, log: EventLog) -> None:
         super().__init__()
         self._log = log
-        self._told = -EVERY_S
+        self._last_logged = -EVERY_S
 
     def emit(self, record: logging.LogRecord) -> None:
         """Log the error as `connection.refused`, at most once a minute."""
-        if time.monotonic() - self._told >= EVERY_S:
-            self._told = time.monotonic()
+        if time.monotonic() - self._last_logged >= EVERY_S:
+            self._last_logged = time.monotonic()
             self._log.error(
                 "connection.refused",
                 reason=record.getMessage(),

@@ -66,5 +66,5 @@ class Supervision:
         while isinstance(first, BaseExceptionGroup):
             first = first.exceptions[0]
         reason = str(first) if isinstance(first, NoSpaceError) else explain(error, (self._home,))[0]
-        told = {"part": part, "error": repr(first), "where": where(error), "reason": reason}
-        self._log.error("part.failed", **told, next="restarting")
+        fields = {"part": part, "error": repr(first), "where": where(error), "reason": reason}
+        self._log.error("part.failed", **fields, next="restarting")

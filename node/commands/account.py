@@ -48,13 +48,13 @@ def collect(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Move the balances of former accounts to the current account."""
     home.check()
 
-    def tell(facts: Mapping[str, Any]) -> None:
+    def show_progress(facts: Mapping[str, Any]) -> None:
         for one in facts["accounts"]:
             console.say(f"0x{one['account']} has {_plain(one['lucid'])} LUCID and {_plain(one['wei'])} coins.")
         if facts["accounts"] and not args.dry_run:
             console.say(f"Moving the balances to 0x{facts['to']}. Each transfer waits for the next block …")
 
-    facts = ask(home.path, "collect", {"look": args.dry_run}, progress=tell)
+    facts = ask(home.path, "collect", {"look": args.dry_run}, progress=show_progress)
     if not facts["accounts"]:
         console.say("This node has no former account. Only `lucid-node keys rotate --account` creates one.")
     elif facts["block"] is not None:

@@ -26,7 +26,7 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the active alerts and the most recent notifications."""
     home.check()
     last = watched(home)
-    told = kept(home)
+    history = kept(home)
     for name, one in last.firing.items():
         console.say(f"since {moment(one.since)}  {name}: {one.says}")
     if not last.firing:
@@ -35,15 +35,15 @@ def alerts(_args: argparse.Namespace, home: Home, console: Console) -> int:
             if last.looked
             else "No health check has run yet. A running node checks itself every five minutes."
         )
-    if told:
+    if history:
         console.say("\nRecent alerts:")
-    for line in map(_line, told[-SHOWN:]):
+    for line in map(_line, history[-SHOWN:]):
         console.say(line)
     channels = _channels(home)
     if not channels:
         console.say("\nAlerts are not delivered anywhere: set a file or a webhook under [alerts] in config.toml.")
     firing = [{"alert": name, "since": one.since, "says": one.says} for name, one in last.firing.items()]
-    listed = [{**facts(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in told]
+    listed = [{**facts(one.alert, ""), "told": one.told or None, "taken": one.taken} for one in history]
     for row in listed:
         del row["node"]
     console.result({"looked": last.looked or None, "firing": firing, "told": listed, "channels": [*channels]})

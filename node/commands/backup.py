@@ -147,8 +147,8 @@ def restoring(args: argparse.Namespace, home: Home, console: Console, place: Bac
             console.warn(f"incomplete: {fault}")
         name = choice.snapshot.name
         at = choice.snapshot.copy.at
-        tell = _progress(console, "fetched")
-        came = restore(target, found, place, name, tell, chunks=not args.no_chunks, all_here=args.all_here)
+        show_progress = _progress(console, "fetched")
+        came = restore(target, found, place, name, show_progress, chunks=not args.no_chunks, all_here=args.all_here)
     said = f"this node was restored from its backup of {moment(at)} at {place.title}"
     told(target, Alert("HomeRestored", said, Severity.INFO))
     console.say(
@@ -276,13 +276,13 @@ def _opened(args: argparse.Namespace, place: BackupPlace, held: Secrets | None =
 def _progress(console: Console, what: str) -> Callable[[int, int], None]:
     line = console.progress(what)
 
-    def tell(done: int, total: int) -> None:
+    def show_progress(done: int, total: int) -> None:
         line.total = total
         line.update(done)
         if done >= total:
             line.end()
 
-    return tell
+    return show_progress
 
 
 def _add_destination(parser: CommandParser, *names: str) -> None:

@@ -55,14 +55,14 @@ def connect(args: argparse.Namespace, home: Home, console: Console) -> int:
                         stop.set()
 
             nursery.start_soon(signals)
-            one = (RdpVisit if args.rdp else Visit)(asked, invitation, told, agreeing(home, asked, invitation))
+            one = (RdpVisit if args.rdp else Visit)(asked, invitation, announce, agreeing(home, asked, invitation))
             one.name = args.name or ""
             if kept is not None:
                 nursery.start_soon(_leave_when_ended, home, kept.agreement, one)
             await visit(one, browser=opens and not args.rdp, stop=stop)
             nursery.cancel_scope.cancel()
 
-    def told(sentence: str, url: str = "") -> None:
+    def announce(sentence: str, url: str = "") -> None:
         console.say(sentence)
         if url:
             console.result({"url": url, "session": invitation.session, "node": invitation.host})

@@ -49,8 +49,8 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
             await _watch(net, console, once=args.once or args.drill)
             if args.drill:
                 with TemporaryDirectory(prefix="drill-") as place:
-                    told = await drill(net, Path(place), console)
-                console.result({**net.facts(), **told})
+                    reported = await drill(net, Path(place), console)
+                console.result({**net.facts(), **reported})
             elif args.once:
                 console.result(net.facts())
             is_unfinished = False
@@ -63,13 +63,13 @@ async def _run(args: argparse.Namespace, folder: Path, console: Console) -> int:
 
 async def _watch(net: Devnet, console: Console, *, once: bool) -> None:
     drawn = 0
-    told = False
+    reported = False
     while True:
         await net.look()
         if console.is_live:
             drawn = console.redraw(net.screen(), drawn)
-        if net.connected_s is not None and not told:
-            told = True
+        if net.connected_s is not None and not reported:
+            reported = True
             if once or not console.is_live:
                 console.say(f"All {len(net.nodes)} nodes are connected after {net.connected_s:.1f} s.")
             if once:

@@ -41,8 +41,8 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.csv is not None:
         put(Path(args.csv), _csv(rewards, payouts, last["now"]).encode())
         console.say(f"Wrote {len(rewards)} rewards and {len(payouts)} payouts to {args.csv}, one per line.")
-    told = {"payouts": payouts, "payouts_unknown": unknown}
-    console.result({"months": rows, "begins_block": last["begins"], "csv": args.csv, **told})
+    payout_fields = {"payouts": payouts, "payouts_unknown": unknown}
+    console.result({"months": rows, "begins_block": last["begins"], "csv": args.csv, **payout_fields})
     return DONE
 
 

@@ -85,7 +85,7 @@ def _taking_part(
     """Submit a governance transaction through the daemon, and print its progress until it is final."""
     home.check()
 
-    def tell(facts: Mapping[str, Any]) -> None:
+    def show_progress(facts: Mapping[str, Any]) -> None:
         if facts["final"]:
             console.say(f"Block {facts['block']} is final: the transaction is confirmed.")
         elif facts["block"] is not None:
@@ -99,7 +99,7 @@ def _taking_part(
 
     if remark:
         console.say(remark)
-    facts = ask(home.path, "govern", {**says, "look": args.dry_run}, progress=tell)
+    facts = ask(home.path, "govern", {**says, "look": args.dry_run}, progress=show_progress)
     if args.dry_run:
         console.say("Nothing was sent.")
     console.result(facts)

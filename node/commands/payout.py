@@ -206,8 +206,8 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(str(error)) from error
     progress = console.progress("Sending", "")
     with in_memory(pack(whole)) as fd:
-        tell = lambda said: progress.tell(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
-        found = ask(home.path, "send_batch", fd=fd, progress=tell)
+        show_progress = lambda said: progress.tell(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
+        found = ask(home.path, "send_batch", fd=fd, progress=show_progress)
     progress.end()
     payments = [one for one in found["transactions"] if one["account"] is not None]
     for one in sorted(payments, key=lambda one: one["done"])[:SHOWN] if len(payments) > SHOWN else payments:
@@ -302,8 +302,8 @@ def _passed(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
     """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
     progress = console.progress("Distributing")
     with in_memory(pack(file)) as fd:
-        tell = lambda said: progress.tell(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
-        found = ask(home.path, "pass_batch", fd=fd, progress=tell)
+        show_progress = lambda said: progress.tell(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
+        found = ask(home.path, "pass_batch", fd=fd, progress=show_progress)
     progress.end()
     problems = [one for one in found["nodes"] if one["problem"] is not None]
     console.say(f"Sent to {len(found['nodes']) - len(problems)} of {len(found['nodes'])} participating nodes.")

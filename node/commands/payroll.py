@@ -34,8 +34,8 @@ def show(args: argparse.Namespace, home: Home, console: Console) -> int:
     if args.csv is not None:
         put(Path(args.csv), _csv(made.month, rows).encode())
         console.say(f"Wrote {len(rows)} accounts to {args.csv}, one per line.")
-    told = [one._asdict() | {"lucid": str(one.lucid)} for one in rows]
-    console.result({**facts, "accounts": told, "csv": args.csv})
+    accounts = [one._asdict() | {"lucid": str(one.lucid)} for one in rows]
+    console.result({**facts, "accounts": accounts, "csv": args.csv})
     return DONE
 
 

@@ -143,9 +143,9 @@ def _report(manifest: Manifest, recorder: Recorder, secrets: Secrets, console: C
     for gap in manifest.gaps:
         console.say(f"Gap of {(gap.last - gap.first) / 1000:.1f} s in the {gap.stream.name.lower()}: {gap.reason}")
     incidents = [one.what for one in manifest.incidents if not is_of_policy(one)]
-    for told in incidents:
-        if told != manifest.reason:
-            console.say(f"Noted: {told}")
+    for incident in incidents:
+        if incident != manifest.reason:
+            console.say(f"Noted: {incident}")
     console.say(f"Root {manifest.root.hex()}")
     console.say(f"To verify it: lucid-node verify {session}")
     console.result(

@@ -116,14 +116,16 @@ def _shared(
     opening: Opening,
     hands: Hands,
     clipboard: Clipboard,
-    told: Callable[..., None],
+    report_event: Callable[..., None],
 ) -> tuple[SharedDesktop, SharedFiles]:
     """Create the shared desktop and its file transfer directory, both restricted by the policy."""
     policy = args.policy or FREE
     signed = spelled_policy(recorder.notes) or b""
     now = recorder.now
     under = policy, signed, recorder.breach
-    desk = SharedDesktop(opening, recorder.steering, hands, clipboard, fps, now, told, recorder.participants, *under)
+    desk = SharedDesktop(
+        opening, recorder.steering, hands, clipboard, fps, now, report_event, recorder.participants, *under
+    )
     recorder.show = desk.show
     recorder.hear = desk.sound
     recorder.notice = desk.notice
@@ -131,7 +133,7 @@ def _shared(
     recorder.on_state()
 
     def crossed(kind: str, **fields: object) -> None:
-        told(kind, **fields)
+        report_event(kind, **fields)
         desk.used(kind)
 
     kept = Path(args.files) if args.files else downloads() / f"lucid-{opening.session.hex()[:12]}"
@@ -156,8 +158,8 @@ async def _host(
     """Serve guests and the owner's controls until cancelled."""
     hands = await trio.to_thread.run_sync(hands_of, args.display, recorder.monitor)
     clipboard = await trio.to_thread.run_sync(clipboard_of, args.display)
-    told = partial(_told, recorder, console)
-    desk, files = _shared(args, args.fps, recorder, opening, hands, clipboard, told)
+    report_event = partial(_told, recorder, console)
+    desk, files = _shared(args, args.fps, recorder, opening, hands, clipboard, report_event)
     if rdp:
         desk.by_rdp, rdp.hear = rdp.admit, desk.hear
     desk.keep_participants = partial(keep, folder)
@@ -179,7 +181,7 @@ async def _host(
         console.result({"session": opening.session, "invitation": text, "watches": watches})
         return text
 
-    door = Door(opening, Agreements(home.agreements), partial(_signed, home), invitation, recorder.now, told)
+    door = Door(opening, Agreements(home.agreements), partial(_signed, home), invitation, recorder.now, report_event)
     desk.refused_guest = door.refused_guest = RefusedGuests(recorder.now, partial(tell_owner, home)).note
     door.reserve = desk.invitations.reserve
     orders = DeskOrders(desk, door, files, recorder, invite, console.say)
@@ -282,7 +284,7 @@ async def _answer(
 ) -> None:
     """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
 
-    async def tell(_request: Request) -> Mapping[str, Any]:
+    async def describe(_request: Request) -> Mapping[str, Any]:
         return orders.facts() | {"display": args.display}
 
     async def obey(request: Request) -> Mapping[str, Any]:
@@ -293,7 +295,7 @@ async def _answer(
         return {}
 
     control = Control(home.path, place=place)
-    control.add("desk", tell)
+    control.add("desk", describe)
     control.add("obey", obey)
     control.add("film", film)
     await control.serve(task_status=task_status)

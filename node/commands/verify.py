@@ -64,8 +64,8 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.result(facts)
         return DONE if found.is_good else NO
     seen = _seen(args, home, console)
-    told = {node.hex(): sight._asdict() for node, sight in seen.items()}
-    console.result({**facts, "seen": told})
+    receipts = {node.hex(): sight._asdict() for node, sight in seen.items()}
+    console.result({**facts, "seen": receipts})
     return DONE if found.is_good and all(sight.signed == sight.same for sight in seen.values()) else NO
 
 

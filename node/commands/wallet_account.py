@@ -109,25 +109,30 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
     if args.account is not None:
         more["from"] = written(parse(args.account))
     order = {"do": does, "amount": args.amount, **more}
-    told = ask(home.path, "tron_order", {**order, "look": True})
-    a_day = told["energy_a_trx"] * told["amount"] / MICRO
-    saves = _plain(told["energy_price"] * a_day)
-    console.say(says.format(**{**told, "amount": _plain(told["amount"])}, energy_a_day=round(a_day), saves=saves))
-    for line in _cost(told):
+    quote = ask(home.path, "tron_order", {**order, "look": True})
+    a_day = quote["energy_a_trx"] * quote["amount"] / MICRO
+    saves = _plain(quote["energy_price"] * a_day)
+    console.say(says.format(**{**quote, "amount": _plain(quote["amount"])}, energy_a_day=round(a_day), saves=saves))
+    for line in _cost(quote):
         console.say(line)
-    for name in told["waiting"]:
+    for name in quote["waiting"]:
         console.say(f"Warning: your earlier transaction {name} is still pending.")
     if not console.agrees("Continue?", "nothing was sent", yes=args.yes):
         return NO
     progress = console.progress("waiting for TRON")
 
-    def tell(facts: Mapping[str, Any]) -> None:
+    def show_progress(facts: Mapping[str, Any]) -> None:
         refused = f"; TRON has not accepted it yet ({facts['refused']})" if facts["refused"] else ""
         progress.tell(f"Waiting until transaction {facts['txid'][:12]}… is final{refused}")
 
-    agreed = {**order, "amount": told["amount"], "name": os.urandom(16).hex(), "most": told["sun"] + told["sun"] // 10}
+    agreed = {
+        **order,
+        "amount": quote["amount"],
+        "name": os.urandom(16).hex(),
+        "most": quote["sun"] + quote["sun"] // 10,
+    }
     try:
-        done = ask(home.path, "tron_order", agreed, progress=tell)
+        done = ask(home.path, "tron_order", agreed, progress=show_progress)
     finally:
         progress.end()
     console.say(
@@ -137,15 +142,15 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
     return DONE
 
 
-def _cost(told: Mapping[str, Any]) -> Iterator[str]:
-    spared = told["full"] - told["sun"]
+def _cost(quote: Mapping[str, Any]) -> Iterator[str]:
+    spared = quote["full"] - quote["sun"]
     covered = (
         f"; another {_plain(spared)} TRX is covered by the account's stake or its free daily allowance"
         if spared
         else ""
     )
-    yield f"This costs {_plain(told['sun'])} TRX, for {told['energy']} energy and {told['bytes']} bytes{covered}."
-    if told["alone"]:
+    yield f"This costs {_plain(quote['sun'])} TRX, for {quote['energy']} energy and {quote['bytes']} bytes{covered}."
+    if quote["alone"]:
         yield ALONE
 
 

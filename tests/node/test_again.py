@@ -70,10 +70,10 @@ def test_nothing_is_sent_without_the_phrase_and_a_host_that_is_meant(home: Path,
         return caught.value
 
     keep(home, "aa")
-    assert "no agreement is with somebody" in str(refused(PHRASE))
+    assert "no grant matches this request" in str(refused(PHRASE))
     keep(home, "bb", entry=pair(KEY, PHRASE))
     assert isinstance(refused("natag babad gutih tugad lusab"), CheckFailedError)
     assert isinstance(refused("correct horse battery"), UsageError)
     keep(home, "cc", entry=pair(KEY, PHRASE))
-    assert "2 agreements are with somebody" in str(refused(PHRASE))
+    assert "2 grants match this request" in str(refused(PHRASE))
     assert isinstance(refused("natag babad gutih tugad lusab", "CC"), CheckFailedError)

@@ -71,10 +71,10 @@ def test_the_store_of_yesterday_does_not_bring_it_back(recorded: str, typed: Typ
 @pytest.mark.parametrize(
     ("words", "code", "sentence"),
     [
-        (("RECORDED",), 2, "`--yes` says that you are sure"),
-        ((), 2, "name the sessions to delete"),
-        (("RECORDED", "--unknown", "--yes"), 2, "name the sessions to delete"),
-        (("beef", "--yes"), 3, "no session begins with beef"),
+        (("RECORDED",), 2, "confirm with `--yes`"),
+        ((), 2, "name either the sessions to delete"),
+        (("RECORDED", "--unknown", "--yes"), 2, "name either the sessions to delete"),
+        (("beef", "--yes"), 3, "no session ID starts with beef"),
         (("zz", "--yes"), 2, "by ID or ID prefix"),
         (("RECORDED", "--yes", "--reason", "two\nlines"), 2, "one line"),
         (("RECORDED", "--yes", "--reason", "x" * 501), 2, "500 characters"),

@@ -28,7 +28,7 @@ COMMAND = [sys.executable, "-P", "-m", "node"]
         (BrokenPipeError(), UNAVAILABLE, ""),
         (MemoryError(), UNAVAILABLE, "memory"),
         (EOFError(), USAGE, "the input ended"),
-        (OSError(28, "No space left on device", "/a/file"), UNAVAILABLE, "/a/file: there is no room left"),
+        (OSError(28, "No space left on device", "/a/file"), UNAVAILABLE, "/a/file: no space left"),
         (OSError(24, "Too many open files"), UNAVAILABLE, "ulimit -n"),
     ],
 )  # fmt: skip
@@ -86,7 +86,7 @@ def begun(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tu
 @pytest.mark.parametrize(
     ("setup", "code", "part"),
     [
-        ("exec >/dev/full", UNAVAILABLE, "cannot be written: there is no room left"),
+        ("exec >/dev/full", UNAVAILABLE, "cannot be written: no space left"),
         ("exec >/dev/full 2>/dev/full", UNAVAILABLE, ""),
         ("exec >&- 2>&- <&-", 0, ""),
         ("mkdir gone; cd gone; rmdir ../gone", 0, ""),
@@ -161,7 +161,9 @@ sys.exit(cli.main())
 
 
 def signalled(work: str, by: signal.Signals, folder: Path) -> tuple[int, str, str]:
-    """Send a signal to a command that does one of SLOW's kinds of work; return its exit code, further stdout and stderr."""
+    """Send a signal to a command that does one of SLOW's kinds of work; return its exit code, further stdout and
+    stderr.
+    """
     words = [sys.executable, "-c", SLOW, work, "--home", str(folder), "play", "abcd", "--out", str(folder / "new")]
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as running:
         assert running.stdout is not None

@@ -37,7 +37,7 @@ def test_an_export_is_tried_and_outdated_by_a_rotation(
     recorded: str, typed: Typed, tmp_path: Path, passphrase: Path, home: Path
 ) -> None:
     with_phrase = ("--export-passphrase-file", passphrase)
-    assert "was ever tried" in findings(typed)["restore drill"]
+    assert "has been tested" in findings(typed)["restore drill"]
     assert typed("keys", "export", "--out", tmp_path / "old", *with_phrase)[0] == 0
     code, facts, _ = typed("keys", "drill", "--from", tmp_path / "old", *with_phrase)
     assert (code, facts["ok"]) == (0, True)
@@ -110,7 +110,7 @@ def test_an_export_brings_back_what_a_node_votes_with_and_a_drill_tells_one_that
     capsys.readouterr()
     words = ["--passphrase-file", str(tmp_path / "phrase"), "keys", "import", str(tmp_path / "old")]
     assert main(["--home", str(tmp_path / "earlier"), *words]) == 0
-    assert "registers anew" in capsys.readouterr().err
+    assert "will register again" in capsys.readouterr().err
 
     assert typed("keys", "export", "--out", tmp_path / "new", *phrase)[0] == 0
     assert typed("keys", "drill", "--from", tmp_path / "new", *phrase)[0] == 0

@@ -1,4 +1,6 @@
-"""label, note and hold as commands: said with and without a daemon, shown by `sessions`, and a hold is kept by all that deletes."""
+"""label, note and hold as commands: said with and without a daemon, shown by `sessions`, and a hold is kept by all that
+deletes.
+"""
 
 import json
 import sys
@@ -80,10 +82,10 @@ async def test_a_daemon_takes_down_what_is_said_and_tells_it(recorded: str, home
     ("words", "code", "sentence"),
     [
         (("label", "zz", "x"), 2, "not a session ID or ID prefix"),
-        (("label", "beef", "x"), 3, "no session begins with beef"),
+        (("label", "beef", "x"), 3, "no session ID starts with beef"),
         (("note", "RECORDED", ""), 2, "1 to 2000 characters"),
         (("label", "RECORDED", "x" * 2001), 2, "2000 characters"),
-        (("hold", "RECORDED", "--reason", "bell \a"), 2, "no control characters"),
+        (("hold", "RECORDED", "--reason", "bell \a"), 2, "must not contain control characters"),
     ],
 )
 def test_what_cannot_be_said_changes_nothing(

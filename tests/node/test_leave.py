@@ -30,13 +30,13 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
 @pytest.mark.parametrize(
     ("words", "standing", "code", "said"),
     [
-        ([], [BEGUN, BEGUN, DONE], 0, "may be switched off now"),
-        ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "may be switched off now"),  # as while it is updated
+        ([], [BEGUN, BEGUN, DONE], 0, "can be switched off now"),
+        ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "can be switched off now"),  # as while it is updated
         ([], [BEGUN, *[GONE] * 99], 3, "holds 4 replicas"),
         (["--no-wait"], [BEGUN], 1, "nor before 2027-01-15 08:00:00 UTC"),
-        ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "Nobody takes the 4 replicas that are left"),
+        ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "No node accepts the remaining 4 replicas"),
         ([], [BEGUN, BEGUN | {"leaving": False}], 1, "This node stays"),
-        (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers its room again"),
+        (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers storage again"),
     ],
 )
 def test_it_is_said_what_others_would_lose_and_when_the_node_may_be_off(
@@ -65,4 +65,4 @@ def test_it_is_said_what_others_would_lose_and_when_the_node_may_be_off(
     assert main(["leave", *words]) == code
     told = capsys.readouterr().out
     assert said in told
-    assert "--stay" in words or "Of 1 of them nobody else has one" in told
+    assert "--stay" in words or "the only replica of 1 chunk" in told

@@ -1,4 +1,6 @@
-"""A home on a disk that is not there: no command takes the empty mount point for a new one, or writes anything there."""
+"""A home on a disk that is not there: no command takes the empty mount point for a new one, or writes anything
+there.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -51,7 +53,7 @@ def test_no_home_is_made_or_used_where_a_disk_is_missing(
         ["record", "--input", tmp_path / "fstab"],
     ):
         code, _, error = typed("--home", there, *words)
-        assert (code, f"a disk that is not mounted at {disk}: `mount" in error) == (3, True), error
+        assert (code, f"a disk that is not mounted at {disk}: run `mount" in error) == (3, True), error
     code, found, _ = typed("--home", there, "doctor")
     assert code == 1
     assert [one["code"] for one in found["findings"] if one["check"] == "home and settings"] == ["home.unmounted"]

@@ -1,4 +1,6 @@
-"""A network from its making to its second member, as it is typed: everything that a newcomer needs stands in the one file."""
+"""A network from its making to its second member, as it is typed: everything that a newcomer needs stands in the one
+file.
+"""
 
 import json
 from collections.abc import Callable
@@ -70,7 +72,7 @@ def test_a_later_file_moves_a_network_and_an_older_or_anothers_never_does(typed:
     held = joined(Home(tmp_path / "b"))
     assert held is not None
     assert held.bootstrap[0].addresses == where[1:]
-    for wrong, why in ((first, "no newer"), (other, "another network")):
+    for wrong, why in ((first, "not newer"), (other, "another network")):
         code, _, error = typed("b", "network", "update", wrong)
         assert (code, why in error) == (2, True), error
         assert joined(Home(tmp_path / "b")) == held
@@ -91,7 +93,7 @@ def test_payouts_that_a_network_has_stay_as_they_are(typed: Typed, tmp_path: Pat
     assert typed("a", "network", "revise", paying, "--out", later)[0] == 0
     poor.write_text(write_file(seal_terms(replace(terms, sequence=4), author), []))
     code, _, error = typed("b", "network", "update", poor)
-    assert (code, "names other payouts" in error) == (2, True), error
+    assert (code, "changes the network's payout accounts" in error) == (2, True), error
     assert typed("b", "network", "update", later)[0] == 0
 
 
@@ -154,9 +156,9 @@ def test_who_joins_is_asked_for_room_at_a_terminal_and_offers_some_without(
     [
         (("--mode", "devnet", "--transport", "loopback"), "fixed port"),
         (("--mode", "sandbox", "--transport", "loopback", "--bootstrap", "/ip4/127.0.0.1/tcp/1"), "cannot be"),
-        (("--mode", "sandbox", "--bootstrap", "/dns4/example.org/tcp/1"), "this network cannot be"),
+        (("--mode", "sandbox", "--bootstrap", "/dns4/example.org/tcp/1"), "invalid network specification"),
         (("--mode", "sandbox", "--bootstrap", "abc@/onion3/x:1"), "64 hex digits"),
-        (("--mode", "sandbox", "--set", "weather=7"), "no parameter"),
+        (("--mode", "sandbox", "--set", "weather=7"), "not a parameter"),
     ],
 )
 def test_a_network_that_cannot_be_is_not_made(words: tuple[str, ...], why: str, typed: Typed, tmp_path: Path) -> None:
@@ -170,7 +172,7 @@ def test_a_file_that_was_touched_is_refused_and_a_file_is_never_replaced(typed: 
     file = tmp_path / "file"
     made = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)[1]
     code, _, error = typed("a", "network", "create", "first", "--mode", "sandbox", "--out", file)
-    assert (code, "exists already" in error) == (2, True)
+    assert (code, "already exists" in error) == (2, True)
     body = [line for line in file.read_text().splitlines() if line and not line.startswith("#")]
     spot = body[0][len(body[0]) // 2]
     file.write_text(file.read_text().replace(body[0], body[0].replace(spot, "A" if spot != "A" else "B")))

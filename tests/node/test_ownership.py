@@ -58,7 +58,7 @@ def test_an_owner_uses_the_home_after_root_did(place: Path, run: Run) -> None:
     private = place / "root"
     private.mkdir(mode=0o700)
     (private / "input").write_text("only root reads this")
-    assert "working as nobody" in run("init", "--insecure-plaintext-keys")
+    assert "running as nobody" in run("init", "--insecure-plaintext-keys")
     session = run("record", "--input", private / "input")
     assert foreign(place / "ann") == []
     run("record", "--input", place / "input", ann=True)
@@ -77,13 +77,13 @@ def test_a_home_that_root_has_damaged_names_the_mend_and_root_brings_it(place: P
     for path in (home / "chunks").glob("*"):
         os.chown(path, 0, 0)
         path.chmod(0o700)
-    mend = f"belongs to root, and the home to you: `sudo chown -R --reference={home} {home}`"
+    mend = f"belongs to root, but the data directory is yours: run `sudo chown -R --reference={home} {home}`"
     for words in (["record", "--input", place / "input"], ["scrub"], ["sessions"]):
         assert mend in run(*words, ann=True, code=3)
     assert mend in run("doctor", ann=True, code=1)
     (home / "link").symlink_to("/etc/passwd")
     os.link(place / "input", home / "linked")
-    assert "are theirs again" in run("sessions")
+    assert "that belonged to root" in run("sessions")
     assert foreign(home) == [str(home / "linked")]
     assert Path("/etc/passwd").stat().st_uid == 0
     (home / "linked").unlink()

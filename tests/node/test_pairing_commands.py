@@ -1,4 +1,6 @@
-"""pair and init --pair as they are typed: the second device has the owner's keys and a name of its own, or nothing happened."""
+"""pair and init --pair as they are typed: the second device has the owner's keys and a name of its own, or nothing
+happened.
+"""
 
 import time
 from collections.abc import Callable
@@ -59,7 +61,7 @@ def test_a_second_device_has_the_owners_keys_and_an_identity_of_its_own(
     # Once: its file is gone. Who kept a copy is seen.
     assert not file.exists()
     code, _, said = paired(typed, tmp_path, "third")
-    assert (code, "an offer is used once" in said) == (3, True)
+    assert (code, "deleted after its first use" in said) == (3, True)
     assert not (tmp_path / "third").exists()
 
 
@@ -115,10 +117,10 @@ def change(folder: Path) -> None:
         (
             lambda folder: (folder / "offer").write_text("lucid-pair:AAAA"),
             2,
-            "this is no offer to pair a device, or it was damaged",
+            "this is not a pairing offer, or it is damaged",
         ),
-        (lambda folder: (folder / "offer").write_bytes(bytes(range(256))), 2, "is no offer to pair a device"),
-        (change, 1, "the code is wrong, or the offer was changed"),
+        (lambda folder: (folder / "offer").write_bytes(bytes(range(256))), 2, "is not a pairing offer"),
+        (change, 1, "the code is wrong, or the offer was modified"),
         (expire, 1, "the offer has expired"),
     ],
 )

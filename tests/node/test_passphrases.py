@@ -1,4 +1,6 @@
-"""A right passphrase opens the vault however its file was saved; so do vaults that were made from the bytes of such files."""
+"""A right passphrase opens the vault however its file was saved; so do vaults that were made from the bytes of such
+files.
+"""
 
 import os
 import threading
@@ -100,7 +102,7 @@ def test_a_file_without_a_passphrase_is_named(data: bytes, part: str, tmp_path: 
     (tmp_path / "file").write_bytes(data)
     with pytest.raises(UsageError, match=part):
         from_file(str(tmp_path / "file"))
-    with pytest.raises(UsageError, match="is a folder"):
+    with pytest.raises(UsageError, match="is a directory"):
         from_file(str(tmp_path))
 
 

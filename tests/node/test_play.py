@@ -77,7 +77,9 @@ def test_a_recording_of_today_gets_an_index_and_one_of_old_stays_as_it_was(
 
 
 def test_a_part_of_a_session_is_played(folder: Path, sessions: dict[str, str]) -> None:
-    """Its pictures are 120 ms apart, and each eighth is a keyframe. They cannot be decoded, so no other can start a clip."""
+    """Its pictures are 120 ms apart, and each eighth is a keyframe. They cannot be decoded, so no other can start a
+    clip.
+    """
     part = ("--from", "2s", "--to", "0:04")
     assert typed("play", sessions["new"], *part, "--out", "part.mp4", *OWNER)[0] == 0
     (track,) = tracks((folder / "part.mp4").read_bytes())
@@ -93,7 +95,7 @@ def test_standard_output_gets_the_recording_and_nothing_else(folder: Path, sessi
     command = [sys.executable, "-P", "-m", "node", "play", sessions["old"], "--out", "-", *OWNER]
     done = subprocess.run(command, capture_output=True, check=True)
     assert done.stdout == (folder / "old.mp4").read_bytes()
-    assert b"Played session" in done.stderr
+    assert b"Extracted session" in done.stderr
 
 
 def test_an_auditor_plays_the_one_session_that_he_was_given(folder: Path, sessions: dict[str, str]) -> None:
@@ -121,7 +123,7 @@ def test_a_bundle_for_one_key_opens_in_his_home_alone(folder: Path, sessions: di
     # What he was given opens neither the owner's other session nor a plain bundle of this one.
     assert typed("export", sessions["new"], "--with-chunks", "--out", "plain.tar", *OWNER)[0] == 0
     code, _, said = typed("play", "plain.tar", "--out", "x.mp4", *AUDITOR)
-    assert (code, "keys of its owner alone" in said) == (1, True)
+    assert (code, "only its owner's keys" in said) == (1, True)
     assert typed("play", "plain.tar", "--out", "owner.mp4", *OWNER)[0] == 0
 
 
@@ -176,4 +178,4 @@ def test_what_was_deleted_is_neither_played_nor_handed_on_and_its_bundle_says_so
 def test_a_bundle_for_too_many_keys_is_refused(folder: Path, sessions: dict[str, str]) -> None:
     keys = [word for number in range(65) for word in ("--to", KeyPair.from_seed(bytes([number]) * 32).public.hex())]
     code, _, said = typed("export", sessions["old"], *keys, "--out", "many.tar", *OWNER)
-    assert (code, "64 recipients at most" in said, (folder / "many.tar").exists()) == (2, True, False)
+    assert (code, "at most 64 recipients" in said, (folder / "many.tar").exists()) == (2, True, False)

@@ -1,4 +1,6 @@
-"""Which sessions `sessions` shows: the youngest on a terminal, and by time, length, state and words, in all combinations."""
+"""Which sessions `sessions` shows: the youngest on a terminal, and by time, length, state and words, in all
+combinations.
+"""
 
 import io
 import random
@@ -77,10 +79,10 @@ def test_filters_choose_alone_and_together(many: list[Row], typed: Typed) -> Non
 @pytest.mark.parametrize(
     ("words", "sentence"),
     [
-        (("--state", "lost"), "'lost' is none of open, sealed"),
-        (("--last", "0"), "write a whole number, 1 to"),
+        (("--state", "lost"), "'lost' is not one of open, sealed"),
+        (("--last", "0"), "write a whole number from 1 to"),
         (("--all", "--last", "3"), "opposites"),
-        (("--since", "soon"), "'soon' is no date"),
+        (("--since", "soon"), "'soon' is not a date"),
     ],
 )
 def test_what_makes_no_sense_is_told(
@@ -110,7 +112,7 @@ def test_a_terminal_gets_a_page(
     assert code == 0
     listed = [line[:12] for line in shown.splitlines() if line[:12].strip() and line[0] in "0123456789abcdef"]
     assert listed == [row["session"][:12] for row in many[-count:]]
-    assert (f"the youngest {count}" in shown) == (count < COUNT)
+    assert (f"the newest {count}" in shown) == (count < COUNT)
 
 
 def test_a_page_reads_no_more_records_than_it_shows(

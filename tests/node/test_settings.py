@@ -47,9 +47,11 @@ def test_the_template_is_the_default(tmp_path: Path) -> None:
         PLAIN.replace("30", '"30"').replace("false", '"off"').replace("50", '"50 GB"'),
         PLAIN.replace("30", "30.0").replace("50", "50 GB").replace('"tor"', '"Tor"'),
         PLAIN.replace(" = ", ": ").replace("127.0.0.1", "localhost"),
-        "[store]\n" + PLAIN.replace("[store]", "[network]").replace("quota_gb = 50\n", "", 1) + "[store]\nquota_gb = 50\n",
+        "[store]\n"
+        + PLAIN.replace("[store]", "[network]").replace("quota_gb = 50\n", "", 1)
+        + "[store]\nquota_gb = 50\n",
     ],
-)  # fmt: skip
+)
 def test_settings_mean_the_same_however_they_were_saved(data: bytes | str, tmp_path: Path) -> None:
     assert read(tmp_path, data) == WANTED
 
@@ -73,16 +75,26 @@ def test_how_many_blocks_are_kept(settings: str, blocks: int, tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("data", "parts"),
     [
-        ("[record]\n\nfps = 900\ncolour = 1\n[attic]\nx = 1\n", ["line 3: record.fps is 900 and must be 1 to 60", "line 4: record.colour is no", "line 5: [attic] is no section"]),
-        ("fps = 30\n", ["line 1: fps stands in no section: put it under [record]"]),
+        (
+            "[record]\n\nfps = 900\ncolour = 1\n[attic]\nx = 1\n",
+            [
+                "line 3: record.fps is 900 and must be 1 to 60",
+                "line 4: record.colour is not a setting",
+                "line 5: [attic] is not a section",
+            ],
+        ),
+        ("fps = 30\n", ["line 1: fps is outside any section: put it under [record]"]),
         ("[record]\nfps 30\n", ["line 2 is 'fps 30': write NAME = VALUE"]),
-        ("[record]\nfps = “30”\nfps = 20\n", ["line 3 sets fps once more"]),
-        ("[store]\nquota_gb = 'much'\n", ["line 2: store.quota_gb is wrong: 'much' is no"]),
-        ("[record]\naudit = 'perhaps'\nfps = [1]\n", ["record.audit", "write true or false", "record.fps must be one value"]),
+        ("[record]\nfps = “30”\nfps = 20\n", ["line 3 sets fps again"]),
+        ("[store]\nquota_gb = 'much'\n", ["line 2: store.quota_gb is invalid: 'much' is not"]),
+        (
+            "[record]\naudit = 'perhaps'\nfps = [1]\n",
+            ["record.audit", "write true or false", "record.fps must be one value"],
+        ),
         ("[network]\nrpc = '0.0.0.0:80'\n", ["line 2: network.rpc is '0.0.0.0:80' and must be 127.0.0.1:PORT"]),
         (b"\x89PNG\r\n\x1a\n\x00\x00", ["config.toml"]),
     ],
-)  # fmt: skip
+)
 def test_what_cannot_be_is_named_with_its_line(data: bytes | str, parts: list[str], tmp_path: Path) -> None:
     with pytest.raises(UsageError) as refused:
         read(tmp_path, data)

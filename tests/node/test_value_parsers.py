@@ -253,7 +253,7 @@ def test_amounts_are_exact() -> None:
         with pytest.raises(ArgumentTypeError):
             dollars(text)
     for text in ("-1", "1e3", "0.0000000000000000001", "", "ten"):
-        with pytest.raises(ArgumentTypeError, match=r"write it as 0\.05"):
+        with pytest.raises(ArgumentTypeError, match=r"such as 0\.05"):
             coins(text)
 
 
@@ -268,5 +268,5 @@ def test_the_size_of_a_screen_is_read_in_every_spelling(text: str) -> None:
     "text", ["", "1280", "1280x", "x720", "12x7", "1280x720x24", "1280x99999", "-1280x720", "1e3x720"]
 )
 def test_what_is_no_size_of_a_screen_is_refused_with_one(text: str) -> None:
-    with pytest.raises(ArgumentTypeError, match="write 1280x720"):
+    with pytest.raises(ArgumentTypeError, match="such as 1280x720"):
         screen(text)
