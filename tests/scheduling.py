@@ -34,8 +34,8 @@ TURN_S: Final = 15
 TOR_TESTS: Final = ("tests/node/tor/", "tests/system/test_onion.py", "tests/system/test_torfaults.py")
 """Within a tier these tests share one worker, and thereby one private Tor network, which takes 15 s to start."""
 SLOWEST: Final = (
-    *("peerfaults", "torfaults", "liar", "checkpoints", "anchors", "mistakes", "leaving", "service", "chain"),
-    *("devnet", "deleting", "manual", "mixed_versions", "onion", "rdp"),
+    *("torfaults", "peerfaults", "intent", "record", "checkpoints", "service", "mistakes", "pages", "popups", "manual"),
+    *("chain", "anchors", "leaving", "desk", "again", "devnet", "pairing", "repair", "deleting", "remote", "liar"),
 )
 """The system test files that start first, so that the run does not end with one long wait."""
 

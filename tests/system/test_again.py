@@ -17,8 +17,8 @@ from node.testbed.cli_runner import command
 from node.testbed.devnet import DevNode, devnet
 from pipeline.sources.desktop import virtual_display
 from tests.system.homes import connected, typed
-from tests.system.test_desk import LIMIT_S, Program, program
-from tests.system.waiting import within
+from tests.system.test_desk import Program, program
+from tests.system.waiting import PATIENCE_S, within
 
 pytestmark = pytest.mark.system
 
@@ -66,7 +66,7 @@ async def test_a_guest_comes_again_by_what_he_wrote_down_until_the_owner_ends_it
                     await sharing.until("comes again, as you agreed.")
                     await sharing.until(f"{guest.node.hex()[:12]} is here.")
                 await typed(owner.home.path, "again", "--end", guest.node.hex()[:8])
-                with trio.fail_after(LIMIT_S):
+                with trio.fail_after(PATIENCE_S):
                     refused = await trio.run_process(command(guest.home.path, come), capture_stderr=True, check=False)
                 assert refused.returncode == 1
                 assert b"has ended this agreement: ask the desktop's owner" in refused.stderr

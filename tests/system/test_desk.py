@@ -19,12 +19,10 @@ from pipeline.sources.desktop import virtual_display
 from tests.browser import Browser, browser
 from tests.pipeline.speaker import beep, sound_server
 from tests.system.homes import connected, typed
-from tests.system.waiting import awaited
+from tests.system.waiting import PATIENCE_S, awaited
 from tests.system.windows import window_manager
 
 pytestmark = pytest.mark.system
-
-LIMIT_S = 60
 
 
 @pytest.fixture
@@ -43,7 +41,7 @@ class Program:
     async def until(self, part: str) -> str:
         """What it says up to the end of the line with this part."""
         assert self._process.stdout is not None
-        with trio.fail_after(LIMIT_S):
+        with trio.fail_after(PATIENCE_S):
             while part not in self.said or "\n" not in self.said.partition(part)[2]:
                 more = await self._process.stdout.receive_some()
                 assert more, f"it ended, having said {self.said!r}"
@@ -64,7 +62,7 @@ class Program:
         return await self.wait()
 
     async def wait(self) -> int:
-        with trio.fail_after(LIMIT_S):
+        with trio.fail_after(PATIENCE_S):
             return await self._process.wait()
 
 
@@ -85,10 +83,7 @@ async def program(home: Path, *words: str, **settings: str) -> AsyncIterator[Pro
 
 async def holds(page: Browser, script: str) -> Any:
     """What a script returns as soon as that is true."""
-    with trio.fail_after(LIMIT_S):
-        while not (found := await page.run(script)):
-            await trio.sleep(0.05)
-    return found
+    return await awaited(f"true result of {script}", lambda: page.run(script))
 
 
 async def passes_text(page: Browser, sharing: Program, display: str, received: Path) -> None:
@@ -138,7 +133,7 @@ async def passes_pictures(page: Browser, display: str, folder: Path) -> None:
         "text.dispatchEvent(event); keep = () => { window.kept = true }"
     )
     picture = b"\x89PNG\r\n\x1a\n" + b"a" * 300_000
-    with trio.fail_after(LIMIT_S):
+    with trio.fail_after(PATIENCE_S):
         while (await trio.run_process([*clipboard, "-o"], capture_stdout=True, check=False)).stdout != picture:
             await trio.sleep(0.05)
     (folder / "picture").write_bytes(picture)
@@ -244,7 +239,7 @@ async def test_a_guest_sees_types_and_loses_the_keyboard_and_the_manifest_has_hi
                 await holds(page, "return allowed.length === 2")
                 await page.click(300, 200)
                 await page.type("grüß €\ue007")
-                with trio.move_on_after(LIMIT_S):
+                with trio.move_on_after(PATIENCE_S):
                     while not received.read_text().endswith("\n"):
                         await trio.sleep(0.05)
                 assert received.read_text() == "grüß €\n"

@@ -19,7 +19,7 @@ from tests.system.test_desk import folder, program
 from tests.system.test_rdp import Eyes
 from tests.system.waiting import awaited, within
 from tests.system.windows import FREERDP, window_manager
-from tests.windowed import BROWSERS, windowed, xdotool
+from tests.windowed import windowed, xdotool
 
 __all__ = ["folder", "walls"]
 pytestmark = pytest.mark.system
@@ -112,7 +112,7 @@ async def moves_to_a_second_tab_and_back(window, url):
     await window.until(LIVE)
 
 
-@pytest.mark.parametrize("kind", BROWSERS)
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
 async def test_a_guest_signs_only_what_they_agreed_to_and_saw_and_works_only_on_a_live_picture(folder, kind):
     received, policy = folder / "received", folder / "policy"
     received.touch()

@@ -189,7 +189,7 @@ async def _looked_at(where: str, pages: list[str], home: Home, folder: Path) -> 
         await tab.show(f"{where}/keys")
         phrase = {"passphrase": "a phrase of its own"}
         await tab.send("/keys/export", **phrase, again="a phrase of its own", code=new_code(home, secret))
-        with within(lambda: f"the export never came: {list(folder.iterdir())}", 60):
+        with within(lambda: f"the export never came: {list(folder.iterdir())}"):
             while not (found := list(folder.glob("lucid-keys-*.backup"))):
                 await trio.sleep(0.1)
         await tab.choose("form[action='/keys/drill'] input[type=file]", *found)

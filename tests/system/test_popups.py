@@ -22,7 +22,7 @@ from pipeline.stream import Fragment, Piece
 from tests.system import popups
 from tests.system.waiting import within
 from tests.system.windows import window_manager
-from tests.windowed import BROWSERS, windowed, xdotool
+from tests.windowed import windowed, xdotool
 
 pytestmark = pytest.mark.system
 
@@ -72,7 +72,7 @@ class Watch:
         return {policy: len(picture.translate(None, STRIPES_AND_BLACK)) for policy, picture in pictures.items()}
 
     async def until(self, what: str, done: Callable[[], object], *, covered: bool = True) -> None:
-        with within(lambda: f"never happened: {what}", 60):
+        with within(lambda: f"never happened: {what}"):
             while not done():
                 assert not covered or not any(self.visible().values()), what
                 await trio.sleep(0.02)
@@ -116,7 +116,7 @@ async def program(toolkit: str) -> AsyncIterator[str]:
             "DBUS_SESSION_BUS_ADDRESS=disabled:",
         ]
         async with child(["env", *settings, "/usr/bin/python3", "-I", popups.__file__, toolkit]):
-            with within(lambda: "no window: apt-get install python3-gi gir1.2-gtk-3.0 python3-pyqt5", 60):
+            with within(lambda: "no window: apt-get install python3-gi gir1.2-gtk-3.0 python3-pyqt5"):
                 for title in popups.WINDOWS:
                     await xdotool(display, "search", "--sync", "--onlyvisible", "--name", title)
             yield display
@@ -130,7 +130,7 @@ async def act_on(display: str, title: str, action: str) -> None:
     await xdotool(display, "search", "--name", f"^{title}$", action, "--sync")
 
 
-@pytest.mark.parametrize("kind", BROWSERS)
+@pytest.mark.parametrize("kind", ["chromium", pytest.param("firefox", marks=pytest.mark.long)])
 async def test_the_popups_of_a_covered_browser_window_are_covered(kind: str, tmp_path: Path) -> None:
     (tmp_path / "bank.html").write_text(PAGE)
     async with windowed(kind) as window:
@@ -173,7 +173,7 @@ async def test_the_audit_trail_has_no_title_of_a_covered_window_or_of_its_dialog
     send, receive = trio.open_memory_channel[Piece](100)
 
     async def next_title() -> object:
-        with within(lambda: "the focus did not change", 60):
+        with within(lambda: "the focus did not change"):
             while True:
                 piece = await receive.receive()
                 assert isinstance(piece, Fragment)
