@@ -29,6 +29,7 @@ LIBRARIES: Final[dict[str, tuple[str, ...]]] = {
     # Where a library from outside may be imported: a file, or a folder with all below it.
     "trio": ("pipeline/", "node/", "netsim/rehearsal.py"),  # a rehearsal plays real hosts
     "blake3": ("consensus/", "pipeline/", "node/", "netsim/"),  # the hash that every format names
+    "typing_extensions": ("node/control/server.py",),  # for the type checker only
     "Crypto": ("consensus/ids.py",),
     "argparse": (  # what works takes plain values, so that a page can call it, too
         "netsim/",

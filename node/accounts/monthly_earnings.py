@@ -4,31 +4,33 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from node.accounts.calls import HOLDINGS, REWARDS, HoldingsArguments, MintedReward, RewardPage, RewardsArguments
 from node.config import Home
 from node.control.client import ask
 
 
 def rewards_of(
     home: Home, tell: Callable[[str], None] = lambda _said: None, first: int = 0
-) -> tuple[list[Mapping[str, Any]], Mapping[str, Any]]:
+) -> tuple[list[MintedReward], RewardPage]:
     """Return all rewards from block `first` on, oldest first, and the daemon's last response.
 
     `tell` is called with the progress after each page.
     """
-    found = list[Mapping[str, Any]]()
-    page: Mapping[str, Any] = {"next": first}
-    while page["next"] is not None:
-        page = ask(home.path, "rewards", {"first": page["next"]})
+    found = list[MintedReward]()
+    while True:
+        page = ask(home.path, REWARDS, RewardsArguments(first=first))
         found += page["rewards"]
         tell(f"{page['next'] or page['height']} of {page['height']}")
-    return found, page
+        if page["next"] is None:
+            return found, page
+        first = page["next"]
 
 
 def months(home: Home, rewards: Sequence[Mapping[str, Any]], now: int) -> list[dict[str, Any]]:
     """Return the earnings and closing balance of the current month and of each month with rewards."""
     named = sorted({month_of(one["time"]) for one in rewards} | {month_of(now)})
     ends = [min(_end_ms(month), now) for month in named]
-    holdings = ask(home.path, "holdings", {"times": ends})["holdings"]
+    holdings = ask(home.path, HOLDINGS, HoldingsArguments(times=ends))["holdings"]
     return [
         _row(month, [one for one in rewards if month_of(one["time"]) == month], held, is_closed=end < now)
         for month, held, end in zip(named, holdings, ends, strict=True)

@@ -14,6 +14,8 @@ from typing import Annotated, Any, ClassVar, Final
 from consensus.ids import Address, Digest, Millis
 from consensus.records import Size, pack, unpack
 from consensus.rewards.revenue import shares
+from node.accounts import calls
+from node.accounts.calls import HoldingList, HoldingRow, HoldingsArguments, MintedReward, RewardPage, RewardsArguments
 from node.chain.contract_calls import calldata, topic
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.worker_protocol import number_of
@@ -57,26 +59,34 @@ class Earnings:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("rewards", self._rewards)
-        control.add("holdings", self._holdings)
+        control.register(calls.REWARDS, self._rewards)
+        control.register(calls.HOLDINGS, self._holdings)
 
-    async def _rewards(self, request: Request) -> Mapping[str, Any]:
+    async def _rewards(self, request: Request[RewardsArguments]) -> RewardPage:
         """Return one page of the rewards from block `first` on, and the block at which the next page starts."""
-        first, height, now = request.args.get("first", 0), await self._height(), self._now()
-        if not isinstance(first, int) or first < 0:
+        first = request.args.get("first", 0)
+        height = await self._height()
+        now = self._now()
+        if first < 0:
             raise UsageError("the argument first must be a block number")
         begins = await self._first(height, self._has)
-        told = {"height": height, "begins": self._known_from(begins), "now": now}
-        if first < begins != told["begins"]:
+        known_from = self._known_from(begins)
+        if first < begins != known_from:
             kept = [one async for one in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
             following = begins if len(kept) < KEPT_MAX else int(kept[-1][0][1]) + 1
-            return {"rewards": [_told_again(key, row) for key, row in kept], "next": following, **told}
+            rewards = [_told_again(key, row) for key, row in kept]
+            return {"rewards": rewards, "next": following, "height": height, "begins": known_from, "now": now}
         first = max(first, begins)
         last = min(height, first + PAGE_BLOCKS - 1)
-        found = await self._minted(first, last)
-        return {"rewards": found, "next": last + 1 if last < height else None, **told}
+        return {
+            "rewards": await self._minted(first, last),
+            "next": last + 1 if last < height else None,
+            "height": height,
+            "begins": known_from,
+            "now": now,
+        }
 
-    async def _minted(self, first: int, last: int) -> list[Mapping[str, Any]]:
+    async def _minted(self, first: int, last: int) -> list[MintedReward]:
         """Return the rewards in a range of stored blocks."""
         wanted = {
             "address": "0x" + PLACES["RewardMinter"].hex(),
@@ -105,14 +115,15 @@ class Earnings:
                 rows.append(Put(EARNED, ("day", day), block.to_bytes(8, "big")))
             await self._store.commit(rows)
 
-    async def _holdings(self, request: Request) -> Mapping[str, Any]:
+    async def _holdings(self, request: Request[HoldingsArguments]) -> HoldingList:
         """Return the accounts' balance at each given time, and their share of a payout to all token holders."""
-        times, height = request.args.get("times"), await self._height()
-        if not isinstance(times, list) or len(times) > TIMES_MAX or not all(isinstance(at, int) for at in times):
+        times = request.args["times"]
+        height = await self._height()
+        if len(times) > TIMES_MAX:
             raise UsageError(f"the argument times must be a list of at most {TIMES_MAX} times in milliseconds")
         return {"holdings": [await self._held(at, height) for at in times]}
 
-    async def _held(self, at: int, height: int) -> Mapping[str, Any]:
+    async def _held(self, at: int, height: int) -> HoldingRow:
         known = [row async for _, row in self._store.scan(EARNED, ("day",), ("day", at), limit=1)]
         block = max(0, (int.from_bytes(known[0], "big") if known else await self._since(at, height)) - 1)
         asked = [
@@ -167,7 +178,7 @@ def _word(account: Address) -> str:
     return "0x" + account.hex().rjust(64, "0")
 
 
-def _told(log: Mapping[str, Any]) -> Mapping[str, Any]:
+def _told(log: Mapping[str, Any]) -> MintedReward:
     """Convert a RewardMinted event to a reward. Rewards are minted in whole LUCID."""
     _, slot, payee = log["topics"]
     return {
@@ -180,17 +191,18 @@ def _told(log: Mapping[str, Any]) -> Mapping[str, Any]:
     }
 
 
-def _kept(one: Mapping[str, Any]) -> KeptReward:
-    transaction, account = (bytes.fromhex(one[name]) for name in ("transaction", "account"))
-    return KeptReward(one["slot"], one["time"], Digest(transaction), Address(account), one["lucid"])
+def _kept(reward: MintedReward) -> KeptReward:
+    transaction = Digest(bytes.fromhex(reward["transaction"]))
+    account = Address(bytes.fromhex(reward["account"]))
+    return KeptReward(reward["slot"], Millis(reward["time"]), transaction, account, reward["lucid"])
 
 
-def _told_again(key: Key, row: bytes) -> Mapping[str, Any]:
+def _told_again(key: Key, row: bytes) -> MintedReward:
     kept = unpack(KeptReward, row)
     return {
         "slot": kept.slot,
         "time": kept.time,
-        "block": key[1],
+        "block": int(key[1]),
         "transaction": kept.transaction.hex(),
         "account": kept.account.hex(),
         "lucid": kept.lucid,

@@ -8,9 +8,11 @@ RESERVE_WEI pays for that.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from consensus.ids import Address, Millis
+from node.accounts import calls
+from node.accounts.calls import CollectArguments, CollectResult, FormerBalance
 from node.chain.contract_calls import Order, pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
@@ -35,19 +37,19 @@ class Collecting:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("collect", self._collect)
+        control.register(calls.COLLECT, self._collect)
 
-    async def _collect(self, request: Request) -> Mapping[str, Any]:
+    async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
         """Report the balances of the former accounts and sweep them. With `look`, only report them."""
         before = [await self._left(one.address) for one in self._former]
-        found: dict[str, Any] = {"to": self._present.address, "accounts": [*map(_told, before)], "block": None}
+        found: CollectResult = {"to": self._present.address.hex(), "accounts": [*map(_told, before)], "block": None}
         await request.progress(found)
         if request.args.get("look") is True:
             return found
         for one in self._former:
             found["block"] = await self._move(one) or found["block"]
         left = [await self._left(one.address) for one in self._former]
-        return found | {"left": [*map(_told, left)]}
+        return {**found, "left": [*map(_told, left)]}
 
     async def _left(self, account: Address) -> tuple[Address, int, int]:
         """Return an account with its balances of coins and LUCID, in base units."""
@@ -80,7 +82,7 @@ class Collecting:
         return status.block
 
 
-def _told(left: tuple[Address, int, int]) -> Mapping[str, Any]:
+def _told(left: tuple[Address, int, int]) -> FormerBalance:
     """Format balances as strings, because base units can overflow other languages' numbers."""
     account, wei, lucid = left
-    return {"account": account, "wei": str(wei), "lucid": str(lucid)}
+    return {"account": account.hex(), "wei": str(wei), "lucid": str(lucid)}

@@ -4,10 +4,12 @@ A transfer goes through the durable outbox, which assigns the account's next non
 transaction has used it. So a transfer is neither lost nor made twice, whatever else the node sends meanwhile.
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from consensus.ids import Address, Millis
+from node.accounts import calls
+from node.accounts.calls import SendCoinsArguments, SendCoinsResult
 from node.chain.contract_calls import pay, pay_lucid
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.follower import Chain
@@ -27,13 +29,14 @@ class Paying:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("send_coins", self._send)
+        control.register(calls.SEND_COINS, self._send)
 
-    async def _send(self, request: Request) -> Mapping[str, Any]:
+    async def _send(self, request: Request[SendCoinsArguments]) -> SendCoinsResult:
         """Make a transfer and wait until it is in a block. Repeating a request with the same name sends nothing new."""
         try:
-            to, amount = Address(bytes.fromhex(request.text("to"))), int(request.text("amount"))
-            name = bytes.fromhex(request.text("name"))
+            to = Address(bytes.fromhex(request.args["to"]))
+            amount = int(request.args["amount"])
+            name = bytes.fromhex(request.args["name"])
         except ValueError:
             raise UsageError("a transfer requires a name and an address in hex, and a decimal amount") from None
         is_lucid = request.args.get("lucid") is True
@@ -57,7 +60,7 @@ class Paying:
         status = await self._outbox.reach(key, IN_BLOCK)
         if status.state is CallState.FAILED:
             raise UnavailableError("the chain rejected the transfer: nothing was sent")
-        return {"from": self._outbox.address, "to": to, "amount": str(amount), "block": status.block}
+        return {"from": self._outbox.address.hex(), "to": to.hex(), "amount": str(amount), "block": status.block}
 
 
 def _spelled(amount: int) -> str:

@@ -1,8 +1,7 @@
 """The handler that starts a backup or a restore test ahead of the daily schedule."""
 
-from collections.abc import Mapping
-from typing import Any
-
+from node.backup import calls
+from node.backup.calls import BackupsArguments, BackupsResult
 from node.backup.scheduler import BackupWork, DailyBackup
 from node.control.server import Control, Request
 from node.exits import UsageError
@@ -16,9 +15,9 @@ class BackupCalls:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("backups", self._backups)
+        control.register(calls.BACKUPS, self._backups)
 
-    async def _backups(self, request: Request) -> Mapping[str, Any]:
+    async def _backups(self, request: Request[BackupsArguments]) -> BackupsResult:
         """Queue the job named by `do`, if any, and return the job that is running."""
         if wanted := request.args.get("do"):
             try:

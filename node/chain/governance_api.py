@@ -7,10 +7,11 @@ Repeating a request while its transaction is pending waits for that transaction 
 Source: docs/protocol.md §12.
 """
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final, cast
 
 from consensus.ids import Address, Digest, Millis, keccak256
+from node.chain import governance_calls
 from node.chain.contract_calls import Order, calldata
 from node.chain.execution.genesis import PLACES
 from node.chain.execution.transactions import FEE_WEI, intrinsic_gas
@@ -35,7 +36,16 @@ from node.chain.governance import (
     tallies,
     voters,
 )
+from node.chain.governance_calls import (
+    GovernanceOverview,
+    GovernArguments,
+    GovernedParameter,
+    GovernResult,
+    ProposalRow,
+    ProposedChange,
+)
 from node.chain.outbox import IN_BLOCK, CallState, Outbox
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 
@@ -59,10 +69,10 @@ class Governing:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("governance", self._standing)
-        control.add("govern", self._govern)
+        control.register(governance_calls.GOVERNANCE, self._standing)
+        control.register(governance_calls.GOVERN, self._govern)
 
-    async def _standing(self, _request: Request) -> Mapping[str, Any]:
+    async def _standing(self, _request: Request[NoFields]) -> GovernanceOverview:
         """Return the parameters, the payout signers and the proposals."""
         executor, head, account = self._chain.executor, self._chain.head, self._outbox.address
         height = await self._height()
@@ -71,11 +81,11 @@ class Governing:
         eligible, may_vote = await voters(executor, head, height, account)
         return {
             "block": height,
-            "account": account,
+            "account": account.hex(),
             "eligible": eligible,
             "may_vote": may_vote,
-            "parameters": await parameters(executor, head),
-            "signers": await signers_of(executor, head),
+            "parameters": cast(list[GovernedParameter], await parameters(executor, head)),
+            "signers": [signer.hex() for signer in await signers_of(executor, head)],
             "proposals": [
                 self._told(one, count, height, *await voters(executor, head, one.snapshot, account))
                 for one, count in zip(listed, counts, strict=True)
@@ -86,15 +96,15 @@ class Governing:
         _, said, *_ = await self._chain.rpc("eth_blockNumber", "[]")
         return int(said.strip('"'), 16)
 
-    def _told(self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool) -> Mapping[str, Any]:
+    def _told(self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool) -> ProposalRow:
         """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
         last = one.snapshot + _ENDS[count.state] if count.state in _ENDS else None
         ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
         return {
-            "proposal": one.name,
-            "proposer": one.proposer,
+            "proposal": one.name.hex(),
+            "proposer": one.proposer.hex(),
             "description": one.description.decode(errors="replace"),
-            "change": change_of(one.target, one.data),
+            "change": cast(ProposedChange, change_of(one.target, one.data)),
             "state": count.state.name.lower(),
             "until_block": last,
             "until": None if last is None else self._now() + ahead_ms,
@@ -109,7 +119,7 @@ class Governing:
 
     # ------------------------------------------------------------------ transactions
 
-    async def _govern(self, request: Request) -> Mapping[str, Any]:
+    async def _govern(self, request: Request[GovernArguments]) -> GovernResult:
         """Propose, vote or execute, and wait for finality. With `look`, only report the cost."""
         name, data = await self._asked(request)
         account = self._outbox.address
@@ -118,9 +128,9 @@ class Governing:
         if status is not None and status.state in (CallState.FINAL, CallState.FAILED):
             await self._outbox.let_go(key)  # check the request against the contracts' current state
             status = None
-        facts: dict[str, Any] = {
-            "proposal": name,
-            "account": account,
+        facts: GovernResult = {
+            "proposal": name.hex(),
+            "account": account.hex(),
             "takes": None,
             "block": None,
             "final": False,
@@ -145,9 +155,9 @@ class Governing:
                 break
         return facts
 
-    async def _asked(self, request: Request) -> tuple[Digest, bytes]:
+    async def _asked(self, request: Request[GovernArguments]) -> tuple[Digest, bytes]:
         """Return the proposal ID and the contract call data for a request. Raises UsageError."""
-        match request.text("do"):
+        match request.args["do"]:
             case "propose":
                 (target, data), words = await self._change(request), _words(request.text("description", ""))
                 made = Proposal(Digest(b""), self._outbox.address, target, data, words.encode(), 0)
@@ -165,12 +175,12 @@ class Governing:
             case _:
                 raise UsageError("the argument do must be propose, vote or execute")
 
-    async def _change(self, request: Request) -> tuple[Address, bytes]:
+    async def _change(self, request: Request[GovernArguments]) -> tuple[Address, bytes]:
         """Return the proposed change after a dry run on its target, so that no vote is held on an impossible change."""
         signers, value = request.args.get("signers"), request.args.get("value")
-        if isinstance(signers, list) and len(signers) == 3:
+        if signers is not None and len(signers) == 3:
             change = rotate_signers([*map(_address, signers)])
-        elif isinstance(value, int) and 0 <= value < 1 << 256:
+        elif value is not None and 0 <= value < 1 << 256:
             change = set_parameter(await self._parameter(request.text("parameter")), value)
         else:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
@@ -188,7 +198,7 @@ class Governing:
                 return name
         raise UsageError(f"there is no parameter {said!r}: choose one of {', '.join(names)}")
 
-    async def _found(self, request: Request) -> Proposal:
+    async def _found(self, request: Request[GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         listed = await proposals(self._chain, await self._height())
@@ -214,9 +224,9 @@ class Governing:
         return order
 
 
-def _address(text: object) -> Address:
+def _address(text: str) -> Address:
     try:
-        found = bytes.fromhex(str(text))
+        found = bytes.fromhex(text)
     except ValueError:
         found = b""
     if len(found) != 20:

@@ -15,10 +15,14 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar, overload
 
 from node.config import Home
+from node.control.declaration import DaemonCall
 from node.exits import CODES, CommandError, UnavailableError
+
+_Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
+_Result = TypeVar("_Result", bound=Mapping[str, object])
 
 PATH_BYTES_MAX: Final = 107
 """The maximum length of a Unix socket path on Linux."""
@@ -107,20 +111,45 @@ def served_by(sock: socket.socket) -> int:
     return pid
 
 
+@overload
+def ask(
+    home: Path,
+    call: DaemonCall[_Arguments, _Result],
+    args: _Arguments | None = None,
+    *,
+    progress: Callable[[dict[str, Any]], None] = ...,
+    fd: int | None = None,
+    patience_s: float | None = None,
+) -> _Result: ...
+
+
+@overload
 def ask(
     home: Path,
     call: str,
     args: Mapping[str, Any] | None = None,
     *,
+    progress: Callable[[dict[str, Any]], None] = ...,
+    fd: int | None = None,
+    patience_s: float | None = None,
+) -> dict[str, Any]: ...
+
+
+def ask(
+    home: Path,
+    call: str | DaemonCall[Any, Any],
+    args: Mapping[str, Any] | None = None,
+    *,
     progress: Callable[[dict[str, Any]], None] = lambda _facts: None,
     fd: int | None = None,
     patience_s: float | None = None,
-) -> dict[str, Any]:
-    """Send a call to the daemon and return its result.
+) -> Any:
+    """Send a call, given by its declaration or by its name, to the daemon and return its result.
 
     Raises NoDaemonError, DaemonUnresponsiveError, or the `CommandError` with which the call failed. With `patience_s`,
     raises TimeoutError after that many seconds of silence, even if the daemon is still working.
     """
+    name = call if isinstance(call, str) else call.name
     quiet_s = PATIENCE_S / 2 if patience_s is None else patience_s
     try:
         sock = connect(home, quiet_s)
@@ -132,12 +161,11 @@ def ask(
         sock.settimeout(quiet_s)
         is_awake = partial(_is_awake, home, quiet_s) if patience_s is None else lambda: False
         try:
-            _send(sock, json.dumps({"call": call, "args": dict(args or {})}).encode() + b"\n", fd)
+            _send(sock, json.dumps({"call": name, "args": dict(args or {})}).encode() + b"\n", fd)
             for line in _lines(sock, is_awake):
                 said = json.loads(line)
                 if "result" in said:
-                    result: dict[str, Any] = said["result"]
-                    return result
+                    return said["result"]
                 if "error" in said:
                     raise DaemonStartingError(said["error"]) if said.get("starting") else _ended(said)
                 progress(said["progress"])

@@ -11,13 +11,16 @@ import stat
 import struct
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import wraps
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import trio
 
 from node.config import Home
 from node.control.client import DaemonStartingError, short_name
+from node.control.declaration import DaemonCall
+from node.control.schema import check_arguments
 from node.exits import CommandError, UnavailableError, UsageError
 from node.log import EventLog
 from node.net.serving import Serving
@@ -31,13 +34,24 @@ REQUEST_S: Final = 10
 """The timeout for reading a request. Lucid's clients send it immediately."""
 
 
-class Request:
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar as TypeVarWithDefault
+
+    _Arguments = TypeVarWithDefault("_Arguments", bound=Mapping[str, object], default=Mapping[str, Any])
+else:  # typing.TypeVar accepts a default only from Python 3.13 on
+    _Arguments = TypeVar("_Arguments")
+_Result = TypeVar("_Result", bound=Mapping[str, object])
+
+
+class Request(Generic[_Arguments]):
     """One request: its arguments, the file descriptor sent with it, if any, and a callback to report progress."""
 
     def __init__(
-        self, args: Mapping[str, Any], fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
+        self, args: _Arguments, fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
     ) -> None:
-        self.args, self.fd, self.progress = args, fd, progress
+        self.args = args
+        self.fd = fd
+        self.progress = progress
 
     def text(self, name: str, default: str | None = None) -> str:
         """Return a string argument. Raises UsageError if it is missing or has another type."""
@@ -47,16 +61,14 @@ class Request:
         return value
 
     def take_fd(self) -> int:
-        """Return the file descriptor sent with the request, which the caller must close. Raises UsageError if there is
-        none.
-        """
+        """Take over the request's file descriptor, which the caller must close. Raises UsageError if there is none."""
         if self.fd is None:
             raise UsageError("this call requires a file descriptor, but none was sent")
         fd, self.fd = self.fd, None
         return fd
 
 
-Call = Callable[[Request], Awaitable[Mapping[str, Any]]]
+Handler = Callable[[Request], Awaitable[Mapping[str, Any]]]
 """A function that returns the result of a request, or raises CommandError."""
 
 Page = Callable[[], Awaitable[str]]
@@ -71,16 +83,32 @@ class Control:
 
     def __init__(self, home: Path, log: EventLog | None = None, place: Path | None = None) -> None:
         """Create the server. `place` overrides the socket's path, which defaults to the daemon's control socket."""
-        self.home, self.place = home, place or Home(home).control
+        self.home = home
+        self.place = place or Home(home).control
         self.serving = Serving(log or EventLog(), CONNECTIONS_MAX)
-        self.calls: dict[str, Call] = {}
+        self.calls: dict[str, Handler] = {}
         self.pages: dict[str, Page] = {}
         self.starting = False
         """Whether the daemon is starting. If so, only calls that need nothing but the data directory are served."""
         self._early = set[str]()
 
-    def add(self, name: str, call: Call, *, early: bool = False) -> None:
-        """Register a handler under a unique name. An `early` handler is also served while the daemon is starting."""
+    def register(
+        self, call: DaemonCall[_Arguments, _Result], handler: Callable[[Request[_Arguments]], Awaitable[_Result]]
+    ) -> None:
+        """Register the handler of a declared call. It only receives arguments of the declared types."""
+
+        @wraps(handler)
+        async def checked(request: Request[Any]) -> _Result:
+            check_arguments(call.arguments, request.args)
+            return await handler(request)
+
+        self.add(call.name, checked, early=call.early)
+
+    def add(self, name: str, call: Handler, *, early: bool = False) -> None:
+        """Register a handler that has no declaration and checks its own arguments, under a unique name.
+
+        An `early` handler is also served while the daemon is starting.
+        """
         if name in self.calls:
             raise ValueError(f"{name} is already registered")
         self.calls[name] = call
@@ -158,7 +186,7 @@ class Control:
         head = f"HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
         return f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body
 
-    async def _outcome(self, call: Call, request: Request) -> bytes:
+    async def _outcome(self, call: Handler, request: Request) -> bytes:
         """Run a handler and return the response line. A result that cannot be encoded as JSON fails the call."""
         try:
             return _line({"result": await call(request)})
@@ -180,7 +208,7 @@ class Control:
 
     def _parse(
         self, line: bytes, fd: int | None, progress: Callable[[Mapping[str, Any]], Awaitable[None]]
-    ) -> tuple[Call, Request]:
+    ) -> tuple[Handler, Request]:
         if len(line) > REQUEST_BYTES_MAX:
             raise UsageError(
                 f"a request to the daemon is limited to {REQUEST_BYTES_MAX >> 20} MiB: split it into several"

@@ -3,9 +3,6 @@
 Source: docs/protocol.md §4 to §8.
 """
 
-from collections.abc import Mapping
-from typing import Any
-
 from consensus.blocks.checkpoint import votes_per_mille
 from consensus.blocks.state import State, weighing
 from consensus.ids import Millis, NodeId, SessionId
@@ -13,10 +10,13 @@ from consensus.machine.participant import ConsensusParticipant
 from consensus.members.tally import Credit, live_ppm, usual
 from consensus.params import usual_hours
 from consensus.rewards.reward import RECEIPTS, paid_slots
+from node.health.calls import ChainStatus
+from node.network_spec.calls import CreditBreakdown, EpochCredit
 from node.overlay.consensus.clocks import Clocks
+from node.sessions.calls import ChainStorage
 
 
-def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks | None = None) -> Mapping[str, Any]:
+def chain_status(participant: ConsensusParticipant, now: Millis, clocks: Clocks | None = None) -> ChainStatus:
     """Return this node's view of the chain: slots, head, justified and final checkpoints, voters and next leader."""
     head = participant.head()
     slot = participant.slot_at(now)
@@ -62,7 +62,7 @@ def _why(participant: ConsensusParticipant, state: State, drawn: tuple[bytes, ..
     )
 
 
-def storage(participant: ConsensusParticipant, session: SessionId) -> Mapping[str, Any] | None:
+def storage(participant: ConsensusParticipant, session: SessionId) -> ChainStorage | None:
     """Return a session's storage as recorded on the chain, with the slot that pays for it.
 
     Return None if the chain does not track the session, or no longer does.
@@ -78,7 +78,7 @@ def storage(participant: ConsensusParticipant, session: SessionId) -> Mapping[st
     }
 
 
-def account(participant: ConsensusParticipant, node: NodeId) -> Mapping[str, Any]:
+def account(participant: ConsensusParticipant, node: NodeId) -> CreditBreakdown:
     """Return the breakdown of a node's credits: work per epoch of the window, cap, votes, missed slots and weight."""
     state, _ = participant.next()
     at = state.checkpoint
@@ -87,9 +87,18 @@ def account(participant: ConsensusParticipant, node: NodeId) -> Mapping[str, Any
     misses = at.misses.get(entity, ())
     known = at.tally.sums.get(node, Credit(0, 0))
     hours = [
-        {"hour": hour.hour, **credit._asdict()} for hour in at.tally.hours if (credit := hour.get(node)) is not None
+        EpochCredit(
+            hour=hour.hour,
+            work=credit.work,
+            floors=credit.floors,
+            hours=credit.hours,
+            uptime=credit.uptime,
+            witnessed=credit.witnessed,
+        )
+        for hour in at.tally.hours
+        if (credit := hour.get(node)) is not None
     ]
-    waiting = {hour: of[node].work._asdict() for hour, of in sorted(at.reports.items()) if node in of}
+    waiting = {hour: of[node].work for hour, of in sorted(at.reports.items()) if node in of}
     return {
         "node": node.hex(),
         "entity": entity.hex(),
@@ -104,7 +113,10 @@ def account(participant: ConsensusParticipant, node: NodeId) -> Mapping[str, Any
         "work_mb": known.work,
         "floors": known.floors,
         "hours": hours[-24:],
-        "not_settled": [{"hour": hour, **work} for hour, work in waiting.items()],
+        "not_settled": [
+            {"hour": hour, "storage": work.storage, "relay": work.relay, "uptime": work.uptime}
+            for hour, work in waiting.items()
+        ],
         "misses": list(misses),
         "led": len(at.led.get(entity, ())),
         "live_ppm": live_ppm(len(at.led.get(entity, ())), len(misses)),

@@ -3,16 +3,18 @@
 new address is reachable ──→ key stored ──→ entry: new, old ── overlap ──→ old address ends ──→ entry: new
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 import trio
 
 from consensus.ids import Millis, Network
 from consensus.signing import KeyPair
 from node.control.server import Control, Request
-from node.exits import UnavailableError, UsageError, reason
+from node.exits import UnavailableError, reason
 from node.log import EventLog
+from node.network_spec import calls
+from node.network_spec.calls import OnionRotateArguments, OnionRotateResult
 from node.tor.onion import Onion
 from node.tor.rotation import NewOnionUnreachableError, RotatingOnion, RotationUnderwayError
 
@@ -47,7 +49,7 @@ class Moving:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("onion_rotate", self._asked)
+        control.register(calls.ONION_ROTATE, self._asked)
 
     async def run(self) -> None:
         """Publish address changes and rotate on schedule, until cancelled."""
@@ -76,11 +78,9 @@ class Moving:
         late = self._days and self._onion.now() >= self._since() + self._days * DAY_MS
         return bool(late) and not self._is_named and self._onion.keys.old is None
 
-    async def _asked(self, request: Request) -> Mapping[str, Any]:
+    async def _asked(self, request: Request[OnionRotateArguments]) -> OnionRotateResult:
         """Rotate now. With `emergency`, retire the old address immediately because its key is compromised."""
         emergency = request.args.get("emergency", False)
-        if not isinstance(emergency, bool):
-            raise UsageError("the argument emergency must be true or false")
         try:
             await self._move(emergency=emergency)
         except (RotationUnderwayError, NewOnionUnreachableError) as error:

@@ -5,9 +5,8 @@ They keep no state of their own, and read the daemon through the `DaemonView` pr
 
 import os
 from collections.abc import Mapping
-from dataclasses import asdict
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from consensus.calendar import Timeline
 from consensus.ids import Network, NodeId, SessionId
@@ -15,18 +14,48 @@ from node.alerts.state import watched
 from node.chain.follower import Chain
 from node.chain.jsonrpc.server import RpcServer
 from node.config import Home
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.daemon.chain_status import account, chain_status, storage
 from node.exits import UnavailableError, UsageError
 from node.health import check_exposure
+from node.health.calls import (
+    LEAKS,
+    STATUS,
+    DaemonStatus,
+    DiskSpace,
+    IndexSummary,
+    LeakList,
+    LogOffset,
+    OwnBalances,
+    QueueLengths,
+    ReplicaCounts,
+    ReplicationCounts,
+    ServiceAddresses,
+    TorSummary,
+)
 from node.health.metrics import exposition
 from node.net.host import Host
 from node.net.multiaddrs import written_out
 from node.net.presence import Presence
 from node.net.swarm import Swarm
+from node.network_spec.calls import EXPLAIN, CreditBreakdown, ExplainArguments
 from node.network_spec.network_file import NetworkTerms
 from node.overlay.feeds.entries import LogName
 from node.overlay.peer import Peer
+from node.sessions.calls import (
+    ANCHORS,
+    CHAIN_SESSIONS,
+    SESSIONS,
+    AnchorList,
+    AnchorsArguments,
+    ChainSession,
+    ChainSessionList,
+    ChainSessionsArguments,
+    SessionRow,
+    SessionRows,
+    SessionsArguments,
+)
 from node.sessions.lifecycle import Sessions
 from node.sessions.onchain.anchoring import ABANDONED_HOURS, Anchoring, told
 from node.sessions.replicas.placement import NEWEST
@@ -81,28 +110,29 @@ class Calls:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("status", self._status)
-        control.add("leaks", self._leaks)
-        control.add("explain", self._explain)
-        control.add("sessions", self._sessions)
-        control.add("anchors", self._anchors)
-        control.add("chain_sessions", self._chain_sessions)
+        control.register(STATUS, self._status)
+        control.register(LEAKS, self._leaks)
+        control.register(EXPLAIN, self._explain)
+        control.register(SESSIONS, self._sessions)
+        control.register(ANCHORS, self._anchors)
+        control.register(CHAIN_SESSIONS, self._chain_sessions)
         control.add_page("/metrics", partial(self._metrics, Home(control.home)))
 
-    async def _status(self, _request: Request) -> Mapping[str, Any]:
+    async def _status(self, _request: Request[NoFields]) -> DaemonStatus:
         return await self._facts()
 
-    async def _leaks(self, _request: Request) -> Mapping[str, Any]:
-        return {"findings": [asdict(one) for one in check_exposure.leaks(os.getpid())]}
+    async def _leaks(self, _request: Request[NoFields]) -> LeakList:
+        findings = check_exposure.leaks(os.getpid())
+        return {"findings": [{"code": one.code, "mend": one.mend, "stops": one.stops} for one in findings]}
 
-    async def _facts(self) -> Mapping[str, Any]:
+    async def _facts(self) -> DaemonStatus:
         daemon, agreement = self._daemon, self._daemon.peer.agreement
         current, outdated = daemon.presence.holder_versions()
         traffic = daemon.swarm.traffic()
         return {
-            "node": daemon.me,
+            "node": daemon.me.hex(),
             "network": daemon.terms.genesis.name,
-            "network_id": daemon.network,
+            "network_id": daemon.network.hex(),
             "mode": daemon.terms.genesis.mode.name.lower(),
             "hour": daemon.calendar.hour(daemon.host.clock.now()),
             "addresses": [written_out(address) for address in daemon.addresses],
@@ -123,15 +153,15 @@ class Calls:
             "holders": sum(advert.capacity > 0 for _, advert in daemon.presence.adverts()),
             "holders_current": len(current),
             "holders_outdated": len(outdated),
-            **daemon.peer.replicate.inventory.totals.holding_json(),
+            **cast(ReplicaCounts, daemon.peer.replicate.inventory.totals.holding_json()),
             "replica_bytes_most": daemon.capacity,
-            **daemon.replicas.disk(),
+            **cast(DiskSpace, daemon.replicas.disk()),
             "leaving": daemon.offering.is_leaving,
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
-            **await daemon.storage.review.totals(),
+            **cast(ReplicationCounts, await daemon.storage.review.totals()),
             "sessions_missing": daemon.storage.restoration.unrestored,
-            "index": daemon.storage.catalog.status(),
-            "newest": (await daemon.sessions.progress(most=NEWEST))[::-1],
+            "index": cast(IndexSummary, daemon.storage.catalog.status()),
+            "newest": [_session_row(row) for row in reversed(await daemon.sessions.progress(most=NEWEST))],
             "queues": _queues(daemon),
             "offsets": {log.name.lower(): _offset(daemon, log) for log in LogName},
             "steps": daemon.host.steps,
@@ -139,12 +169,12 @@ class Calls:
             "identity_twice": daemon.presence.has_twin or (agreement is not None and agreement.participant.is_doubled),
         }
 
-    async def _explain(self, request: Request) -> Mapping[str, Any]:
+    async def _explain(self, request: Request[ExplainArguments]) -> CreditBreakdown:
         """Return the breakdown of the credits of this node, or of the given one."""
         if self._daemon.peer.agreement is None:
             raise UnavailableError("this network has no chain")
         try:
-            node = NodeId(bytes.fromhex(request.text("node"))) if "node" in request.args else self._daemon.me
+            node = NodeId(bytes.fromhex(request.args["node"])) if "node" in request.args else self._daemon.me
         except ValueError:
             node = NodeId(b"")
         if len(node) != 32:
@@ -154,67 +184,77 @@ class Calls:
     async def _metrics(self, home: Home) -> str:
         return exposition(await self._facts(), watched(home))
 
-    async def _sessions(self, request: Request) -> Mapping[str, Any]:
+    async def _sessions(self, request: Request[SessionsArguments]) -> SessionRows:
         """Return all sessions, or the newest `limit` sessions that precede `before`."""
         before, limit = request.args.get("before"), request.args.get("limit")
-        if limit is not None and (not isinstance(limit, int) or limit < 1):
+        if limit is not None and limit < 1:
             raise UsageError("the argument limit must be an integer of at least 1")
         try:
-            session = None if before is None else SessionId(bytes.fromhex(request.text("before")))
-            return {"sessions": await self._daemon.sessions.progress(session, limit)}
+            session = None if before is None else SessionId(bytes.fromhex(before))
+            return {"sessions": [_session_row(row) for row in await self._daemon.sessions.progress(session, limit)]}
         except (KeyError, ValueError):
             raise UsageError("no such session: set before to the ID of the last session you received") from None
 
-    async def _anchors(self, request: Request) -> Mapping[str, Any]:
+    async def _anchors(self, request: Request[AnchorsArguments]) -> AnchorList:
         """Return the anchoring state of all sessions or of the given ones, and the balance that pays for anchoring."""
         anchoring = self._daemon.anchoring
         if anchoring is None:
             return {"sessions": {}, "account": None, "wei": None}
         named = request.args.get("sessions")
-        found = anchoring.told([bytes.fromhex(str(one)) for one in named] if isinstance(named, list) else None)
-        return {"sessions": found, "account": anchoring.outbox.address, "wei": str(anchoring.outbox.wei)}
+        found = anchoring.told(None if named is None else [bytes.fromhex(one) for one in named])
+        return {"sessions": dict(found), "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
 
-    async def _chain_sessions(self, request: Request) -> Mapping[str, Any]:
+    async def _chain_sessions(self, request: Request[ChainSessionsArguments]) -> ChainSessionList:
         """Return the sessions that any node opened on the chain in the last `hours` epochs, marking abandoned ones."""
-        daemon, hours = self._daemon, request.args.get("hours")
+        daemon = self._daemon
+        hours = request.args["hours"]
         if daemon.chain is None:
             raise UnavailableError("this network has no chain")
-        if not isinstance(hours, int) or hours < 1:
+        if hours < 1:
             raise UsageError("the argument hours must be an integer of at least 1")
         now_s, hour_s = daemon.host.clock.now() // 1_000, daemon.calendar.hour_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
         found = await daemon.chain.executor.anchored(first, height)
-        rows = [
-            {**told(one, now_s, ABANDONED_HOURS * hour_s), "storage": storage(daemon.chain.participant, one.session)}
-            for one in found
-        ]
+        rows = list[ChainSession]()
+        for one in found:
+            row = cast(ChainSession, told(one, now_s, ABANDONED_HOURS * hour_s))
+            stored = storage(daemon.chain.participant, one.session)
+            rows.append({**row, "session": one.session.hex(), "owner": one.owner.hex(), "storage": stored})
         return {"sessions": rows, "height": height}
 
 
-def _met(served: Met | None) -> Mapping[str, str | None] | None:
+def _session_row(row: Mapping[str, Any]) -> SessionRow:
+    return cast(SessionRow, {**row, "session": row["session"].hex()})
+
+
+def _met(served: Met | None) -> ServiceAddresses | None:
     return None if served is None else {"address": served.address, "onion": served.onion}
 
 
-def _failures(daemon: Shown) -> Mapping[str, int]:
+def _failures(daemon: Shown) -> dict[str, int]:
     """Count the unexpected errors since the process started, by component."""
     asked = [daemon.control.serving, *([] if daemon.rpc is None else [daemon.rpc.serving])]
     requests = sum(one.failures for one in asked)
     return {**daemon.parts.failures, **({"requests": requests} if requests else {})}
 
 
-def _queues(daemon: Shown) -> Mapping[str, int]:
+def _queues(daemon: Shown) -> QueueLengths:
     """Return the lengths of the daemon's queues."""
     ours, others = daemon.peer.gossip.waiting()
+    moves = daemon.peer.replicate.inventory.moves()
     return {
         "disk": daemon.host.waiting,
         "gossip_ours": ours,
         "gossip_others": others,
-        **daemon.peer.replicate.inventory.moves()._asdict(),
+        "sought": moves.sought,
+        "waiting": moves.waiting,
+        "arriving": moves.arriving,
+        "leaving": moves.leaving,
     }
 
 
-def _offset(daemon: Shown, log: LogName) -> Mapping[str, int]:
+def _offset(daemon: Shown, log: LogName) -> LogOffset:
     """Return a log's local progress: its authors and size, and the generation and length of this node's own log."""
     shelf = daemon.peer.logs.shelf(log)
     own = shelf.chain(daemon.me)
@@ -226,16 +266,21 @@ def _offset(daemon: Shown, log: LogName) -> Mapping[str, int]:
     }
 
 
-def _account(chain: Chain | None) -> Mapping[str, Any] | None:
+def _account(chain: Chain | None) -> OwnBalances | None:
     """Return the balances of the node's account, as strings because they can overflow other languages' numbers."""
     if chain is None or chain.balance is None:
         return None
-    return {"address": chain.balance.address, "wei": str(chain.balance.wei), "lucid": str(chain.balance.lucid)}
+    return {"address": chain.balance.address.hex(), "wei": str(chain.balance.wei), "lucid": str(chain.balance.lucid)}
 
 
-def _tor(tor: Tor | None) -> Mapping[str, Any] | None:
+def _tor(tor: Tor | None) -> TorSummary | None:
     if tor is None:
         return None
     now = tor.status()
-    facts = {"state": now.state.value, "reason": now.reason, "progress": now.progress, "version": now.version}
-    return {**facts, "onions": len(now.onions)}
+    return {
+        "state": now.state.value,
+        "reason": now.reason,
+        "progress": now.progress,
+        "version": now.version,
+        "onions": len(now.onions),
+    }

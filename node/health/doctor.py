@@ -11,6 +11,7 @@ from node.control.client import PATIENCE_S, DaemonStartingError, NoDaemonError, 
 from node.exits import CommandError, reason
 from node.health import check_exposure, check_network, check_system
 from node.health import check_home as at_home
+from node.health.calls import LEAKS, STATUS
 from node.updates.status import updates
 
 
@@ -54,7 +55,7 @@ def of_machine() -> dict[str, Check]:
 def daemon(home: Home) -> Iterator[Finding]:
     """Check that the daemon responds, that its tor is up, and that none of its sockets bypasses tor."""
     try:
-        facts, pid = ask(home.path, "status", patience_s=PATIENCE_S), _served_by(home)
+        facts, pid = ask(home.path, STATUS, patience_s=PATIENCE_S), _served_by(home)
     except NoDaemonError as error:
         yield Finding("daemon.absent", str(error))
         return
@@ -83,7 +84,7 @@ def _leaks(home: Home, pid: int) -> list[Finding]:
     found = list(check_exposure.leaks(pid))
     if any(one.code == "leak.unknown" for one in found):
         with suppress(CommandError, TimeoutError):
-            return [Finding(**one) for one in ask(home.path, "leaks", patience_s=PATIENCE_S)["findings"]]
+            return [Finding(**one) for one in ask(home.path, LEAKS, patience_s=PATIENCE_S)["findings"]]
     return found
 
 

@@ -4,6 +4,7 @@ from contextlib import suppress
 from typing import Final
 
 from consensus.ids import Millis
+from node.accounts.calls import REWARDS, RewardsArguments
 from node.accounts.monthly_earnings import rewards_of
 from node.alerts import Severity, kept
 from node.alerts.anomalies import PastSession
@@ -75,5 +76,5 @@ def _first_block(home: Home, period_ms: int) -> int:
     terms = joined(home)
     if terms is None:
         return 0
-    height: int = ask(home.path, "rewards", {"first": _BEYOND_THE_HEAD})["height"]
+    height = ask(home.path, REWARDS, RewardsArguments(first=_BEYOND_THE_HEAD))["height"]
     return max(0, height - period_ms // (1_000 * terms.genesis.timing.slot_s) - 1)

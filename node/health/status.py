@@ -9,6 +9,7 @@ from node.alerts.state import watched
 from node.backup.last_run import account_of, late
 from node.config import Home
 from node.control.client import DaemonStartingError, DaemonUnresponsiveError, NoDaemonError, ask
+from node.health.calls import STATUS
 from node.network_spec.membership import joined, ledger_of
 from node.overlay.replicas import custody_index
 from node.sessions.deletions.queries import DUE, deletion_of, noted, settled
@@ -30,7 +31,7 @@ def status_of(home: Home) -> dict[str, Any]:
     """
     home.check()
     try:
-        return {"running": True, **ask(home.path, "status"), **_kept(home)}
+        return {"running": True, **ask(home.path, STATUS), **_kept(home)}
     except (NoDaemonError, DaemonUnresponsiveError, DaemonStartingError) as error:
         state = (
             "frozen"

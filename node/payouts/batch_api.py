@@ -6,17 +6,30 @@ Batches are received as file descriptors and returned in base64. A batch of 10,0
 import os
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address, Network
 from consensus.records import pack
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
+from node.payouts import calls
 from node.payouts.batch import BATCH_BYTES_MAX, BatchFile, PayoutAddress, read_address, read_batch
+from node.payouts.calls import (
+    FoundPayoutsArguments,
+    FoundPayoutsResult,
+    PausePayoutsArguments,
+    PausePayoutsResult,
+    PrepareBatchArguments,
+    PrepareBatchResult,
+    ReviewBatchResult,
+    SendBatchResult,
+    WaitArguments,
+)
 from node.payouts.disburse import Disbursing
 from node.payouts.prepare import Preparing
 from node.payouts.setup import Founding, PayoutsWanted
@@ -42,22 +55,22 @@ class FoundingCalls:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("found_payouts", self._found)
+        control.register(calls.FOUND_PAYOUTS, self._found)
 
-    async def _found(self, request: Request) -> Mapping[str, Any]:
+    async def _found(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
         """Perform the remaining set-up steps, and return the payout record for the network file."""
         args = request.args
         try:
             first, second, third = map(parse, args["signers"])
-            payment_cap, day_cap = map(int, args["caps"])
+            payment_cap, day_cap = args["caps"]
             wanted = PayoutsWanted(
                 parse(args["usdt"]),
                 (first, second, third),
                 parse(args["compliance"]),
                 Caps(payment_cap, day_cap),
-                int(args["first_month"]),
+                args["first_month"],
             )
-        except (KeyError, TypeError, ValueError) as error:
+        except ValueError as error:
             raise UsageError(
                 "setting up payouts requires a token contract, three signers, a compliance key, "
                 "two caps and a first payout period"
@@ -78,9 +91,9 @@ class PausingCalls:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("pause_payouts", self._pause)
+        control.register(calls.PAUSE_PAYOUTS, self._pause)
 
-    async def _pause(self, request: Request) -> Mapping[str, Any]:
+    async def _pause(self, request: Request[PausePayoutsArguments]) -> PausePayoutsResult:
         """Pause or resume both routers, and return those whose state changed."""
         pause, changed = request.args.get("pause") is not False, []
         for router in (self._payouts.router, self._payouts.kyc_router):
@@ -106,7 +119,7 @@ class PausingCalls:
                 raise UnavailableError(
                     f"the router {written(router)} is unchanged: {row.reason or 'the transaction expired'}"
                 )
-            changed.append(router)
+            changed.append(router.hex())
         return {"paused": pause, "changed": changed}
 
 
@@ -124,48 +137,50 @@ class Batches:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("prepare_batch", self._prepare)
-        control.add("review_batch", self._review)
-        control.add("send_batch", self._send)
+        control.register(calls.PREPARE_BATCH, self._prepare)
+        control.register(calls.REVIEW_BATCH, self._review)
+        control.register(calls.SEND_BATCH, self._send)
 
-    async def _prepare(self, request: Request) -> Mapping[str, Any]:
+    async def _prepare(self, request: Request[PrepareBatchArguments]) -> PrepareBatchResult:
         """Build a batch of a payout period's outstanding payments. Nothing is signed or sent."""
-        month, price, said = (request.args.get(name) for name in ("month", "trx_price", "elsewhere"))
-        if not isinstance(month, int) or month < 0 or not isinstance(price, int) or price < 1:
+        month = request.args["month"]
+        price = request.args["trx_price"]
+        said = request.args["elsewhere"]
+        if month < 0 or price < 1:
             raise UsageError(
                 "a batch requires the number of a payout period and the price of one TRX in millionths of a USDT"
             )
-        if not isinstance(said, list) or len(said) > ELSEWHERE_MAX:
+        if len(said) > ELSEWHERE_MAX:
             raise UsageError(f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} records")
         batch, later, too_large = await self._preparing.prepare(month, price, self._wishes(said))
         file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
-        return {"batch": file, "later": later, "too_large": [one.account for one in too_large]}
+        return {"batch": file, "later": later, "too_large": [one.account.hex() for one in too_large]}
 
-    def _wishes(self, said: list[Any]) -> dict[Address, PayoutAddress]:
+    def _wishes(self, said: list[str]) -> dict[Address, PayoutAddress]:
         """Return the latest payout address override of each account."""
         found = dict[Address, PayoutAddress]()
         try:
             for one in sorted((read_address(self._network, bytes.fromhex(text)) for text in said), key=_since):
                 found[one.account] = one
-        except (MalformedError, TypeError, ValueError) as error:
+        except (MalformedError, ValueError) as error:
             raise UsageError(
                 f"a payout address override is damaged or was not signed by its account ({error})"
             ) from error
         return found
 
-    async def _review(self, request: Request) -> Mapping[str, Any]:
+    async def _review(self, request: Request[NoFields]) -> ReviewBatchResult:
         """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         found, sent = await self._preparing.review(file), self._disbursing.progress(file)
         return {
             "month": file.batch.month,
             "orders": len(found.orders),
-            "waiting": [one.account for one in found.waiting],
-            "signers": list(await self._signers()),
-            "sent": sent,
+            "waiting": [one.account.hex() for one in found.waiting],
+            "signers": [signer.hex() for signer in await self._signers()],
+            "sent": dict(sent),
         }
 
-    async def _send(self, request: Request) -> Mapping[str, Any]:
+    async def _send(self, request: Request[WaitArguments]) -> SendBatchResult:
         """Send a batch that two signers have signed, and return the outcome of each payment."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         await self._preparing.review(file)
@@ -187,9 +202,9 @@ class Batches:
             "month": file.batch.month,
             "transactions": [
                 {
-                    "txid": one.sent.txid,
-                    "account": None if one.order.payment is None else one.order.payment.account,
-                    "to": one.order.to,
+                    "txid": one.sent.txid.hex(),
+                    "account": None if one.order.payment is None else one.order.payment.account.hex(),
+                    "to": one.order.to.hex(),
                     "amount": one.order.amount,
                     "state": one.sent.state.name.lower(),
                     "done": one.sent.state is OutcomeState.SOLID,

@@ -1,7 +1,7 @@
 """Handlers that close a payout period, verify another node's payroll, and list the payouts due to this node."""
 
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import Any
 
 import trio
@@ -9,8 +9,19 @@ import trio
 from consensus.encoding import MalformedError
 from consensus.ids import Address
 from consensus.rewards.revenue import PAYABLE_MIN, goal
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import UsageError
+from node.payouts import calls
+from node.payouts.calls import (
+    PayoutDue,
+    PayoutList,
+    PayoutReceipt,
+    PayrollArguments,
+    PayrollCheck,
+    PayrollResult,
+    PayrollTotals,
+)
 from node.payouts.month_close import Closing, Tell
 from node.payouts.payroll import PAYROLL_BYTES_MAX, Payroll, name_of, payment_id, read_payroll
 from node.payouts.received import SeenPayment
@@ -24,58 +35,60 @@ class Payrolls:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("payroll", self._payroll)
-        control.add("check_payroll", self._check)
-        control.add("payouts", self._payouts)
+        control.register(calls.PAYROLL, self._payroll)
+        control.register(calls.CHECK_PAYROLL, self._check)
+        control.register(calls.PAYOUTS, self._payouts)
 
-    async def _payroll(self, request: Request) -> Mapping[str, Any]:
+    async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
         """Close a payout period, by default the last one that has ended. The result names the payroll's file."""
         month, last = request.args.get("month"), self._closing.last
         if month is None:
             month = max(last, self._closing.payouts.first_month)
-        if not isinstance(month, int) or month < 0:
+        if month < 0:
             raise UsageError("the argument month must be the number of a payout period")
         made = await self._closing.known(month, _telling(request))
         file, is_proven = self._closing.file_of(month)
         return {**_facts(made), "name": self._closing.name, "last": last, "file": str(file), "proven": is_proven}
 
-    async def _check(self, request: Request) -> Mapping[str, Any]:
+    async def _check(self, request: Request[NoFields]) -> PayrollCheck:
         """Recompute the payroll sent as a file descriptor, and report the first difference."""
         listed = await trio.to_thread.run_sync(_read, request.take_fd())
         found = await self._closing.check(listed, _telling(request))
-        return {"month": listed.month, **found._asdict()}
+        return {"month": listed.month, "difference": found.difference, "not_proven": list(found.not_proven)}
 
-    async def _payouts(self, request: Request) -> Mapping[str, Any]:
+    async def _payouts(self, request: Request[NoFields]) -> PayoutList:
         """Return the amounts due to this node's accounts per closed period, in µUSDT, and the payments seen on TRON."""
-        closing, tell, due = self._closing, _telling(request), list[dict[str, Any]]()
+        closing = self._closing
+        tell = _telling(request)
+        due = list[PayoutDue]()
         for month in range(closing.payouts.first_month, closing.last + 1):
             payroll = await closing.known(month, tell)
             due += [
                 {
                     "month": month,
                     "ends": payroll.ends,
-                    "account": one.account,
+                    "account": one.account.hex(),
                     "due": one.due,
                     "rolls_on": one.due < PAYABLE_MIN,
-                    "id": payment_id(payroll.network, month, one.account),
+                    "id": payment_id(payroll.network, month, one.account).hex(),
                 }
                 for one in payroll.rows()
                 if one.due and one.account in self._accounts
             ]
         await tell("payments on TRON")
         seen = await closing.received(self._accounts)
-        paid = {one.id: one for one in seen.payments}
-        return {"payouts": [one | _paid(one["due"], paid.get(one["id"])) for one in due], "until": seen.until}
+        paid = {one.id.hex(): one for one in seen.payments}
+        return {"payouts": [{**one, **_paid(one["due"], paid.get(one["id"]))} for one in due], "until": seen.until}
 
 
-def _paid(due: int, found: SeenPayment | None) -> dict[str, Any]:
+def _paid(due: int, found: SeenPayment | None) -> PayoutReceipt:
     """Return the fields that describe a payment. They are None if TRON shows no payment."""
     if found is None:
         return {"paid": None, "fee": None, "txid": None, "time": None}
-    return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid, "time": found.at}
+    return {"paid": found.amount, "fee": due - found.amount, "txid": found.txid.hex(), "time": found.at}
 
 
-def _telling(request: Request) -> Tell:
+def _telling(request: Request[Any]) -> Tell:
     async def tell(said: str) -> None:
         await request.progress({"doing": said})
 
@@ -92,18 +105,21 @@ def _read(fd: int) -> Payroll:
         raise UsageError(f"the file is not a payroll ({error}): create one with `lucid-node payroll export`") from error
 
 
-def _facts(made: Payroll) -> Mapping[str, Any]:
+def _facts(made: Payroll) -> PayrollTotals:
     """Summarise a payroll without its rows. Amounts are in µUSDT."""
     close, paid = made.close(), made.entitlements()
     return {
-        "network": made.network,
+        "network": made.network.hex(),
         "month": made.month,
         "begins": made.begins,
         "ends": made.ends,
         "block": made.block,
-        "payload": made.payload,
+        "payload": made.payload.hex(),
         "income": made.income,
-        **close.split._asdict(),
+        "tax": close.split.tax,
+        "management": close.split.management,
+        "vault": close.split.vault,
+        "distributable": close.split.distributable,
         "stimulus": made.stimulus,
         "shared": made.distributable,
         "vault_after": made.vault,
@@ -114,6 +130,6 @@ def _facts(made: Payroll) -> Mapping[str, Any]:
         "due": sum(one.gross for one in paid),
         "rolled": len(close.books.rolled),
         "rolled_due": sum(close.books.rolled.values()),
-        "root": made.root,
-        "hash": name_of(made),
+        "root": made.root.hex(),
+        "hash": name_of(made).hex(),
     }

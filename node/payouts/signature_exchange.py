@@ -14,7 +14,7 @@ because a batch contains only what every node can compute.
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -26,8 +26,10 @@ from node.control.server import Control, Request
 from node.exits import CommandError
 from node.log import EventLog
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
+from node.payouts import calls
 from node.payouts.batch import BATCH_BYTES_MAX, BatchFile, read_batch
 from node.payouts.batch_api import read_handed
+from node.payouts.calls import StoredBatch, WaitArguments
 from node.payouts.inbox import BatchInbox, WaitingBatch
 from node.secp256k1 import SIGNATURE_BYTES, sign_digest, signer_of_digest
 from node.wallet.signers import suited
@@ -84,22 +86,22 @@ class Passing:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("pass_batch", self._asked)
+        control.register(calls.PASS_BATCH, self._asked)
 
-    async def _asked(self, request: Request) -> Mapping[str, Any]:
+    async def _asked(self, request: Request[WaitArguments]) -> StoredBatch:
         """Store a batch and distribute it to all signers."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         if request.args.get("wait") is False:
             return await self.keep(file)
         kept = await self._inbox.take(file)
         passed = await self._spread(kept, request)
-        return {"file": str(kept.place), "signers": _signers(kept.file), "nodes": [one._asdict() for one in passed]}
+        return {**_stored(kept), "nodes": [{"node": one.node.hex(), "problem": one.problem} for one in passed]}
 
-    async def keep(self, file: BatchFile) -> Mapping[str, Any]:
+    async def keep(self, file: BatchFile) -> StoredBatch:
         """Store a batch and distribute it in the background. Raises CheckFailedError or UnavailableError."""
         kept = await self._inbox.take(file)
         self._stirred.set()
-        return {"file": str(kept.place), "signers": _signers(kept.file)}
+        return _stored(kept)
 
     async def run(self) -> None:
         """Distribute new batches and retry offline nodes, until cancelled."""
@@ -115,7 +117,7 @@ class Passing:
 
     # ------------------------------------------------------------------ sending
 
-    async def _spread(self, kept: WaitingBatch, request: Request | None = None) -> list[BatchPassed]:
+    async def _spread(self, kept: WaitingBatch, request: Request[WaitArguments] | None = None) -> list[BatchPassed]:
         """Send a batch to every participating node that is behind, reporting progress to `request`."""
         may, problems = await self._may(), dict[NodeId, str | None]()
         over = list[NodeId]()
@@ -197,6 +199,10 @@ class Passing:
             self._log.info("payout.batch", node=peer, month=theirs.batch.month, signatures=len(kept.file.approvals))
             self._stirred.set()
         return kept, None
+
+
+def _stored(kept: WaitingBatch) -> StoredBatch:
+    return {"file": str(kept.place), "signers": [signer.hex() for signer in _signers(kept.file)]}
 
 
 def _signers(file: BatchFile) -> tuple[Address, ...]:

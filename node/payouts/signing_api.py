@@ -7,16 +7,19 @@ nodes: nodes that are offline receive the additions later.
 
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from consensus.ids import Address
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import CheckFailedError
 from node.network_spec.payout_config import Payouts
+from node.payouts import calls
 from node.payouts.batch import Approval, BatchFile, check_payable
 from node.payouts.batch_api import read_handed
+from node.payouts.calls import AttestBatchArguments, PayoutDuties, StoredBatch
 from node.payouts.kyc import people, vouched
 from node.payouts.prepare import Preparing
 from node.payouts.signature_exchange import Passing
@@ -45,19 +48,24 @@ class Approving:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("payout_duties", self._duties)
-        control.add("attest_batch", self._attest)
-        control.add("sign_batch", self._sign)
+        control.register(calls.PAYOUT_DUTIES, self._duties)
+        control.register(calls.ATTEST_BATCH, self._attest)
+        control.register(calls.SIGN_BATCH, self._sign)
 
-    async def _duties(self, _request: Request) -> Mapping[str, Any]:
+    async def _duties(self, _request: Request[NoFields]) -> PayoutDuties:
         """Return whether this node's account is a signer or the compliance key."""
         signers, attests = await self._signers(), self._payouts.compliance in self._keys
         me = suited(self._keys, signers)
-        return {"account": me, "signs": me in signers, "attests": attests, "signers": list(signers)}
+        return {
+            "account": me.hex(),
+            "signs": me in signers,
+            "attests": attests,
+            "signers": [signer.hex() for signer in signers],
+        }
 
-    async def _attest(self, request: Request) -> Mapping[str, Any]:
+    async def _attest(self, request: Request[AttestBatchArguments]) -> StoredBatch:
         """Attest the KYC status of recipients, given as a list in the format of `lucid-node payout attest`."""
-        seen = people(request.text("people"), "the list")
+        seen = people(request.args["people"], "the list")
         secret = self._keys.get(self._payouts.compliance)
         if secret is None:
             raise CheckFailedError(
@@ -66,7 +74,7 @@ class Approving:
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         return await self._passing.keep(vouched(file, self._payouts, seen, secret, int(time.time()) + LASTS_S))
 
-    async def _sign(self, request: Request) -> Mapping[str, Any]:
+    async def _sign(self, request: Request[NoFields]) -> StoredBatch:
         """Sign a batch after checking that this node computes the same payments."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         orders = (await self._preparing.review(file)).orders

@@ -1,13 +1,16 @@
 """Handlers that compare the treasury's signers with the elected ones, and send externally signed TRON transactions."""
 
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import Any, Final
+from collections.abc import Awaitable, Callable, Collection
+from typing import Final
 
 from consensus.encoding import MalformedError
 from consensus.ids import Address
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
 from node.network_spec.payout_config import Payouts
+from node.payouts import calls
+from node.payouts.calls import SendSignedArguments, SendSignedResult, TreasurySigners
 from node.payouts.treasury import lacks, succession
 from node.payouts.tron_account_api import asked
 from node.tron.addresses import written
@@ -35,23 +38,28 @@ class TreasuryCalls:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("treasury_signers", self._signers)
-        control.add("send_signed", self._send)
+        control.register(calls.TREASURY_SIGNERS, self._signers)
+        control.register(calls.SEND_SIGNED, self._send)
 
-    async def _signers(self, _request: Request) -> Mapping[str, Any]:
+    async def _signers(self, _request: Request[NoFields]) -> TreasurySigners:
         """Return the treasury's current signers, the elected ones, and the transaction that would replace them."""
         if self._payouts is None:
             raise UsageError("this network makes no payouts and has no treasury")
         tron, _ = asked(self._tron, self._outbox)
-        return (await succession(self._payouts.treasury, tron, await self._signing()))._asdict()
+        change = await succession(self._payouts.treasury, tron, await self._signing())
+        return {
+            "present": [signer.hex() for signer in change.present],
+            "voted": [signer.hex() for signer in change.voted],
+            "raw": None if change.raw is None else change.raw.hex(),
+        }
 
-    async def _send(self, request: Request) -> Mapping[str, Any]:
+    async def _send(self, request: Request[SendSignedArguments]) -> SendSignedResult:
         """Send a signed transaction once, and wait until it is final or has failed permanently."""
         tron, outbox = asked(self._tron, self._outbox)
         said = request.args.get("signatures")
         try:
             signatures = tuple([bytes.fromhex(one) for one in said or ()])
-            signed = SignedTransaction(bytes.fromhex(request.text("raw")), signatures)
+            signed = SignedTransaction(bytes.fromhex(request.args["raw"]), signatures)
             key = (SIGNED, txid(signed.raw))
             lacking = () if outbox.status(key) else await lacks(tron, signed)
         except (MalformedError, TypeError, ValueError) as error:
@@ -68,4 +76,4 @@ class TreasuryCalls:
             raise UnavailableError(
                 f"TRON did not execute the transaction: {found.reason or 'it expired, so create a new one'}"
             )
-        return {"txid": found.txid, "block": found.block, "fee": found.fee}
+        return {"txid": found.txid.hex(), "block": found.block, "fee": found.fee}

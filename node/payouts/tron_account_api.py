@@ -10,13 +10,23 @@ Source: docs/protocol.md §8.
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from consensus.ids import Address, Digest, keccak256
+from consensus.ids import Address, keccak256
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.nursery import together
 from node.network_spec.payout_config import Payouts
+from node.payouts import calls
+from node.payouts.calls import (
+    FeeEstimate,
+    FormerTronAccount,
+    RecentOrder,
+    TronAccountSummary,
+    TronOrderArguments,
+    TronOrderResult,
+)
 from node.payouts.prepare import balance
 from node.secp256k1 import sign_digest
 from node.tron import routers
@@ -94,8 +104,8 @@ class TronPurse:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("tron_account", self._account)
-        control.add("tron_order", self._order)
+        control.register(calls.TRON_ACCOUNT, self._account)
+        control.register(calls.TRON_ORDER, self._order)
 
     def _parts(self) -> tuple[Tron, TronOutbox, Payouts]:
         tron, outbox, payouts = self._known
@@ -109,22 +119,31 @@ class TronPurse:
         tron, _, payouts = self._parts()
         return await balance(tron, payouts, account)
 
-    async def _account(self, _request: Request) -> Mapping[str, Any]:
+    async def _account(self, _request: Request[NoFields]) -> TronAccountSummary:
         """Return the account's balances and the current cost of sending USDT."""
         me, (tron, outbox, payouts) = self._me, self._parts()
         (has, prices, newest), usdt = await together(partial(tron.standing, me), partial(self._usdt, me))
         payer = me if usdt else payouts.treasury
-        costs = {}
+        costs = dict[str, FeeEstimate | None]()
         for whom, to in (("holder", payer), ("stranger", STRANGER)):
             data = routers.call(_TRANSFER, to, 1)
             tried = await tron.view(payouts.usdt, data, payer)
             call = _Order(ContractCall(self._me, payouts.usdt, data), 0, 1, tried.energy)
-            costs[whom] = None if tried.refusal else self._drafted(call, has, prices, newest)[1]._asdict()
+            costs[whom] = None if tried.refusal else _estimate(self._drafted(call, has, prices, newest)[1])
         return {
             "address": written(self._me),
-            "account": me,
+            "account": me.hex(),
             "usdt": usdt,
-            **has._asdict(),
+            "exists": has.exists,
+            "sun": has.sun,
+            "energy": has.energy,
+            "bandwidth": has.bandwidth,
+            "free_bandwidth": has.free_bandwidth,
+            "staked": list(has.staked),
+            "lent": list(has.lent),
+            "unfreezing": [list(pair) for pair in has.unfreezing],
+            "total_energy": has.total_energy,
+            "total_staked": has.total_staked,
             "owner_permission": None,
             "actives": len(has.actives),
             "energy_a_trx": has.energy_a_trx,
@@ -136,44 +155,57 @@ class TronPurse:
             "alone": tron.alone,
         }
 
-    async def _left(self) -> Mapping[str, Any] | None:
+    async def _left(self) -> FormerTronAccount | None:
         """Return the remaining balances of a former account, or None if it is empty."""
         has, usdt = await together(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
         staked = sum((*has.staked, *has.lent, *(sun for sun, _ in has.unfreezing)))
-        found = {"address": written(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
+        found: FormerTronAccount = {"address": written(self._me), "usdt": usdt, "sun": has.sun, "staked": staked}
         return found if usdt or has.sun or staked else None
 
     # ------------------------------------------------------------------ sending
 
-    async def _order(self, request: Request) -> Mapping[str, Any]:
+    async def _order(self, request: Request[TronOrderArguments]) -> TronOrderResult:
         """Carry out an order and wait until it is final. With `look`, only report the cost."""
         tron, outbox, _ = self._parts()
-        if (account := request.args.get("from")) is not None and (chosen := parse(str(account))) != self._me:
+        if (account := request.args.get("from")) is not None and (chosen := parse(account)) != self._me:
             if chosen not in self._former:
                 raise UsageError(
                     f"this node has no key for {written(chosen)}: run `lucid-node wallet` to list its accounts"
                 )
             return await self._former[chosen]._order(request)
-        does, amount, to = (request.args.get(name) for name in ("do", "amount", "to"))
-        order = self._orders.get(str(does))
-        if order is None or not (amount is None or (isinstance(amount, int) and amount > 0)):
+        does = request.args["do"]
+        amount = request.args.get("amount")
+        to = request.args.get("to")
+        order = self._orders.get(does)
+        if order is None or (amount is not None and amount <= 0):
             raise UsageError(f"an order must be one of {', '.join(self._orders)}, with an amount above 0")
-        whom = None if to is None else parse(request.text("to"))
-        name = (WALLET, request.text("name", ""))
+        whom = None if to is None else parse(to)
+        name = (WALLET, request.args.get("name", ""))
         if request.args.get("look") is not True and outbox.status(name) is not None:
             return await self._seen_to(request, name)
         has, prices, newest = await tron.standing(self._me)
         wanted = await order(has, amount, whom)
         raw, fee = self._drafted(wanted, has, prices, newest)
-        told = {"do": does, "amount": wanted.amount, "from": written(self._me), **fee._asdict(), "alone": tron.alone}
+        result: TronOrderResult = {
+            "do": does,
+            "amount": wanted.amount,
+            "from": written(self._me),
+            **_estimate(fee),
+            "alone": tron.alone,
+        }
         if whom is not None:
-            told["to"] = written(whom)
+            result["to"] = written(whom)
         self._check_funds(wanted, has, fee)
         if request.args.get("look") is True:
-            a_day = {"energy_a_trx": has.energy_a_trx, "energy_price": prices.energy}
-            return {**told, **a_day, "waiting": _waiting(outbox), "unfreeze_days": prices.unfreeze_days}
+            return {
+                **result,
+                "energy_a_trx": has.energy_a_trx,
+                "energy_price": prices.energy,
+                "waiting": _waiting(outbox),
+                "unfreeze_days": prices.unfreeze_days,
+            }
         most = request.args.get("most")
-        if not isinstance(most, int) or not name[1]:
+        if most is None or not name[1]:
             raise UsageError("an order requires a name and a maximum fee in sun")
         if fee.sun > most:
             raise CheckFailedError(
@@ -181,9 +213,10 @@ class TronPurse:
             )
         with suppress(AlreadySentError):  # a concurrent request placed the same order
             await outbox.put({name: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
-        return {**told, **await self._seen_to(request, name)}
+        result.update(await self._seen_to(request, name))
+        return result
 
-    async def _seen_to(self, request: Request, name: tuple[str, str]) -> Mapping[str, Any]:
+    async def _seen_to(self, request: Request[TronOrderArguments], name: tuple[str, str]) -> TronOrderResult:
         """Wait for the final outcome of a transaction and return it."""
         _, outbox, _ = self._parts()
         while (done := outbox.status(name)) is not None and done.state is OutcomeState.WAITING:
@@ -199,7 +232,7 @@ class TronPurse:
                     f"the transaction failed on TRON and cost {_trx(done.fee)} TRX in fees ({done.reason})"
                 )
             case _:
-                return {"txid": done.txid, "block": done.block, "sun": done.fee, "energy": done.energy}
+                return {"txid": done.txid.hex(), "block": done.block, "sun": done.fee, "energy": done.energy}
 
     def _drafted(self, wanted: _Order, has: TronAccount, prices: Prices, newest: BlockAt) -> tuple[bytes, TronFee]:
         limit = limit_of(wanted.energy, prices)
@@ -296,17 +329,21 @@ class TronPurse:
         return _Order(Undelegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
 
-def _waiting(outbox: TronOutbox) -> list[Digest]:
+def _estimate(fee: TronFee) -> FeeEstimate:
+    return {"energy": fee.energy, "bytes": fee.bytes, "sun": fee.sun, "full": fee.full}
+
+
+def _waiting(outbox: TronOutbox) -> list[str]:
     """Return the IDs of the owner's pending transactions."""
-    return [one.txid for one in outbox.beginning((WALLET,)).values() if one.state is OutcomeState.WAITING]
+    return [one.txid.hex() for one in outbox.beginning((WALLET,)).values() if one.state is OutcomeState.WAITING]
 
 
-def _orders(outbox: TronOutbox, payouts: Payouts) -> list[Mapping[str, Any]]:
+def _orders(outbox: TronOutbox, payouts: Payouts) -> list[RecentOrder]:
     """Return the owner's latest orders with their outcomes, newest first."""
     rows = sorted(outbox.beginning((WALLET,)).items(), key=lambda one: -read(one[1].raw).expires_ms)
     return [
         {
-            "txid": row.txid,
+            "txid": row.txid.hex(),
             "at": read(row.raw).expires_ms - LIVES_MS,
             "does": meaning(row.raw, {payouts.usdt: TOKEN}).does,
             "state": row.state.name.lower(),

@@ -5,16 +5,25 @@ The daemon holds the keys but never the vault's passphrase, so the caller must s
 
 import os
 from base64 import b64encode
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 import trio
 
 from consensus.ids import SessionId
 from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
+from node.sessions import key_calls
 from node.sessions.index.catalog_rows import CATALOG
+from node.sessions.key_calls import (
+    DrillKeysArguments,
+    DrillKeysResult,
+    ExportKeysArguments,
+    ExportKeysResult,
+    KeyTestReport,
+    RotateKeysArguments,
+    RotateKeysResult,
+)
 from node.sessions.key_export import export, tried
 from node.sessions.missing_keys import ROTATION_REFUSED
 from node.sessions.open_home import OpenHome
@@ -36,29 +45,29 @@ class Safekeeping:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("export_keys", self._export)
-        control.add("drill_keys", self._drill)
-        control.add("rotate_keys", self._rotate)
+        control.register(key_calls.EXPORT_KEYS, self._export)
+        control.register(key_calls.DRILL_KEYS, self._drill)
+        control.register(key_calls.ROTATE_KEYS, self._rotate)
 
     def _lacks_keys(self) -> bool:
         return bool(self._desk.store.peek_rows(CATALOG, ("unreadable",), None, 1))
 
-    async def _export(self, request: Request) -> Mapping[str, Any]:
+    async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
         """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
-        phrase = chosen(request.text("passphrase"), request.text("again"))
+        phrase = chosen(request.args["passphrase"], request.args["again"])
         home, secrets = self._desk.home, self._desk.secrets
 
         def sealed() -> tuple[bytes, str]:
-            open_typed(vault_bytes(home), request.text("vault"))
+            open_typed(vault_bytes(home), request.args["vault"])
             return export(home, secrets, phrase)
 
         data, lacks = await trio.to_thread.run_sync(sealed, limiter=ONE)
         return {"export": b64encode(data).decode(), "lacks": lacks}
 
-    async def _drill(self, request: Request) -> Mapping[str, Any]:
+    async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
         """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
         desk, fd = self._desk, request.take_fd()
-        name, phrase, lacks_keys = request.text("name"), request.text("passphrase"), self._lacks_keys()
+        name, phrase, lacks_keys = request.args["name"], request.args["passphrase"], self._lacks_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
 
         def kept() -> Iterator[Kept]:
@@ -66,27 +75,33 @@ class Safekeeping:
                 if (one := trio.from_thread.run(load_one, desk.store, session)) is not None:
                     yield one
 
-        def found() -> dict[str, Any]:
+        def found() -> KeyTestReport:
             with os.fdopen(fd, "rb") as file:
                 data = file.read(EXPORT_BYTES_MAX + 1)
             if len(data) > EXPORT_BYTES_MAX:
                 raise UsageError(f"the file is too large for a key export, which has at most {EXPORT_BYTES_MAX} bytes")
-            return asdict(
-                tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys)
-            )
+            drill = tried(desk.home, name, open_typed(data, phrase)[1], desk.secrets, kept(), lacks_keys=lacks_keys)
+            return {
+                "at": drill.at,
+                "file": drill.file,
+                "generations": drill.generations,
+                "sessions": drill.sessions,
+                "opened": drill.opened,
+                "faults": list(drill.faults),
+            }
 
         return {"drill": await trio.to_thread.run_sync(found, limiter=ONE)}
 
-    async def _rotate(self, request: Request) -> Mapping[str, Any]:
+    async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
         home, of_account = self._desk.home, request.args.get("account") is True
         if not of_account and self._lacks_keys():
             raise UnavailableError(ROTATION_REFUSED)
 
         def renew() -> Secrets:
-            phrase, _ = open_typed(vault_bytes(home), request.text("passphrase"))
+            phrase, _ = open_typed(vault_bytes(home), request.args["passphrase"])
             return rotate(home.vault, phrase, account=of_account)
 
         made = await trio.to_thread.run_sync(renew, limiter=ONE)
         self._renewed(made)
-        return {"account": made.address, "generations": len(made.masters)}
+        return {"account": made.address.hex(), "generations": len(made.masters)}

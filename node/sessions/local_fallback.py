@@ -2,21 +2,37 @@
 
 import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from consensus.ids import Millis
 from node.config import Home
 from node.control.client import DaemonStartingError, NoDaemonError, ask
+from node.control.declaration import DaemonCall
 from node.exits import UnavailableError
 
 if TYPE_CHECKING:
     from node.wallet.vault import Secrets
 
+_Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
+_Result = TypeVar("_Result", bound=Mapping[str, object])
+
 PATIENCE_S: Final = 30
 LOOK_S: Final = 0.2
 
 
-def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:
+@overload
+def ask_or_do(
+    home: Home, call: DaemonCall[_Arguments, _Result], asked: _Arguments, passphrase_file: str | None
+) -> _Result: ...
+
+
+@overload
+def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]: ...
+
+
+def ask_or_do(
+    home: Home, call: str | DaemonCall[Any, Any], asked: Mapping[str, Any], passphrase_file: str | None
+) -> Any:
     """Return the result of a call, unlocking the vault if no daemon is running. Raises CommandError.
 
     A daemon that is starting holds the store but does not serve the call yet, so the call is retried.
@@ -24,11 +40,12 @@ def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: 
     from node.store import StoreBusyError
 
     home.check()
+    name = call if isinstance(call, str) else call.name
     secrets = None
     until = time.monotonic() + PATIENCE_S
     while True:
         try:
-            return ask(home.path, call, asked)
+            return ask(home.path, name, asked)
         except DaemonStartingError:
             if time.monotonic() > until:
                 raise
@@ -37,7 +54,7 @@ def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: 
         except NoDaemonError:
             secrets = secrets or _unlocked(home, passphrase_file)
         try:
-            return _answer_here(home, secrets, call, asked)
+            return _answer_here(home, secrets, name, asked)
         except StoreBusyError as error:
             if time.monotonic() > until:
                 raise UnavailableError(str(error)) from error
@@ -53,6 +70,7 @@ def _unlocked(home: Home, passphrase_file: str | None) -> "Secrets":
 def _answer_here(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, Any]) -> dict[str, Any]:
     import trio
 
+    from node.control.server import Control
     from node.sessions.deletions.api import Deleting
     from node.sessions.deletions.deletion import Deletions
     from node.sessions.index.annotation_api import Annotating, answered
@@ -64,11 +82,10 @@ def _answer_here(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, 
         async with opened(home, home.config(), secrets) as desk:
             annotations = Annotations(desk.store, desk.chunks, secrets)
             now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
-            calls = {
-                **Annotating(desk.store, annotations, now).calls,
-                **Deleting(Deletions(desk, annotations, now)).calls,
-            }
-            return await answered(calls[call], asked)
+            control = Control(home.path)  # only its table of handlers is used
+            Annotating(desk.store, annotations, now).offer(control)
+            Deleting(Deletions(desk, annotations, now)).offer(control)
+            return await answered(control.calls[call], asked)
 
     try:
         return trio.run(say)

@@ -1,12 +1,11 @@
 """The handler that gives one session's key to the web UI process, which decrypts the recording for playback."""
 
-from collections.abc import Mapping
-from typing import Any
-
 from consensus.ids import SessionId
 from consensus.records import unpack
 from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
+from node.sessions import key_calls
+from node.sessions.key_calls import SessionKeyArguments, SessionKeyResult
 from node.store import Store
 from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Opening, Signed
@@ -20,17 +19,17 @@ class Watching:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("session_key", self._key)
+        control.register(key_calls.SESSION_KEY, self._key)
 
-    async def _key(self, request: Request) -> Mapping[str, Any]:
+    async def _key(self, request: Request[SessionKeyArguments]) -> SessionKeyResult:
         """Return the secret that decrypts only this session. Any client of the socket may request any session's
         secret.
         """
         try:
-            session = SessionId(bytes.fromhex(request.text("session")))
+            session = SessionId(bytes.fromhex(request.args["session"]))
         except ValueError as error:
             raise UsageError("a session ID must be 64 hex digits") from error
         if (found := await self._store.get("sessions", (session,))) is None:
             raise UnavailableError("this data directory has no such session")
         opening = unpack(Opening, unpack(Signed, found).body)
-        return {"secret": self._secrets.session_secret(opening.key_generation, session)}
+        return {"secret": self._secrets.session_secret(opening.key_generation, session).hex()}

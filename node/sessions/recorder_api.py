@@ -25,6 +25,7 @@ from node.config import Home
 from node.control.client import DaemonUnresponsiveError, NoDaemonError, ask
 from node.control.server import Control, Request
 from node.exits import CommandError, UnavailableError, UsageError
+from node.sessions.calls import KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST, KEEP_OPENING, KeepArguments, KeepResult
 from node.sessions.open_home import folder_of, open_store
 from node.sessions.records import Row
 from node.sessions.spool import PutOff, forget, keep, put_off, waiting
@@ -54,19 +55,19 @@ class HomeLedger:
 
     async def opened(self, opening: Signed) -> None:
         """Store the opening record."""
-        await self._keep("keep_opening", pack(opening))
+        await self._keep(KEEP_OPENING.name, pack(opening))
 
     async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote]) -> None:
         """Store a chunk record."""
-        await self._keep("keep_chunk", pack(Row(chunk, tuple(gaps))))
+        await self._keep(KEEP_CHUNK.name, pack(Row(chunk, tuple(gaps))))
 
     async def headed(self, head: Signed) -> None:
         """Store a signed head."""
-        await self._keep("keep_head", pack(head))
+        await self._keep(KEEP_HEAD.name, pack(head))
 
     async def closed(self, manifest: Signed) -> None:
         """Store the manifest."""
-        await self._keep("keep_manifest", pack(manifest))
+        await self._keep(KEEP_MANIFEST.name, pack(manifest))
 
     async def _keep(self, call: str, record: bytes) -> None:
         one, folder = PutOff(call, record), folder_of(self.home, self.session)
@@ -122,10 +123,10 @@ class Keeping:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        for call in ("keep_opening", "keep_chunk", "keep_head", "keep_manifest"):
-            control.add(call, partial(self._keep, call), early=True)
+        for call in (KEEP_OPENING, KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST):
+            control.register(call, partial(self._keep, call.name))
 
-    async def _keep(self, call: str, request: Request) -> Mapping[str, Any]:
+    async def _keep(self, call: str, request: Request[KeepArguments]) -> KeepResult:
         session, record = _record(request)
         try:
             is_new = await keep(self._store, session, call, record)
@@ -136,8 +137,8 @@ class Keeping:
         return {"kept": "now" if is_new else "before"}
 
 
-def _record(request: Request) -> tuple[SessionId, bytes]:
+def _record(request: Request[KeepArguments]) -> tuple[SessionId, bytes]:
     try:
-        return SessionId(bytes.fromhex(request.text("session"))), bytes.fromhex(request.text("record"))
+        return SessionId(bytes.fromhex(request.args["session"])), bytes.fromhex(request.args["record"])
     except ValueError:
         raise UsageError("the arguments session and record must be in hex") from None

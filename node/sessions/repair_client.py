@@ -6,6 +6,7 @@ from consensus.ids import SessionId
 from node.config import Home
 from node.control.client import NoDaemonError, ask
 from node.exits import CommandError
+from node.sessions.calls import RESTORE, RestoreArguments
 
 FROM_BACKUP: Final = (
     "this node has not joined a network, so restore a backup made with --chunks: `lucid-node backup restore DIR`"
@@ -18,7 +19,7 @@ def repair_session(home: Home, session: SessionId) -> str:
     The caller checks the chunks again, and shows the returned message if they are still damaged.
     """
     try:
-        ask(home.path, "restore", {"session": session.hex(), "verify": True})
+        ask(home.path, RESTORE, RestoreArguments(session=session.hex(), verify=True))
     except NoDaemonError:
         if not home.network.exists():
             return FROM_BACKUP

@@ -1,8 +1,7 @@
 """The handler that restores records and chunks from the network, and reports its progress and anything missing."""
 
-from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import asdict
-from typing import Any, Final
+from typing import Final, cast
 
 import trio
 
@@ -10,6 +9,8 @@ from consensus.ids import SessionId
 from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
 from node.net.presence import Presence
+from node.sessions import calls
+from node.sessions.calls import RestoreArguments, RestoreCounts, RestoreOutcome, RestoreResult
 from node.sessions.id_prefix import begun_by, is_beginning
 from node.sessions.index.annotations import Annotations
 from node.sessions.index.index_log import IndexLog
@@ -34,12 +35,11 @@ class RestoreApi:
 
     def register(self, control: Control) -> None:
         """Register the handler."""
-        control.add("restore", self._restore)
+        control.register(calls.RESTORE, self._restore)
 
-    async def _restore(self, request: Request) -> Mapping[str, Any]:
+    async def _restore(self, request: Request[RestoreArguments]) -> RestoreResult:
         """Restore the records of all sessions (with `all`, their chunks too), or the chunks of one `session`."""
         progress = RestoreProgress()
-        work: Callable[[Request, RestoreProgress], Awaitable[Mapping[str, Any]]]
         work = self._everything if request.args.get("session") is None else self._one
         try:
             async with trio.open_nursery() as nursery:
@@ -49,10 +49,10 @@ class RestoreApi:
         except* (NoSpaceError, OSError, UnavailableError, UsageError) as group:
             failure = cause(group)
         else:
-            return {**asdict(progress), **result}
+            return {**cast(RestoreCounts, asdict(progress)), **result}
         raise failure if isinstance(failure, (UnavailableError, UsageError)) else UnavailableError(str(failure))
 
-    async def _report(self, request: Request, progress: RestoreProgress) -> None:
+    async def _report(self, request: Request[RestoreArguments], progress: RestoreProgress) -> None:
         while True:
             await trio.sleep(PROGRESS_S)
             await request.progress({**asdict(progress), "missing": self._restoration.unrestored})
@@ -66,7 +66,7 @@ class RestoreApi:
         if restoration.unrestored or restoration.reader.wanted_pages():
             await restoration.records(progress, resurvey=True)
 
-    async def _everything(self, request: Request, progress: RestoreProgress) -> Mapping[str, Any]:
+    async def _everything(self, request: Request[RestoreArguments], progress: RestoreProgress) -> RestoreOutcome:
         restoration = self._restoration
         await self._records(progress)
         if request.args.get("all"):
@@ -89,7 +89,7 @@ class RestoreApi:
             "holders_outdated": len(outdated),
         }
 
-    async def _one(self, request: Request, progress: RestoreProgress) -> Mapping[str, Any]:
+    async def _one(self, request: Request[RestoreArguments], progress: RestoreProgress) -> RestoreOutcome:
         digits = request.text("session")
         if not is_beginning(digits):
             raise UsageError(

@@ -10,16 +10,19 @@ from base64 import b64decode
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import trio
 
 from consensus.ids import SessionId
 from node.config import Home
 from node.control.client import short_name
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import CODES, CommandError, UnavailableError, UsageError
 from node.sessions.id_prefix import begun_by, is_beginning
+from node.sharing import calls
+from node.sharing.calls import DeskArguments, DeskResult, DesktopList, DesktopRow
 from node.sharing.protocol import OWNER, DeskMessages, Said
 from pipeline.video.boxes import at, time_of
 
@@ -37,16 +40,16 @@ class SharedDesks:
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        control.add("desks", self._all, early=True)
-        control.add("desk", self._tell, early=True)
+        control.register(calls.DESKS, self._all)
+        control.register(calls.DESK, self._tell)
 
-    async def _all(self, _request: Request) -> Mapping[str, Any]:
+    async def _all(self, _request: Request[NoFields]) -> DesktopList:
         """Return the state of each shared desktop, newest first."""
-        found = list[dict[str, Any]]()
+        found = list[DesktopRow]()
 
         async def look(place: Path) -> None:
             try:
-                found.append(await _asked(place, "desk", {}) | {"answers": True})
+                found.append(cast(DesktopRow, await _asked(place, "desk", {}) | {"answers": True}))
             except UsageError:  # the session is just ending
                 pass
             except CommandError:
@@ -57,15 +60,15 @@ class SharedDesks:
                 nursery.start_soon(look, place)
         return {"desks": sorted(found, key=lambda one: (-one["since"], one["session"]))}
 
-    async def _tell(self, request: Request) -> Mapping[str, Any]:
+    async def _tell(self, request: Request[DeskArguments]) -> DeskResult:
         """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""
-        session = request.text("session").strip().lower()
+        session = request.args["session"].strip().lower()
         if not is_beginning(session):
             raise UsageError("the session must be given by ID or ID prefix")
         shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._places()}
         if not any(one.hex().startswith(session) for one in shared):
             raise UsageError(OVER)
-        return await _asked(shared[begun_by(session, shared)], "obey", request.args)
+        return cast(DeskResult, await _asked(shared[begun_by(session, shared)], "obey", request.args))
 
     def _places(self) -> list[Path]:
         return [folder / OWNER for folder in self._home.journal_folders() if (folder / OWNER).exists()]

@@ -4,7 +4,7 @@ share ── `meet`, every 15 s ──→ host's daemon ── signed record, va
 guest's daemon, after a failed dial ── lookup ──→ DHT
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from consensus.ids import Millis, Network, NodeId, SessionId
@@ -15,6 +15,8 @@ from node.net.addresses import ADDRESSES_MAX, AddressBook
 from node.net.host import Host
 from node.overlay.kademlia import rendezvous
 from node.overlay.kademlia.queries import ValuePut
+from node.sharing import calls
+from node.sharing.calls import MeetArguments, MeetResult
 
 SESSIONS_MAX: Final = 256
 
@@ -29,12 +31,12 @@ class Rendezvous:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("meet", self.meet)
+        control.register(calls.MEET, self.meet)
 
-    async def meet(self, request: Request) -> Mapping[str, Any]:
+    async def meet(self, request: Request[MeetArguments]) -> MeetResult:
         """Publish a session's addresses unless the last record is still current. Return how many nodes stored it."""
         try:
-            session = SessionId(bytes.fromhex(request.text("session")))
+            session = SessionId(bytes.fromhex(request.args["session"]))
         except ValueError as error:
             raise UsageError("the argument session must be 64 hex digits") from error
         now, addresses = self._host.clock.now(), tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]

@@ -8,7 +8,6 @@ Both ends are separate processes, so the daemon neither handles video nor decide
 
 import json
 import socket
-from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -21,11 +20,14 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 from node.config import Home
 from node.control.client import short_name
+from node.control.declaration import NoFields
 from node.control.server import Control, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.net.addresses import AddressBook
 from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, Swarm
 from node.sessions.open_home import is_recording
+from node.sharing import calls
+from node.sharing.calls import AgreeArguments, ConsentArguments, NodeSignature, SeenArguments, VisitArguments
 from node.sharing.desktop_api import SharedDesks
 from node.sharing.protocol import AGAIN, GUESTS, GUESTS_MAX, DeskMessage, Said
 from node.sharing.reconnect_grants import DOMAIN, GuestAgreement
@@ -58,12 +60,12 @@ class Visiting:
     def offer(self, control: Control) -> None:
         """Register the handlers used by `connect`, and those for locally shared desktops."""
         SharedDesks(self._home).offer(control)
-        control.add("visit", self.visit)
-        control.add("consent", self.consent)
-        control.add("seen", self.seen)
-        control.add("agree", self.agree)
+        control.register(calls.VISIT, self.visit)
+        control.register(calls.CONSENT, self.consent)
+        control.register(calls.SEEN, self.seen)
+        control.register(calls.AGREE, self.agree)
 
-    async def visit(self, request: Request) -> Mapping[str, Any]:
+    async def visit(self, request: Request[VisitArguments]) -> NoFields:
         """Relay data between the caller's socket and a remote desktop until either side closes."""
         node, session = (_id(request, name) for name in ("node", "session"))
         if node == self._keys.public:
@@ -72,8 +74,6 @@ class Visiting:
             )
         protocol = PROTOCOLS[AGAIN if request.args.get("again") else GUESTS]
         addresses = request.args.get("addresses", [])
-        if not isinstance(addresses, list) or not all(isinstance(one, str) for one in addresses):
-            raise UsageError("the argument addresses must be a list of strings")
         ours = trio.SocketStream(trio.socket.from_stdlib_socket(socket.socket(fileno=request.take_fd())))
         async with ours:
             self._book.heard(NodeId(node), [bytes.fromhex(one) for one in addresses])
@@ -98,33 +98,35 @@ class Visiting:
         except PeerUnreachableError:  # a dial to the old address had started meanwhile
             return await self._swarm.open_stream(node, protocol)
 
-    async def consent(self, request: Request) -> Mapping[str, Any]:
+    async def consent(self, request: Request[ConsentArguments]) -> NodeSignature:
         """Sign this node's consent to being recorded, when its owner connects to a desktop."""
         session, network, policy = (_id(request, name) for name in ("session", "network", "policy"))
-        started = request.args.get("started")
-        if not isinstance(started, int) or started < 0:
+        started = request.args["started"]
+        if started < 0:
             raise UsageError("the argument started must be a time in milliseconds")
         said = consent(SessionId(session), policy, Millis(started))
-        return {"signature": self._keys.sign("consent", Network(network), said)}
+        return {"signature": self._keys.sign("consent", Network(network), said).hex()}
 
-    async def seen(self, request: Request) -> Mapping[str, Any]:
+    async def seen(self, request: Request[SeenArguments]) -> NodeSignature:
         """Sign a receipt for frames that this node's owner has seen."""
         session, network, digest = (_id(request, name) for name in ("session", "network", "digest"))
-        first, last, frames = (request.args.get(name) for name in ("first", "last", "frames"))
-        if not (isinstance(first, int) and isinstance(last, int) and isinstance(frames, int) and 0 <= first <= last):
-            raise UsageError("the arguments first, last and frames must be integers, with 0 <= first <= last")
+        first = request.args["first"]
+        last = request.args["last"]
+        frames = request.args["frames"]
+        if not 0 <= first <= last:
+            raise UsageError("the arguments first and last must satisfy 0 <= first <= last")
         said = pack(SeenFrames(SessionId(session), first, last, frames, Digest(digest)))
-        return {"signature": self._keys.sign("seen", Network(network), said)}
+        return {"signature": self._keys.sign("seen", Network(network), said).hex()}
 
-    async def agree(self, request: Request) -> Mapping[str, Any]:
+    async def agree(self, request: Request[AgreeArguments]) -> NodeSignature:
         """Sign a standing access agreement in which this node is the host or the guest."""
         try:
-            agreement = unpack(GuestAgreement, bytes.fromhex(request.text("agreement")))
+            agreement = unpack(GuestAgreement, bytes.fromhex(request.args["agreement"]))
         except (ValueError, MalformedError) as error:
             raise UsageError(f"not a valid standing access agreement: {error}") from error
         if self._keys.public not in {agreement.host, agreement.guest}:
             raise UsageError("this node only signs agreements in which it is the host or the guest")
-        return {"signature": self._keys.sign(DOMAIN, agreement.network, pack(agreement))}
+        return {"signature": self._keys.sign(DOMAIN, agreement.network, pack(agreement)).hex()}
 
     async def _come(self, door: str, stream: PeerStream) -> None:
         """Connect an incoming guest to a local desktop. The `share` process decides whether to admit the guest."""
@@ -168,7 +170,7 @@ async def _carry(ours: trio.SocketStream, theirs: PeerStream) -> None:
         await theirs.aclose()
 
 
-def _id(request: Request, name: str) -> bytes:
+def _id(request: Request[Any], name: str) -> bytes:
     try:
         if len(found := bytes.fromhex(request.text(name))) == 32:
             return found

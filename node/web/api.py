@@ -1,127 +1,150 @@
-"""The API for programs: calls of the daemon (docs/formats.md, "Control socket") by address, each behind the right that
-it takes.
+"""The HTTP API: one route for each daemon call that declares one, and the routes for metrics, proofs and events.
 
     GET /api/v1/sessions?limit=50     POST /api/v1/label {"session": …, "text": …}     GET /api/v1/events
 
-`/openapi.json` describes all of it. Source: OpenAPI 3.1.
+`/openapi.json` and docs/api.md describe every route. Results are passed on exactly as the daemon sent them. Their
+declared types only document them, so a schema can neither drop a field nor fail a response.
+
+Source: OpenAPI 3.1.
 """
 
-from collections.abc import Mapping
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypedDict
 
 import trio
-from fastapi import APIRouter, Body, Depends, Query, Request
-from fastapi.responses import HTMLResponse, Response, StreamingResponse
+from fastapi import APIRouter, Body, Depends, Path, Query, Request
+from fastapi.responses import HTMLResponse, JSONResponse, Response, StreamingResponse
 from fastapi.security import HTTPBearer
-from pydantic import ConfigDict, create_model
 
 from node.alerts.state import watched
-from node.exits import CheckFailedError, UsageError
+from node.call_catalog import CALLS
+from node.config import Home
+from node.control.declaration import DaemonCall, HttpRoute
+from node.exits import CheckFailedError, UnavailableError, UsageError
+from node.health.calls import STATUS
 from node.health.metrics import exposition
+from node.sessions.calls import SESSIONS, SessionRow, SessionsArguments
 from node.sessions.proof_page import page_with
+from node.sessions.read_home import reading, which
+from node.store.reading import has_store
 from node.web.accounts import Scope
 from node.web.auth import Signed, named, needs, still_may
 from node.web.daemon_client import Asked
 from node.web.events import KINDS, Changes, EventStream
+from node.web.openapi import ERROR_RESPONSES, ErrorBody, arguments_model, result_model
 from node.web.proofs import bundled
 
 PAGE_MAX: Final = 1_000
+_TEXT: Final = {"schema": {"type": "string"}}
+_BINARY: Final = {"schema": {"type": "string", "format": "binary"}}
 
-Arguments = Mapping[str, Any]
-"""Of a call: the type of each."""
-
-READS: Final[Mapping[str, tuple[Scope, str, Arguments]]] = {
-    "status": (Scope.READ_SESSIONS, "How the node does.", {}),
-    "explain": (Scope.READ_SESSIONS, "Why the credits of a node are what they are.", {"node": str}),
-    "annotations": (Scope.READ_SESSIONS, "Labels, notes and legal holds of all sessions.", {}),
-    "governance": (Scope.READ_SESSIONS, "What the nodes vote on.", {}),
-    "desks": (Scope.READ_SESSIONS, "Desktops that are shared now, and their guests.", {}),
-    "anchors": (Scope.READ_PROOFS, "How far sessions are on the chain.", {"sessions": list[str]}),
-    "chain_sessions": (Scope.READ_PROOFS, "What anybody opened on the chain in the last HOURs.", {"hours": int}),
-    "rewards": (Scope.READ_PROOFS, "LUCID minted to this node's accounts from a block on.", {"first": int}),
-    "payroll": (Scope.READ_PROOFS, "What a MONTH pays to whom.", {"month": int}),
-    "payouts": (Scope.READ_PROOFS, "What each MONTH owes to this node's accounts, and what was paid.", {}),
-    "tron_account": (Scope.READ_PROOFS, "What this node's account has on TRON.", {}),
-    "devices": (Scope.OPERATE, "The owner's devices.", {}),
-    "deletion_plan": (Scope.OPERATE, "What would go with some sessions.", {"sessions": list[str]}),
-}
-_SESSION: Final = {"session": str}
-_TRANSFER: Final = {"name": str, "to": str, "amount": str, "lucid": bool}
-_ORDER: Final = {"do": str, "amount": int, "to": str, "name": str, "most": int, "look": bool}
-_DESK: Final = {"do": str, "rights": list[str], "once": bool, "watch": bool, "node": str, "days": int}
-_VOTE: Final = {"do": str, "parameter": str, "value": Any, "signers": list[str], "description": str}
-DOES: Final[Mapping[str, tuple[Scope, str, Arguments]]] = {
-    "label": (Scope.OPERATE, "Call a session something.", {**_SESSION, "text": str}),
-    "note": (Scope.OPERATE, "Note something of a session.", {**_SESSION, "text": str}),
-    "hold": (Scope.OPERATE, "Put a session on legal hold.", {**_SESSION, "reason": str}),
-    "release": (Scope.OPERATE, "End a session's legal hold.", _SESSION),
-    "restore": (Scope.OPERATE, "Bring back a session's chunks, or the records of all.", _SESSION),
-    "delete": (Scope.OPERATE, "Delete a session.", {**_SESSION, "reason": str}),
-    "leave": (Scope.OPERATE, "Hand on what this node holds, and go.", {"for_good": bool}),
-    "desk": (Scope.OPERATE, "Say what guests may do, invite one, or end it.", {**_SESSION, **_DESK}),
-    "govern": (Scope.OPERATE, "Propose, vote or execute.", {**_VOTE, "proposal": str, "support": Any, "look": bool}),
-    "send_coins": (Scope.PAY, "Send coins or LUCID; the same name is the same transfer.", _TRANSFER),
-    "collect": (Scope.PAY, "Move what former accounts have to the present one.", {"look": bool}),
-    "tron_order": (Scope.PAY, "Withdraw USDT, or stake TRX; the same name is the same order.", _ORDER),
-    "pause_payouts": (Scope.PAY, "Stop payouts, or let them go on.", {"pause": bool}),
-}
-
-router: Final = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error=False))])
+router: Final = APIRouter(
+    prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error=False))], responses=ERROR_RESPONSES
+)
 
 
-async def _program(who: Signed) -> None:
-    """Only a token moves money here: a browser's login would be without a second look."""
+class SessionsPage(TypedDict):
+    """One page of sessions."""
+
+    sessions: Annotated[list[SessionRow], "Newest first."]
+    next: Annotated[str | None, "The value of `before` for the next page; null on the last page."]
+
+
+async def _require_token(who: Signed) -> None:
+    """Reject browser logins, which would otherwise move money without the TOTP code that the forms ask for."""
     if who.csrf:
         raise CheckFailedError(
-            "payments require a token with the scope pay, or the web UI's forms, which ask for a TOTP code"
+            "a browser login cannot move money through the API: use a token with the scope pay, or the web UI's forms"
         )
 
 
-def _offer(name: str, scope: Scope, does: str, arguments: Arguments, *, reads: bool) -> None:
-    """Add a call of the daemon as a route."""
-    fields: dict[str, Any] = {key: (kind | None if kind is not Any else Any, None) for key, kind in arguments.items()}
-    model = create_model(f"{name}_arguments", __config__=ConfigDict(extra="forbid"), **fields)
+def _add_route(call: DaemonCall[Any, Any], route: HttpRoute) -> None:
+    """Add the route that forwards requests to a daemon call."""
 
-    async def call(ask: Asked, arguments: Any) -> dict[str, Any]:
-        return await ask(name, **arguments.model_dump(exclude_none=True))
+    async def forward(ask: Asked, arguments: Any) -> Response:
+        return JSONResponse(await ask(call, arguments.model_dump(exclude_none=True)))
 
-    call.__annotations__["arguments"] = Annotated[model, Query() if reads else Body()]
-    method, allowed = "GET" if reads else "POST", [needs(scope)]
+    result: type = call.result
+    source = Query() if route.method == "GET" else Body()
+    forward.__annotations__["arguments"] = Annotated[arguments_model(call), source]
+    scope = Scope(route.scope)
+    checks = [needs(scope)]
     if scope is Scope.PAY:
-        allowed.append(Depends(_program))
-    router.add_api_route(f"/{name}", call, methods=[method], dependencies=allowed, summary=does, operation_id=name)
+        checks.append(Depends(_require_token))
+    router.add_api_route(
+        f"/{call.name}",
+        forward,
+        methods=[route.method],
+        dependencies=checks,
+        summary=call.summary,
+        description=f"{call.details} Requires the scope `{scope}`.".strip(),
+        operation_id=call.name,
+        responses={200: {"model": result_model(result)}},
+    )
 
 
-for _name, _row in READS.items():
-    _offer(_name, *_row, reads=True)
-for _name, _row in DOES.items():
-    _offer(_name, *_row, reads=False)
+for _call in CALLS.values():
+    if _call.http is not None:
+        _add_route(_call, _call.http)
 
 
-@router.get("/metrics", dependencies=[needs(Scope.READ_SESSIONS)], operation_id="metrics")
+@router.get(
+    "/metrics",
+    dependencies=[needs(Scope.READ_SESSIONS)],
+    operation_id="metrics",
+    response_class=Response,
+    responses={200: {"content": {"text/plain": _TEXT}}},
+)
 async def metrics(ask: Asked) -> Response:
-    """The node's figures in Prometheus' text format."""
-    text = exposition(await ask("status"), watched(ask.home))
+    """Return the node's metrics in the Prometheus text format. Requires the scope `read:sessions`."""
+    status = await ask(STATUS)
+    text = exposition(status, watched(ask.home))
     return Response(text, media_type="text/plain; version=0.0.4; charset=utf-8")
 
 
-@router.get("/sessions", dependencies=[needs(Scope.READ_SESSIONS)], operation_id="sessions")
+@router.get(
+    "/sessions",
+    dependencies=[needs(Scope.READ_SESSIONS)],
+    operation_id="sessions",
+    responses={200: {"model": result_model(SessionsPage)}},
+)
 async def sessions(
-    ask: Asked, limit: Annotated[int, Query(ge=1, le=PAGE_MAX)] = 100, before: str = ""
-) -> dict[str, Any]:
-    """How safe sessions are, the youngest first; `next` is the `before` of the page after this one, or null."""
-    rows = (await ask("sessions", limit=limit + 1, **({"before": before} if before else {})))["sessions"][::-1]
-    return {"sessions": rows[:limit], "next": rows[limit - 1]["session"] if len(rows) > limit else None}
+    ask: Asked,
+    limit: Annotated[int, Query(ge=1, le=PAGE_MAX, description=f"The page size, from 1 to {PAGE_MAX:,}.")] = 100,
+    before: Annotated[str, Query(description="The `next` of the previous page.")] = "",
+) -> Response:
+    """List sessions with their replication state, one page at a time. Requires the scope `read:sessions`."""
+    wanted: SessionsArguments = {"limit": limit + 1}
+    if before:
+        wanted["before"] = before
+    rows = (await ask(SESSIONS, wanted))["sessions"][::-1]
+    following = rows[limit - 1]["session"] if len(rows) > limit else None
+    return JSONResponse(SessionsPage(sessions=rows[:limit], next=following))
 
 
-@router.get("/sessions/{session}/proof", dependencies=[needs(Scope.READ_PROOFS)], operation_id="proof")
-async def proof(ask: Asked, session: str, chunks: bool = False, page: bool = False) -> Response:
-    """A closed session's proof bundle, as `lucid-node export` writes it; with `chunks` its sealed chunks are in it.
-
-    With `page` it comes in a page that checks it in any browser.
-    """
-    name, parts = await trio.to_thread.run_sync(partial(bundled, ask.home, session, with_chunks=chunks))
+@router.get(
+    "/sessions/{session}/proof",
+    dependencies=[needs(Scope.READ_PROOFS)],
+    operation_id="proof",
+    response_class=Response,
+    responses={
+        200: {"content": {"application/x-tar": _BINARY, "text/html": _TEXT}},
+        404: {"model": ErrorBody, "description": "No session has this ID or ID prefix."},
+    },
+)
+async def proof(
+    ask: Asked,
+    session: Annotated[str, Path(description="The session's ID or ID prefix.")],
+    chunks: Annotated[bool, Query(description="Include the sealed chunks.")] = False,
+    page: Annotated[bool, Query(description="Wrap the bundle in an HTML page that verifies it in a browser.")] = False,
+) -> Response:
+    """Return a closed session's proof bundle, as `lucid-node export` writes it. Requires the scope `read:proofs`."""
+    try:
+        name, parts = await trio.to_thread.run_sync(partial(bundled, ask.home, session, with_chunks=chunks))
+    except UnavailableError as error:
+        if await ask.gathered(_is_unknown, session):  # 503 would tell the client to retry
+            return JSONResponse({"error": str(error)}, 404)
+        raise
     if page:
         headers = {"content-disposition": f'attachment; filename="{name}.html"'}
         return HTMLResponse(await trio.to_thread.run_sync(page_with, parts), headers=headers)
@@ -129,18 +152,40 @@ async def proof(ask: Asked, session: str, chunks: bool = False, page: bool = Fal
     return StreamingResponse(parts, media_type="application/x-tar", headers=headers)
 
 
-@router.get("/events", dependencies=[needs(Scope.READ_SESSIONS)], operation_id="events")
-async def events(request: Request, who: Signed, since: str = "", only: str = "") -> Response:
-    """Server-sent events: each session and shared desktop as soon as it changes, after all there are now, or with
-    `since=now` without those.
+def _is_unknown(home: Home, prefix: str) -> bool:
+    """Return whether no session has this ID prefix. A lost store says nothing about that."""
+    if not has_store(home.store):
+        return not home.redo.exists()
+    with reading(home) as reader:
+        try:
+            which(reader, prefix)
+        except UnavailableError:
+            return True
+    return False
 
-    `only` names the kinds that are wanted, with a comma between them. A client that brings the `id` of the last one
-    that it saw as Last-Event-ID misses nothing.
+
+@router.get(
+    "/events",
+    dependencies=[needs(Scope.READ_SESSIONS)],
+    operation_id="events",
+    response_class=Response,
+    responses={200: {"content": {"text/event-stream": _TEXT}}},
+)
+async def events(
+    request: Request,
+    who: Signed,
+    since: Annotated[str, Query(description="`now` to skip the current state, or the ID of the last event.")] = "",
+    only: Annotated[str, Query(description="A comma-separated list of `session`, `desk` and `node`.")] = "",
+) -> Response:
+    """Stream changes of sessions, shared desktops and the node as server-sent events.
+
+    The stream starts with the current state. To resume without missing a change, send the last event's `id` in the
+    header `Last-Event-ID`. Requires the scope `read:sessions`.
     """
     changes: Changes = request.app.state.changes
     last = request.headers.get("last-event-id") or since
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
-        raise UsageError(f"only must list kinds of events: {', '.join(sorted(KINDS))}")
-    told = changes.told(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
-    return EventStream(told, changes.watching, named(who))
+        raise UsageError(f"the parameter only accepts these kinds of events: {', '.join(sorted(KINDS))}")
+    stream = changes.told(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
+    return EventStream(stream, changes.watching, named(who))

@@ -1,16 +1,19 @@
 """The web UI's client of the daemon: runs the blocking control socket client in a thread."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final, TypeVar, overload
 
 import trio
 from fastapi import Depends, Request
 
 from node.config import Home
 from node.control.client import ask, in_memory
+from node.control.declaration import DaemonCall
 
 _Found = TypeVar("_Found")
+_Arguments = TypeVar("_Arguments", bound=Mapping[str, object])
+_Result = TypeVar("_Result", bound=Mapping[str, object])
 THREADS_MAX: Final = 16
 """The maximum number of concurrent calls. The daemon accepts 64 connections, and commands need some of them."""
 
@@ -22,17 +25,34 @@ class Asking:
         self.home = home
         self._limit = trio.CapacityLimiter(THREADS_MAX)
 
-    async def __call__(self, call: str, **arguments: Any) -> dict[str, Any]:
-        """Send a call to the daemon and return its result (see docs/api.md). Raises CommandError."""
-        asked = partial(ask, self.home.path, call, arguments)
+    @overload
+    async def __call__(self, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None, /) -> _Result: ...
+
+    @overload
+    async def __call__(self, call: str, /, **arguments: Any) -> dict[str, Any]: ...
+
+    async def __call__(self, call: Any, args: Any = None, /, **arguments: Any) -> Any:
+        """Send a call to the daemon and return its result (see docs/api.md). Raises CommandError.
+
+        Pass a declaration with a dict of arguments, or the call's name with keyword arguments.
+        """
+        asked = partial(ask, self.home.path, call, arguments if args is None else args)
         return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
 
-    async def with_file(self, data: bytes, call: str, **arguments: Any) -> dict[str, Any]:
+    @overload
+    async def with_file(
+        self, data: bytes, call: DaemonCall[_Arguments, _Result], args: _Arguments | None = None, /
+    ) -> _Result: ...
+
+    @overload
+    async def with_file(self, data: bytes, call: str, /, **arguments: Any) -> dict[str, Any]: ...
+
+    async def with_file(self, data: bytes, call: Any, args: Any = None, /, **arguments: Any) -> Any:
         """Send a call that takes a file descriptor, passing a file that contains `data`."""
 
-        def asked() -> dict[str, Any]:
+        def asked() -> Any:
             with in_memory(data) as fd:
-                return ask(self.home.path, call, arguments, fd=fd)
+                return ask(self.home.path, call, arguments if args is None else args, fd=fd)
 
         return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
 

@@ -19,6 +19,9 @@ from fastapi.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from node.exits import CommandError
+from node.health.calls import STATUS
+from node.sessions.calls import SESSIONS, SessionsArguments
+from node.sharing.calls import DESKS
 from node.web.auth import RateLimitError
 from node.web.daemon_client import Asking
 
@@ -124,16 +127,16 @@ class Changes:
 
     async def _unchanged(self, may: Callable[[], bool]) -> AsyncIterator[Mapping[str, Any]]:
         """Yield the sessions that have no change in `_latest`, newest first."""
-        before = dict[str, str]()
+        page: SessionsArguments = {"limit": PAGE}
         while self._oldest_new is not None and may():
-            rows = (await self._ask("sessions", limit=PAGE, **before))["sessions"]
+            rows = (await self._ask(SESSIONS, page))["sessions"]
             for row in reversed(rows):
                 self._note_session(row, is_news=self._knows_all)
                 if ("session", row["session"]) not in self._latest:
                     yield row
             if len(rows) < PAGE:
                 return
-            before = {"before": rows[0]["session"]}
+            page = {"limit": PAGE, "before": rows[0]["session"]}
 
     async def _look(self, kinds: frozenset[str]) -> None:
         """Poll for changes, unless another stream just did."""
@@ -146,13 +149,13 @@ class Changes:
 
     async def _look_at_desks(self) -> None:
         with suppress(CommandError):  # the node poll reports this error
-            self._note_all("desk", {one["session"]: _steady(one) for one in (await self._ask("desks"))["desks"]})
+            self._note_all("desk", {one["session"]: _steady(one) for one in (await self._ask(DESKS))["desks"]})
 
     async def _look_at_node(self) -> None:
         try:
-            rows = (await self._ask("sessions", limit=PAGE))["sessions"]
-            status = await self._ask("status")
-            self._note("node", "", {name: status[name] for name in NODE_FACTS} | {"answers": True})
+            rows = (await self._ask(SESSIONS, SessionsArguments(limit=PAGE)))["sessions"]
+            status = await self._ask(STATUS)
+            self._note("node", "", _node_fields(status) | {"answers": True})
         except CommandError as error:
             self._note("node", "", {"answers": False, "error": str(error)})
             return
@@ -166,9 +169,12 @@ class Changes:
             self._note_all("session", {row["session"]: row for row in rows})
 
     async def _look_at_older(self) -> None:
-        before, self._rotated_to = self._rotated_to or self._oldest_new, None
+        page: SessionsArguments = {"limit": PAGE}
+        if before := self._rotated_to or self._oldest_new:
+            page["before"] = before
+        self._rotated_to = None
         with suppress(CommandError):  # the node poll reports this error
-            rows = (await self._ask("sessions", limit=PAGE, before=before))["sessions"]
+            rows = (await self._ask(SESSIONS, page))["sessions"]
             for row in rows:
                 self._note_session(row, is_news=self._knows_all)
             if len(rows) < PAGE:
@@ -200,6 +206,10 @@ class Changes:
             self._number += 1
             self._latest.pop((kind, name), None)  # keeps the dict ordered by change number
             self._latest[kind, name] = self._number, facts
+
+
+def _node_fields(status: Mapping[str, object]) -> dict[str, object]:
+    return {name: status[name] for name in NODE_FACTS}
 
 
 def _steady(desk: Mapping[str, Any]) -> Mapping[str, Any]:

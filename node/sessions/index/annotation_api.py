@@ -6,13 +6,26 @@ They need an open data directory but no network, so commands run them directly w
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from consensus.encoding import MalformedError
 from consensus.ids import Millis, SessionId
 from consensus.records import unpack
-from node.control.server import Call, Control, Request
+from node.control.declaration import NoFields
+from node.control.server import Control, Request
 from node.exits import UnavailableError, UsageError
+from node.sessions import calls
+from node.sessions.calls import (
+    AnnotationChange,
+    AnnotationList,
+    AnnotationsArguments,
+    DeviceList,
+    DeviceRow,
+    HoldArguments,
+    SessionAnnotations,
+    SessionArguments,
+    SessionTextArguments,
+)
 from node.sessions.id_prefix import begun_by, is_beginning
 from node.sessions.index.annotations import Annotations, Change
 from node.store import Store
@@ -26,42 +39,42 @@ class Annotating:
 
     def __init__(self, store: Store, annotations: Annotations, now: Callable[[], Millis]) -> None:
         self._store, self._annotations, self._now = store, annotations, now
-        self.calls: Mapping[str, Call] = {
-            "label": self._label,
-            "note": self._note,
-            "hold": self._hold,
-            "release": self._release,
-            "annotations": self._all,
-            "devices": self._devices,
-        }
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
-        for name, call in self.calls.items():
-            control.add(name, call, early=True)
+        control.register(calls.LABEL, self._label)
+        control.register(calls.NOTE, self._note)
+        control.register(calls.HOLD, self._hold)
+        control.register(calls.RELEASE, self._release)
+        control.register(calls.ANNOTATIONS, self._all)
+        control.register(calls.DEVICES, self._devices)
 
-    async def _label(self, request: Request) -> Mapping[str, Any]:
-        text = request.text("text")
-        return await self._say(request, lambda session, _entry: lambda index: index.label(session, text))
+    async def _label(self, request: Request[SessionTextArguments]) -> AnnotationChange:
+        text = request.args["text"]
+        return await self._say(
+            request.args["session"], lambda session, _entry: lambda index: index.label(session, text)
+        )
 
-    async def _note(self, request: Request) -> Mapping[str, Any]:
-        text = request.text("text")
-        return await self._say(request, lambda session, _entry: lambda index: index.note(session, self._now(), text))
+    async def _note(self, request: Request[SessionTextArguments]) -> AnnotationChange:
+        text = request.args["text"]
+        return await self._say(
+            request.args["session"], lambda session, _entry: lambda index: index.note(session, self._now(), text)
+        )
 
-    async def _hold(self, request: Request) -> Mapping[str, Any]:
-        reason = request.text("reason", "")
+    async def _hold(self, request: Request[HoldArguments]) -> AnnotationChange:
+        reason = request.args.get("reason", "")
 
         def change(session: SessionId, entry: IndexEntry) -> Change:
             held = any(hold.text == reason for hold in entry.holds)
             return lambda index: None if held else index.hold(session, self._now(), reason)
 
-        return await self._say(request, change)
+        return await self._say(request.args["session"], change)
 
-    async def _release(self, request: Request) -> Mapping[str, Any]:
-        return await self._say(request, lambda session, _entry: lambda index: index.release(session))
+    async def _release(self, request: Request[SessionArguments]) -> AnnotationChange:
+        return await self._say(request.args["session"], lambda session, _entry: lambda index: index.release(session))
 
-    async def _say(self, request: Request, change: Callable[[SessionId, IndexEntry], Change]) -> Mapping[str, Any]:
-        session = await self._which(request.text("session"))
+    async def _say(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> AnnotationChange:
+        session = await self._which(prefix)
         entry = await self._annotations.entry(session) or IndexEntry(session)
         try:
             await self._annotations.edit(await self._start(entry), change(session, entry))
@@ -70,7 +83,7 @@ class Annotating:
         except (NoSpaceError, OSError) as error:
             raise UnavailableError(str(error)) from error
         now = await self._annotations.entry(session) or IndexEntry(session)
-        return {"changed": replace(now, started=entry.started) != entry, **told(now)}
+        return {"changed": replace(now, started=entry.started) != entry, **_annotations(now)}
 
     async def _start(self, entry: IndexEntry) -> Change:
         """Return a change that records the session's start time once, so that devices without its records can list
@@ -88,27 +101,29 @@ class Annotating:
             )
         return begun_by(wanted, await self._annotations.matching(wanted))
 
-    async def _all(self, request: Request) -> Mapping[str, Any]:
+    async def _all(self, request: Request[AnnotationsArguments]) -> AnnotationList:
         """Return the annotations of all sessions, or of the given `sessions`."""
         named = request.args.get("sessions")
         if named is None:
-            return {"sessions": [told(entry) for entry in (await self._annotations.entries()).values()]}
-        if not isinstance(named, list) or not all(
-            isinstance(one, str) and len(one) == 64 and is_beginning(one) for one in named
-        ):
+            return {"sessions": [_annotations(entry) for entry in (await self._annotations.entries()).values()]}
+        if not all(len(one) == 64 and is_beginning(one) for one in named):
             raise UsageError("the argument sessions must be a list of session IDs of 64 hex digits each")
         entries = [await self._annotations.entry(SessionId(bytes.fromhex(one))) for one in named]
-        return {"sessions": [told(entry) for entry in entries if entry is not None]}
+        return {"sessions": [_annotations(entry) for entry in entries if entry is not None]}
 
-    async def _devices(self, _request: Request) -> Mapping[str, Any]:
+    async def _devices(self, _request: Request[NoFields]) -> DeviceList:
         """List the owner's devices, marking those that were paired with the same single-use offer."""
         devices = await self._annotations.devices()
         uses = Counter(device.offer for device in devices if device.offer)
-        rows = []
-        for at, node, name, offer in devices:
-            came = {"offer": offer.hex() or None, "reused": uses[offer] > 1}
-            rows.append({"node": node.hex(), "name": name, "at": at, **came})
+        rows = [
+            DeviceRow(node=node.hex(), name=name, at=at, offer=offer.hex() or None, reused=uses[offer] > 1)
+            for at, node, name, offer in devices
+        ]
         return {"devices": rows}
+
+
+def _annotations(entry: IndexEntry) -> SessionAnnotations:
+    return cast(SessionAnnotations, told(entry))
 
 
 def _started(opening: bytes) -> Millis | None:

@@ -5,9 +5,11 @@ from typing import Any
 
 from node.config import Home
 from node.control.client import ask
+from node.sessions.calls import ANNOTATIONS, AnnotationsArguments
 
 
 def annotations_of(home: Home, sessions: Sequence[str] | None) -> dict[str, Any]:
     """Return the labels, notes and holds of the given sessions, or of all, by session ID. Raises CommandError."""
-    answer = ask(home.path, "annotations", {} if sessions is None else {"sessions": [*sessions]})
+    args: AnnotationsArguments = {} if sessions is None else {"sessions": [*sessions]}
+    answer = ask(home.path, ANNOTATIONS, args)
     return {one["session"]: one for one in answer["sessions"]}

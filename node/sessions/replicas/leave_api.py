@@ -1,10 +1,11 @@
 """The handler that starts, cancels or reports a node's permanent departure from the network."""
 
-from collections.abc import Mapping
-from typing import Any
+from typing import cast
 
 from node.control.server import Control, Request
-from node.exits import UnavailableError, UsageError
+from node.exits import UnavailableError
+from node.network_spec import calls
+from node.network_spec.calls import DepartureProgress, LeaveArguments, LeaveResult
 from node.sessions.replicas.quota import Offering
 from node.sessions.review import SessionReview
 
@@ -17,13 +18,12 @@ class Leaving:
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
-        control.add("leave", self._leave)
+        control.register(calls.LEAVE, self._leave)
 
-    async def _leave(self, request: Request) -> Mapping[str, Any]:
+    async def _leave(self, request: Request[LeaveArguments]) -> LeaveResult:
         """Start leaving if `for_good` is true, or cancel if it is false. Always return the progress."""
         wanted = request.args.get("for_good")
-        if not isinstance(wanted, bool | None):
-            raise UsageError("the argument for_good must be true or false")
+
         if wanted is not None:
             try:
                 await self._offering.leave(for_good=wanted)
@@ -31,6 +31,8 @@ class Leaving:
                 raise UnavailableError(f"cannot record that this node is leaving: {error}") from error
         totals = await self._review.totals()
         return {
-            **self._offering.departure(),
-            **{name: totals[name] for name in ("chunks_owed", "replicas_owed", "owed_since")},
+            **cast(DepartureProgress, self._offering.departure()),
+            "chunks_owed": totals["chunks_owed"],
+            "replicas_owed": totals["replicas_owed"],
+            "owed_since": totals["owed_since"],
         }

@@ -1,7 +1,6 @@
 """Rewards are counted by the month in which they came, those of this node alone, and a spreadsheet reads the file as it is."""
 
 import argparse
-import json
 from io import StringIO
 from pathlib import Path
 from typing import Any
@@ -15,13 +14,14 @@ from node.chain.execution.index import number_key
 from node.commands import earnings
 from node.config import Home
 from node.console import Console
-from node.control.server import Request
+from node.control.server import Control
 from node.exits import UsageError
 from node.payouts.month_close import Closing
 from node.payouts.payroll_api import Payrolls
 from node.store.memory import MemoryStore
 from tests.node.chain.test_governance_api import Hall
 from tests.node.chain.test_outbox import LAW, ME
+from tests.node.control.declared import checked_call
 from tests.node.network_spec.test_network_file import TERMS
 from tests.node.payouts.test_month_close import CALENDAR
 
@@ -29,10 +29,6 @@ pytestmark = pytest.mark.component
 OTHER = Address(b"\x55" * 20)
 LATER = 20 * 86_400 // LAW.slot_s
 """Slots of twenty days: the chain begins on 15 January 2027."""
-
-
-async def _deaf(_facts: object) -> None:
-    """Nobody listens."""
 
 
 def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,17 +40,16 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
     hall.earn(hall.slot, ME, 1)
     hall.earn(hall.slot, OTHER, 9)
     now = Millis(1_000 * LAW.time_of(hall.slot + 1))
-    calls: dict[str, Any] = {}
-    control: Any = argparse.Namespace(add=calls.__setitem__)
+    control = Control(tmp_path)
     known = Earnings(hall, [ME], lambda: now, MemoryStore())  # type: ignore[arg-type]
     known.offer(control)
     Payrolls(Closing(hall, TERMS, CALENDAR, tmp_path, None), [ME]).offer(control)  # type: ignore[arg-type]
     monkeypatch.setattr("node.accounts.rewards_api.PAGE_BLOCKS", 2)
     monkeypatch.setattr(Home, "check", lambda _: None)
 
-    def ask(_home: Path, call: str, args: Any = None, *, progress: object = None) -> Any:
+    def ask(_home: Path, call: Any, args: Any = None, *, progress: object = None) -> Any:
         del progress
-        return json.loads(json.dumps(trio.run(calls[call], Request(args or {}, None, _deaf))))
+        return trio.run(checked_call, control, call, args)
 
     monkeypatch.setattr(earnings, "ask", ask)
     monkeypatch.setattr("node.accounts.monthly_earnings.ask", ask)
@@ -86,6 +81,6 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
         assert again.getvalue().splitlines()[:-1] == lines[:-1]
         assert Path(said.csv).read_bytes() == file.read_bytes()
 
-    for wrong in (-1, "0", None):
-        with pytest.raises(UsageError, match="block number"):
+    for wrong, message in ((-1, "block number"), ("0", "first must be an integer"), (None, "first must be an integer")):
+        with pytest.raises(UsageError, match=message):
             ask(tmp_path, "rewards", {"first": wrong})

@@ -10,12 +10,12 @@ from node.accounts.sweep_api import RESERVE_WEI, Collecting
 from node.chain.execution.evm import Grant
 from node.chain.execution.transactions import FEE_WEI
 from node.chain.outbox import Outbox
-from node.control.server import Request
 from node.log import EventLog
 from node.secp256k1 import address_of
 from node.store.memory import MemoryStore
 from tests.node.chain.test_governance_api import Hall, served
 from tests.node.chain.test_outbox import LAW, ME
+from tests.node.control.declared import checked_call, control_of
 
 pytestmark = pytest.mark.component
 RICH, POOR = b"\3" * 32, b"\4" * 32
@@ -32,7 +32,7 @@ async def test_all_is_moved_but_what_pays_for_closing_sessions() -> None:
     collecting = Collecting(hall, boxes, present, lambda: Millis(0))  # type: ignore[arg-type]
 
     async def asked(**args: Any) -> Mapping[str, Any]:
-        return await served(hall, [*boxes.values()], lambda: collecting._collect(Request(args, None, _deaf)))
+        return await served(hall, [*boxes.values()], lambda: checked_call(control_of(collecting), "collect", args))
 
     looked = await asked(look=True)
     assert [one["lucid"] for one in looked["accounts"]] == [str(5 * LUCID), str(7 * LUCID)]
@@ -50,7 +50,3 @@ async def test_all_is_moved_but_what_pays_for_closing_sessions() -> None:
 
 def _outbox(store: MemoryStore, hall: Hall, secret: bytes) -> Outbox:
     return Outbox(store, hall, secret, LAW.chain_id, EventLog(level="error"))
-
-
-async def _deaf(_facts: Mapping[str, Any]) -> None:
-    """Nobody listens."""

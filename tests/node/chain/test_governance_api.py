@@ -2,7 +2,6 @@
 
 import argparse
 import io
-import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -37,7 +36,6 @@ from node.commands import governance
 from node.commands.governance import _MEANS, _listed
 from node.config import Home
 from node.console import Console
-from node.control.server import Request
 from node.exits import CheckFailedError, UsageError
 from node.log import EventLog
 from node.secp256k1 import address_of
@@ -46,6 +44,7 @@ from node.tron.addresses import written
 from tests.consensus.worlds import named
 from tests.contracts.world import World
 from tests.node.chain.test_outbox import LAW, LEADER, ME, SECRET, Branches
+from tests.node.control.declared import checked_call, control_of
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
@@ -115,14 +114,15 @@ class Voter:
         self.said: list[Mapping[str, Any]] = []
 
     async def listed(self) -> dict[str, Any]:
-        facts = await self.governing._standing(Request({}, None, self._hear))
-        return json.loads(json.dumps(facts, default=bytes.hex))  # type: ignore[no-any-return]
+        return await checked_call(control_of(self.governing), "governance")
 
     async def _hear(self, facts: Mapping[str, Any]) -> None:
         self.said.append(dict(facts))
 
     async def does(self, **args: Any) -> Mapping[str, Any]:
-        return await served(self.hall, [self.outbox], lambda: self.governing._govern(Request(args, None, self._hear)))
+        return await served(
+            self.hall, [self.outbox], lambda: checked_call(control_of(self.governing), "govern", args, None, self._hear)
+        )
 
 
 async def served(
@@ -171,9 +171,9 @@ async def test_a_proposal_is_made_voted_on_and_listed() -> None:
     made = await voter.does(do="propose", parameter="cooldown-slots", value=24, description="rest longer")
     assert made["proposal"] == tried["proposal"]
     assert [one["final"] for one in voter.said] == [False, False, False, True]
-    begins = made["proposal"].hex()[:8]
+    begins = made["proposal"][:8]
     (listed,) = (await voter.listed())["proposals"]
-    assert listed["proposal"] == made["proposal"].hex()
+    assert listed["proposal"] == made["proposal"]
     assert listed["change"] == {"parameter": "cooldownSlots", "value": 24}
     assert (listed["state"], listed["description"], listed["eligible"]) == ("active", "rest longer", 2)
     assert (listed["for"], listed["carries"], listed["may_vote"], listed["voted"]) == (0, False, True, False)
@@ -187,12 +187,12 @@ async def test_a_proposal_is_made_voted_on_and_listed() -> None:
         (CheckFailedError, "one open proposal at a time", {"do": "propose", "parameter": "dMinPpm", "value": 50_000}),
         (
             UsageError,
-            "cooldownSlots can be 8 to 64, and not 65",
+            "cooldownSlots must be between 8 and 64, not 65",
             {"do": "propose", "parameter": "cooldownSlots", "value": 65},
         ),
         (UsageError, "there is no parameter 'slots'", {"do": "propose", "parameter": "slots", "value": 1}),
         (UsageError, "is listed twice", {"do": "propose", "signers": [ME.hex(), ME.hex(), "ab" * 20]}),
-        (UsageError, "no proposal begins with 'ff00ff'", {"do": "vote", "proposal": "ff00ff", "support": "for"}),
+        (UsageError, "no proposal ID starts with 'ff00ff'", {"do": "vote", "proposal": "ff00ff", "support": "for"}),
         (UsageError, "for, against or abstain", {"do": "vote", "proposal": begins, "support": "yes"}),
     ):
         with pytest.raises(wrong, match=why):
@@ -209,14 +209,14 @@ def test_the_list_says_what_holds_and_that_no_rule_reads_it() -> None:
     facts = {"eligible": 2, "may_vote": True, "account": "cd" * 20, "parameters": [limits], "signers": []}
     lines = [*_listed({**facts, "proposals": [{**says, **vote, **ends}]})]
     assert lines[2:7] == [
-        "abababab  cooldownSlots becomes 24, and is 16: slots for which a publisher rests",
+        "abababab  change cooldownSlots from 16 to 24: slots before a publisher can be elected again",
         "          “rest longer”",
         f"          by 0x{'cd' * 20}",
-        "          voted on until block 2164, 2027-01-15 08:00:00 UTC at the earliest; as it stands it carries",
+        "          voting is open until block 2164, 2027-01-15 08:00:00 UTC at the earliest; currently passing",
         "          1 for, 0 against, 0 abstain, of 2; you may vote",
     ]
-    assert any("No rule of this release reads these parameters" in line for line in lines)
-    assert "Nothing is voted on." in [*_listed({**facts, "proposals": []})]
+    assert any("This release does not use these parameters" in line for line in lines)
+    assert "There are no proposals." in [*_listed({**facts, "proposals": []})]
 
 
 def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -243,7 +243,7 @@ def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.Mo
     ):
         with pytest.raises(UsageError, match="PARAMETER N"):
             propose(*wrong)
-    with pytest.raises(UsageError, match="is not an account address"):
+    with pytest.raises(UsageError, match="is no account"):
         propose("signers", "x", "y", "z")
 
 

@@ -54,24 +54,26 @@ def test_the_standing_is_that_of_the_head_and_says_why_who_leads(town: Town, par
     assert facts["leader"] in {node.hex() for node in town.village.nodes}
     assert "selected by sortition with the seed of slot" in facts["why"]
     assert "among 3" in facts["why"]
-    first, second, third, fourth = _chain(facts)
+    first, finality, second, third, fourth = _chain(facts)
     assert f"head {head.id.hex()[:8]} of slot {head.slot}" in first
-    assert f"final HOUR {head.final.hour}" in first
-    assert second.endswith("3 registered, 3 vote")
+    assert f"final up to epoch {head.final.hour}," in finality
+    assert second.endswith("3 registered, 3 voting")
     assert facts["leader"][:8] in third
-    assert fourth == "clock      of no three peers, nor of the Server, is the time known"
+    assert fourth == "clock      offset unknown: it needs the time from three peers or from the fallback proposer"
     assert facts["hours_behind"] == 0
-    off = [*_chain({**facts, "clock_offset_ms": 7_000, "clock_samples": 4, "on_time": False})][3]
+    off = [*_chain({**facts, "clock_offset_ms": 7_000, "clock_samples": 4, "on_time": False})][4]
     assert off.endswith(
-        "-7,000 ms to the median of 4 peers: this node neither proposes nor votes until it is within 5 s"
+        "-7,000 ms from the median of 4 peers: this node neither proposes nor votes until it is within 5 s"
     )
-    assert [*_chain({**facts, "clock_offset_ms": -12, "clock_samples": 1})][3].endswith(" +12 ms to the Server")
-    assert [line for line in _chain({**facts, "hours_behind": 1_500}) if "1,500 HOURs without a block" in line]
+    assert [*_chain({**facts, "clock_offset_ms": -12, "clock_samples": 1})][4].endswith(
+        " +12 ms from the fallback proposer"
+    )
+    assert [line for line in _chain({**facts, "hours_behind": 1_500}) if "catching up on 1,500 epochs" in line]
     assert facts["silent_until_hour"] is None
     earlier = {name: fact for name, fact in facts.items() if name != "silent_until_hour"}
     assert [*_chain(earlier)] == [*_chain(facts)], "a daemon of an earlier release answers until it is begun anew"
-    assert [line for line in _chain({**facts, "silent_until_hour": 9}) if "signs nothing before HOUR 9" in line]
-    assert [line for line in _chain({**facts, "silent_until_hour": 0}) if "reached nobody who has it" in line]
+    assert [line for line in _chain({**facts, "silent_until_hour": 9}) if "not signing before epoch 9" in line]
+    assert [line for line in _chain({**facts, "silent_until_hour": 0}) if "not reached a peer with the chain" in line]
 
 
 def test_a_network_in_which_nobody_has_weight_is_led_by_its_server() -> None:
@@ -128,25 +130,25 @@ def test_explain_says_where_the_weight_is_from(
     code, said = explained(facts, monkeypatch)
     assert code == DONE
     assert facts["node"] in said
-    assert "registered  since HOUR 0" in said
+    assert "registered  since epoch 0" in said
     assert f"work        {facts['work_mb']} MB" in said
-    assert f"HOUR {facts['hours'][-1]['hour']}" in said
-    assert "MB of 125 seen, uptime 900 ‰" in said
-    assert "usual       125 MB an HOUR: half as much again counts at the most" in said
+    assert f"epoch {facts['hours'][-1]['hour']}" in said
+    assert "MB of 125 witnessed, uptime 900 ‰" in said
+    assert "usual       125 MB per epoch: at most 1.5 times this amount counts" in said
     assert "pool" not in said
     assert "expelled" not in said
     code, said = explained({**facts, "expelled_hour": 4, "entity": "ab" * 32, "misses": [1, 2]}, monkeypatch)
     assert f"pool        {'ab' * 32}" in said
-    assert "expelled    in HOUR 4" in said
-    assert "missed (HOURs 1, 2)" in said
+    assert "expelled    at epoch 4" in said
+    assert "missed (epoch 1, epoch 2)" in said
 
 
 def test_explain_of_a_stranger_ends_with_no(participant: ConsensusParticipant, monkeypatch: pytest.MonkeyPatch) -> None:
     code, said = explained(account(participant, STRANGER), monkeypatch)
     assert code == NO
-    assert "not in this ERA" in said
-    assert "no evidence, no credit" in said
-    assert "0.00 % of the draw" in said
+    assert "not in this era" in said
+    assert "so it has no credit" in said
+    assert "0.00 % in leader election" in said
 
 
 async def test_the_call_names_a_node_by_64_digits_or_means_our_own(
@@ -185,7 +187,7 @@ def test_of_a_session_that_is_followed_it_says_how_far_it_is_stored_and_which_sl
         assert storage(participant, SessionId(named(8))) is None  # type: ignore[arg-type]
         assert facts is not None
         assert _stored(facts) == (
-            "2 of 3 chunks held by three, shown to a holder, slot 72 pays for it"
+            "2 of 3 chunks on three storage nodes, shown to a storage node, slot 72 pays for it"
             if closed
-            else "2 of 3 chunks held by three, not shown to anybody yet"
+            else "2 of 3 chunks on three storage nodes, not shown to any storage node yet"
         )

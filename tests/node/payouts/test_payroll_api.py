@@ -1,6 +1,5 @@
 """A MONTH is shown, written for others and checked by them; whoever reads the table or the file sees the same amounts."""
 
-import argparse
 import csv
 import json
 import os
@@ -20,13 +19,14 @@ from node.cli import parser
 from node.commands import earnings, payroll
 from node.config import Home
 from node.console import Console
-from node.control.server import Request
+from node.control.server import Control
 from node.exits import CommandError, UnavailableError, UsageError
 from node.payouts.month_close import Closing
 from node.payouts.payroll import payment_id, read_payroll
 from node.payouts.payroll_api import Payrolls
 from node.store.memory import MemoryStore
 from node.tron.addresses import written
+from tests.node.control.declared import checked_call
 from tests.node.payouts.test_month_close import (
     BOUGHT,
     CALENDAR,
@@ -50,8 +50,7 @@ class Shell:
     """The commands of one home, whose daemon answers without a socket."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        calls: dict[str, Any] = {}
-        control: Any = argparse.Namespace(add=calls.__setitem__)
+        control = Control(folder)
         hall, self.tron = history(), Paid(*TRON.paid)
         node_of(hall, folder)
         closing = Closing(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
@@ -63,10 +62,9 @@ class Shell:
         async def hear(facts: Any) -> None:
             self.told.append(facts["doing"])
 
-        def ask(_home: Path, call: str, args: Any = None, *, progress: Any = None, fd: int | None = None) -> Any:
+        def ask(_home: Path, call: Any, args: Any = None, *, progress: Any = None, fd: int | None = None) -> Any:
             del progress
-            request = Request(args or {}, None if fd is None else os.dup(fd), hear)
-            return json.loads(json.dumps(trio.run(calls[call], request), default=bytes.hex))
+            return trio.run(checked_call, control, call, args, None if fd is None else os.dup(fd), hear)
 
         monkeypatch.setattr(payroll, "ask", ask)
         monkeypatch.setattr(earnings, "ask", ask)
@@ -85,8 +83,8 @@ def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkey
     lines = [line.split() for line in said.splitlines()]
     assert ["income", "1,500.000000", "paid", "into", "the", "treasury,", "in", "USDT"] in lines
     assert [line for line in lines if line[0].startswith("T")] == [
-        [written(LATE), "20.00", "300.000000", "due,", "its", "node", "works"],
-        [written(OTHER), "15.00", "225.000000", "due,", "its", "node", "works"],
+        [written(LATE), "20.00", "300.000000", "due,", "node", "operator"],
+        [written(OTHER), "15.00", "225.000000", "due,", "node", "operator"],
         [written(ME), "4.00", "60.000000", "due"],
         [written(BOUGHT), "1.00", "15.000000", "due"],
     ]
@@ -105,7 +103,7 @@ def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkey
         1,
         "No: the income is 1500.000000 USDT by this node, and 1500.000001 USDT in the list.\n",
     )
-    with pytest.raises(UsageError, match="exists already"):
+    with pytest.raises(UsageError, match="already exists"):
         shell.run("payroll", "export", "1", "--out", str(file))
 
 
@@ -113,7 +111,7 @@ def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch:
     shell, file = Shell(tmp_path, monkeypatch), tmp_path / "other.payroll"
     for data, sentence in (
         (b"", "is empty"),
-        (b"month,account\r\n", "is not a payroll"),
+        (b"month,account\r\n", "is no payroll"),
         (pack(months()[0]), "the payroll of another network"),
     ):
         file.write_bytes(data)
@@ -135,12 +133,12 @@ def test_earnings_show_what_is_due_what_tron_showed_and_what_rolls_on(
     shell.tron.payments = [(ends(1) + 5, PAYOUTS.router, name, 58 * USDT)]
     code, said = shell.run("earnings", "--csv", str(sheet))
     assert code == 0
-    table = said[said.index("MONTH") :].splitlines()[1:5]
+    table = said[said.index("period ended") :].splitlines()[1:5]
     assert [line.split(maxsplit=4) for line in table] == [
         ["1", "2027-01-15", "60.000000", "2.000000", f"58.000000  2027-01-15 in {name.hex()}"],
         ["1", "2027-01-15", "15.000000", "TRON", "shows no payment yet"],
-        ["2", "2027-01-15", "2.666666", "rolls", "on: less than 10 USDT are due"],
-        ["2", "2027-01-15", "0.666666", "rolls", "on: less than 10 USDT are due"],
+        ["2", "2027-01-15", "2.666666", "carried", "over: less than 10 USDT is due"],
+        ["2", "2027-01-15", "0.666666", "carried", "over: less than 10 USDT is due"],
     ]
     rows = list(csv.DictReader(StringIO(sheet.read_text())))
     assert [row["lucid"] for row in rows if not row["payroll"]] == ["5"]

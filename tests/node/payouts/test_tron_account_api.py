@@ -15,7 +15,7 @@ from consensus.ids import Address, Digest
 from node.cli import parser
 from node.config import Home
 from node.console import Console
-from node.control.server import Control, Request
+from node.control.server import Control
 from node.exits import CheckFailedError, CommandError, UnavailableError, UsageError
 from node.log import EventLog
 from node.network_spec.payout_config import Payouts
@@ -38,6 +38,7 @@ from node.tron.transactions import (
     txid,
 )
 from node.tron.worker_client import Tron, asked_at
+from tests.node.control.declared import checked_call, control_of
 from tests.system.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.component
@@ -72,7 +73,7 @@ class Bank(NamedTuple):
 
     async def order(self, does: str, **args: Any) -> Mapping[str, Any]:
         with trio.fail_after(PATIENCE_S):
-            return await self.purse._order(Request({"do": does, **args}, None, deaf))
+            return await checked_call(control_of(self.purse), "tron_order", {"do": does, **args})
 
     async def paid(self, does: str, **args: Any) -> Mapping[str, Any]:
         """Looked at, agreed to and done: it costs what was told."""
@@ -83,10 +84,6 @@ class Bank(NamedTuple):
         moved = {"stake": -made["amount"], "claim": made["amount"]}.get(does, 0)
         assert (await self.tron.account(ME)).sun == before - told["sun"] + moved
         return made
-
-
-async def deaf(_facts: Mapping[str, Any]) -> None:
-    """Nobody listens."""
 
 
 @asynccontextmanager
@@ -128,9 +125,9 @@ async def test_usdt_that_came_are_sent_on_at_the_price_that_was_told(tmp_path: P
         for wrong in (ME, on.payouts.usdt, on.payouts.treasury):
             with pytest.raises(UsageError, match="cannot send USDT to"):
                 await on.order("withdraw", to=written(wrong), look=True)
-        with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, and 31.000000 were asked for"):
+        with pytest.raises(UnavailableError, match=r"has 30.000000 USDT, but you requested 31.000000"):
             await on.order("withdraw", amount=31 * USDT, to=written(PAYEE), look=True)
-        seen = await on.purse._account(Request({}, None, deaf))
+        seen = await checked_call(control_of(on.purse), "tron_account")
         assert (seen["usdt"], seen["address"], seen["alone"]) == (30 * USDT, written(ME), True)
         assert seen["payment"]["stranger"]["full"] > seen["payment"]["holder"]["full"] > TRX
 
@@ -161,7 +158,7 @@ async def an_account_that_was_replaced_gives_all(on: Bank, faucet: Address) -> N
     """PAYEE is the account of now; what ME has is sent on by its own name."""
     await on.done(ContractCall(faucet, on.payouts.usdt, routers.call("transfer(address,uint256)", ME, 7 * USDT)))
     now = on._replace(purse=TronPurse(on.tron, on.outbox, on.payouts, {PAYEE: b"\x22" * 32, ME: SECRET}))
-    (left,) = (await now.purse._account(Request({}, None, deaf)))["former"]
+    (left,) = (await checked_call(control_of(now.purse), "tron_account"))["former"]
     assert (left["address"], left["usdt"], left["staked"]) == (written(ME), 7 * USDT, 0)
     former = {"from": written(ME), "to": written(PAYEE), "most": 9**9}
     had = await on.usdt(PAYEE)
@@ -194,25 +191,25 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
         await nursery.start(control.serve)
         transfer = routers.call("transfer(address,uint256)", ME, 50 * USDT)
         await on.done(ContractCall(on.payouts.treasury, on.payouts.usdt, transfer))
-        assert "It begins when it first gets TRX" in (await typed("wallet"))[1]
+        assert "activated when it first receives TRX" in (await typed("wallet"))[1]
         await on.done(TrxTransfer(on.payouts.treasury, ME, 500 * TRX))
         code, said = await typed("wallet")
         assert code == 0
         assert written(ME) in said
         assert re.search(r"USDT +50\n  TRX +500, and 0 staked", said)
-        assert "Sending USDT costs 1.3788 TRX now, and 2.8788 to who has none yet." in said
-        assert "One node of TRON alone was asked" in said
+        assert "Sending USDT costs 1.3788 TRX now, or 2.8788 TRX to an account that has no USDT yet." in said
+        assert "Only one TRON node was queried" in said
 
         to = ("--to", f" {written(PAYEE)} ")
         assert (await typed("withdraw", "12.5", *to))[
             0
-        ] == "nothing was sent: there is nobody to ask; `--yes` says that you are sure"
+        ] == "nothing was sent: cannot ask for confirmation without a terminal or with --json; confirm with `--yes`"
         assert await on.usdt(PAYEE) == 0
         code, said = await typed("withdraw", "12.5", *to, "--yes")
         assert said.startswith(
-            f"12.5 USDT go to {written(PAYEE)}.\nThis costs 2.8788 TRX, for 28788 energy and 345 bytes; 0.345 more"
+            f"12.5 USDT will be sent to {written(PAYEE)}.\nThis costs 2.8788 TRX, for 28788 energy and 345 bytes; another 0.345 TRX"
         )
-        assert re.search(r"Done, in block \d+, for 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
+        assert re.search(r"Confirmed in block \d+, for a fee of 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
         assert await on.usdt(PAYEE) == 12_500_000
         assert (await typed("withdraw", "all", "--to", written(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
             "Copy the address anew"
@@ -220,7 +217,7 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
         assert json.loads((await typed("withdraw", "all", *to, "--yes", "--json"))[1])["block"] > 0
         assert await on.usdt(PAYEE) == 50 * USDT
         assert (
-            "400 TRX give 3789 energy a day, which is worth 0.378947 TRX a day"
+            "400 TRX gives 3789 energy per day, which saves up to 0.378947 TRX per day"
             in (await typed("wallet", "stake", "400", "--yes"))[1]
         )
         nursery.cancel_scope.cancel()
@@ -236,6 +233,6 @@ async def test_without_tron_each_call_says_what_is_missing() -> None:
         (TronPurse(None, None, None, {ME: SECRET}), "has no TRON settings"),
         (TronPurse(None, None, payouts, {ME: SECRET}), "list two"),
     ):
-        for call in (purse._account, purse._order):
+        for call, args in (("tron_account", {}), ("tron_order", {"do": "claim"})):
             with pytest.raises(CommandError, match=says):
-                await call(Request({}, None, deaf))
+                await checked_call(control_of(purse), call, args)

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from node.config import Home
-from node.control.server import Request
 from node.exits import UnavailableError, UsageError
 from node.sessions.key_api import Safekeeping
 from node.wallet import vault
 from node.wallet.vault import Secrets, close, open_vault
+from tests.node.control.declared import checked_call, control_of
 
 HELD = Secrets(b"i" * 32, b"a" * 32, (b"m" * 32,))
 
@@ -23,8 +23,10 @@ async def test_an_export_takes_the_passphrase_of_the_vault(tmp_path: Path, monke
     keeping = Safekeeping(SimpleNamespace(home=home, secrets=HELD), lambda _made: None)
 
     async def exported(**more: str) -> Secrets:
-        request = Request({"passphrase": "of the export", "again": "of the export", **more}, None, None)
-        return open_vault(b64decode((await keeping._export(request))["export"]), b"of the export")
+        args = {"passphrase": "of the export", "again": "of the export", **more}
+        return open_vault(
+            b64decode((await checked_call(control_of(keeping), "export_keys", args))["export"]), b"of the export"
+        )
 
     assert (await exported(vault="of the vault")).masters == HELD.masters
     with pytest.raises(UnavailableError, match="passphrase"):

@@ -85,7 +85,7 @@ async def test_another_record_in_its_place_is_refused(tmp_path: Path) -> None:
     store, made = MemoryStore(), small()
     await store.commit([Put("sessions", (made.opening.session,), b"another")])
     async with daemon(tmp_path, store, []):
-        with pytest.raises(OSError, match="refused"):
+        with pytest.raises(OSError, match="rejected"):
             await keep(HomeLedger(Home(tmp_path), made.opening.session), made)
     assert await store.get("sessions", (made.opening.session,)) == b"another"
 
@@ -94,7 +94,7 @@ async def test_without_a_daemon_the_store_is_open_for_each_record_alone(tmp_path
     made, home = small(), Home(tmp_path)
     await keep(HomeLedger(home, made.opening.session), made, times=2)
     other = sign(replace(made.manifest, complete=False), made.terms.ephemeral, made.opening.network)
-    with pytest.raises(OSError, match="refused"):
+    with pytest.raises(OSError, match="rejected"):
         await HomeLedger(home, made.opening.session).closed(other)
     async with LmdbStore.open(home.store) as store:
         kept = await load_one(store, made.opening.session)

@@ -66,7 +66,7 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
             assert await asked("desk", session="ABAB", do="deny") == {"obeyed": "deny", "by": SESSIONS[0]}
             for session, kind, said in (
                 (SESSIONS[0], CheckFailedError, "never allows it"),
-                (SESSIONS[2], UnavailableError, "type fg there"),
+                (SESSIONS[2], UnavailableError, "type fg in its terminal"),
                 (SESSIONS[3], UsageError, "is no longer shared"),
                 ("dd" * 32, UsageError, "is no longer shared"),
                 ("x", UsageError, "by ID or ID prefix"),

@@ -361,10 +361,10 @@ async def test_events_go_on_where_a_lost_connection_ended(tmp_path: Path) -> Non
 async def test_watching_takes_a_tenth_of_the_daemons_time_at_the_most(autojump_clock: trio.testing.MockClock) -> None:
     asked = list[str]()
 
-    async def ask(call: str, **_arguments: Any) -> Mapping[str, Any]:
-        asked.append(call)
+    async def ask(call: Any, _arguments: Any = None) -> Mapping[str, Any]:
+        asked.append(call.name)
         await trio.sleep(1)
-        return STATUS if call == "status" else {"sessions": ROWS, "desks": []}
+        return STATUS if call.name == "status" else {"sessions": ROWS, "desks": []}
 
     changes = Changes(ask)  # type: ignore[arg-type]
 

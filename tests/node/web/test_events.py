@@ -22,9 +22,10 @@ class ManySessions:
         self.sizes = list[int]()
         self.fails_at = -1
 
-    async def __call__(self, call: str, limit: int | None = None, before: str | None = None) -> Mapping[str, Any]:
-        if call != "sessions":
+    async def __call__(self, call: Any, args: Any = None) -> Mapping[str, Any]:
+        if call.name != "sessions":
             return {**STATUS, "desks": []}
+        limit, before = args.get("limit"), args.get("before")
         rows = self.rows[: None if before is None else int(before, 16)][-(limit or 0) :]
         self.sizes.append(len(rows))
         if len(self.sizes) == self.fails_at:

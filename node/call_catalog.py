@@ -1,0 +1,34 @@
+"""The list of all daemon calls, from which the HTTP routes and the API reference are generated."""
+
+from collections.abc import Mapping
+from types import ModuleType
+from typing import Any, Final
+
+from node.accounts import calls as accounts
+from node.backup import calls as backup
+from node.chain import governance_calls as governance
+from node.control.declaration import DaemonCall
+from node.health import calls as health
+from node.network_spec import calls as network
+from node.payouts import calls as payouts
+from node.sessions import calls as sessions
+from node.sessions import key_calls as keys
+from node.sharing import calls as sharing
+
+
+def _declared_in(module: ModuleType) -> tuple[DaemonCall[Any, Any], ...]:
+    return tuple(value for value in vars(module).values() if isinstance(value, DaemonCall))
+
+
+BY_FEATURE: Final[Mapping[str, tuple[DaemonCall[Any, Any], ...]]] = {
+    "Status": _declared_in(health),
+    "Sessions": _declared_in(sessions),
+    "Shared desktops": _declared_in(sharing),
+    "Network membership": _declared_in(network),
+    "Keys": _declared_in(keys),
+    "Backups": _declared_in(backup),
+    "Accounts": _declared_in(accounts),
+    "Governance": _declared_in(governance),
+    "Payouts": _declared_in(payouts),
+}
+CALLS: Final[Mapping[str, DaemonCall[Any, Any]]] = {call.name: call for calls in BY_FEATURE.values() for call in calls}

@@ -1,0 +1,175 @@
+"""Declarations of the daemon calls that report the node's status."""
+
+from typing import Annotated, Final, TypedDict
+
+from node.control.declaration import Amount, DaemonCall, Hex, HttpRoute, NoFields, Time
+from node.sessions.calls import SessionRow
+
+
+class ChainStatus(TypedDict):
+    """The node's view of the chain."""
+
+    slot: Annotated[int, "The current slot."]
+    hours_behind: Annotated[int, "Epochs by which the head lags, if the node is behind; otherwise 0."]
+    head: Hex
+    head_slot: int
+    height: int
+    justified_hour: Annotated[int, "The last justified epoch."]
+    final_hour: Annotated[int, "The last finalised epoch."]
+    final_block: Hex
+    era: int
+    registered: Annotated[int, "Registered nodes."]
+    voters: int
+    next_slot: int
+    leader: Annotated[Hex, "The leader of the next slot."]
+    why: Annotated[str, "How that leader was selected."]
+    doubled: Annotated[bool, "Whether another node is signing with this node's key."]
+    silent_until_hour: Annotated[
+        int | None, "The epoch before which the node does not sign; 0 until it has found its chain; null if it signs."
+    ]
+    clock_offset_ms: Annotated[int | None, "How far the peers' clocks are ahead; null if unknown."]
+    clock_samples: int
+    on_time: Annotated[bool, "Whether the clock is accurate enough to propose and vote."]
+
+
+class OwnBalances(TypedDict):
+    """The balances of the node's account, in base units."""
+
+    address: Hex
+    wei: Amount
+    lucid: Amount
+
+
+class ServiceAddresses(TypedDict):
+    """The addresses of a service of the node."""
+
+    address: str | None
+    onion: str | None
+
+
+class TorSummary(TypedDict):
+    """The state of the node's tor."""
+
+    state: Annotated[str, "`down`, `connecting`, `bootstrapping`, `publishing`, `up` or `degraded`."]
+    reason: Annotated[str, "Empty if there is no problem."]
+    progress: Annotated[int, "Bootstrap progress, in percent."]
+    version: str
+    onions: Annotated[int, "Published onion services."]
+
+
+class ReplicaCounts(TypedDict):
+    """The data that the node stores for other nodes."""
+
+    replicas_held: Annotated[int, "Replicas stored for other nodes."]
+    replica_bytes: int
+    index_pages_held: Annotated[int, "Session index pages stored for other nodes."]
+    index_page_bytes: int
+
+
+class DiskSpace(TypedDict):
+    """The free space of the replica disk."""
+
+    disk_free: Annotated[int, "Free bytes."]
+    replica_room: Annotated[int, "Free bytes that replicas may use."]
+
+
+class ReplicationCounts(TypedDict):
+    """The replication state of the owner's sessions."""
+
+    sessions: Annotated[int, "The owner's sessions on this disk."]
+    sessions_replicated: int
+    chunks_owed: Annotated[int, "Under-replicated chunks."]
+    replicas_owed: Annotated[int, "Replicas that still have to be placed."]
+    owed_since: Annotated[Time, "The start of the oldest under-replicated session, or 0."]
+
+
+class IndexSummary(TypedDict):
+    """The size and replication of the session index."""
+
+    pages: int
+    bytes: int
+    copies: Annotated[int, "The lowest replica count of any page."]
+    durable_copies: Annotated[int, "The same, counting only storage nodes that can list the page."]
+    copies_wanted: int
+
+
+class QueueLengths(TypedDict):
+    """The lengths of the daemon's queues."""
+
+    disk: int
+    gossip_ours: int
+    gossip_others: int
+    sought: Annotated[int, "Replicas for which a storage node is being sought."]
+    waiting: Annotated[int, "Replicas waiting for that search."]
+    arriving: Annotated[int, "Replicas being fetched from other nodes."]
+    leaving: Annotated[int, "Replicas being fetched by other nodes."]
+
+
+class LogOffset(TypedDict):
+    """The local progress of a replicated log."""
+
+    authors: int
+    bytes: int
+    epoch: Annotated[int, "The generation of this node's own log."]
+    entries: Annotated[int, "Entries in that generation."]
+
+
+class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationCounts):
+    """The result of `status`."""
+
+    node: Hex
+    network: Annotated[str, "The network's name."]
+    network_id: Hex
+    mode: Annotated[str, "`mainnet`, `sandbox` or `devnet`."]
+    hour: Annotated[int, "The current epoch."]
+    addresses: list[str]
+    chain: Annotated[ChainStatus | None, "Null if the network has no chain."]
+    account: OwnBalances | None
+    transactions_waiting: Annotated[int, "Transactions in the mempool."]
+    rpc: Annotated[ServiceAddresses | None, "The JSON-RPC server, if enabled."]
+    web: Annotated[ServiceAddresses | None, "The web UI, if enabled."]
+    tor: TorSummary | None
+    peers: Annotated[list[Hex], "Connected peers."]
+    bytes_in: Annotated[int, "Bytes received on open connections."]
+    bytes_out: Annotated[int, "Bytes sent on open connections."]
+    contacts: Annotated[int, "Contacts in the DHT routing table."]
+    mesh: Annotated[int, "Peers in the gossip mesh of the peer directory."]
+    directory: Annotated[int, "Nodes in the peer directory."]
+    holders: Annotated[int, "Storage nodes in the peer directory."]
+    holders_current: int
+    holders_outdated: Annotated[int, "Storage nodes that run an older release."]
+    replica_bytes_most: Annotated[int, "Bytes offered for replicas."]
+    leaving: Annotated[bool, "Whether the node is leaving the network."]
+    replicas_leaving: Annotated[int, "Replicas that still have to be released."]
+    sessions_missing: Annotated[int, "Sessions that have not been restored yet."]
+    index: IndexSummary
+    newest: Annotated[list[SessionRow], "The newest sessions, newest first."]
+    queues: QueueLengths
+    offsets: Annotated[dict[str, LogOffset], "By log name."]
+    steps: Annotated[int, "Steps of the peer state machine."]
+    failures: Annotated[dict[str, int], "Unexpected errors since the process started, by component."]
+    identity_twice: Annotated[bool, "Whether another process is using this node's keys."]
+
+
+STATUS: Final = DaemonCall(
+    "status", NoFields, DaemonStatus, "Report the node's status.", http=HttpRoute("GET", "read:sessions")
+)
+
+
+class LeakFinding(TypedDict):
+    """A socket that bypasses tor, as `doctor` reports it."""
+
+    code: str
+    mend: Annotated[str, "The problem and its fix."]
+    stops: Annotated[bool, "False for a warning."]
+
+
+class LeakList(TypedDict):
+    """The result of `leaks`."""
+
+    findings: list[LeakFinding]
+
+
+LEAKS: Final = DaemonCall(
+    "leaks", NoFields, LeakList, "List the sockets of the daemon and its children that bypass tor."
+)

@@ -1,0 +1,435 @@
+"""Declarations of the daemon calls for payrolls, payout batches and TRON accounts.
+
+USDT amounts are in millionths (µUSDT), and TRX amounts in sun (millionths of a TRX).
+"""
+
+from typing import Annotated, Final, NotRequired, TypedDict
+
+from node.control.declaration import SOCKET_ONLY, DaemonCall, Hex, HttpRoute, NoFields, Time
+
+
+class PayrollArguments(TypedDict):
+    """The arguments of `payroll`."""
+
+    month: NotRequired[Annotated[int | None, "The payout period (default: the last one that has ended)."]]
+
+
+class PayrollTotals(TypedDict):
+    """A payroll without its rows."""
+
+    network: Hex
+    month: Annotated[int, "The payout period."]
+    begins: Time
+    ends: Time
+    block: int
+    payload: Hex
+    income: Annotated[int, "In µUSDT, like all amounts here."]
+    tax: int
+    management: int
+    vault: Annotated[int, "The part of the income that goes to the reserve."]
+    distributable: int
+    stimulus: int
+    shared: Annotated[int, "The amount shared among token holders."]
+    vault_after: int
+    goal: int
+    dust: int
+    holders: Annotated[int, "Accounts that hold LUCID."]
+    paid: Annotated[int, "Accounts that are due a payment."]
+    due: Annotated[int, "The sum of those payments."]
+    rolled: Annotated[int, "Accounts whose amount is carried over to the next period."]
+    rolled_due: Annotated[int, "The sum that is carried over."]
+    root: Hex
+    hash: Hex
+
+
+class PayrollResult(PayrollTotals):
+    """The result of `payroll`."""
+
+    name: str
+    last: Annotated[int, "The last payout period that has ended."]
+    file: Annotated[str, "The path of the full payroll."]
+    proven: Annotated[bool, "False if parts of it had to be taken from another node's payroll."]
+
+
+PAYROLL: Final = DaemonCall(
+    "payroll",
+    PayrollArguments,
+    PayrollResult,
+    "Close a payout period and summarise its payroll.",
+    http=HttpRoute("GET", "read:proofs"),
+)
+
+
+class PayrollCheck(TypedDict):
+    """The result of `check_payroll`."""
+
+    month: Annotated[int, "The payout period."]
+    difference: Annotated[str | None, "The first difference; null if there is none."]
+    not_proven: Annotated[list[str], "The parts that this node could not verify and took from the file."]
+
+
+CHECK_PAYROLL: Final = DaemonCall(
+    "check_payroll", NoFields, PayrollCheck, "Recompute another node's payroll and compare.", file="the payroll"
+)
+
+
+class PayoutReceipt(TypedDict):
+    """The payment of an amount that is due. All fields are null until TRON shows it."""
+
+    paid: Annotated[int | None, "In µUSDT; null until TRON shows the payment."]
+    fee: int | None
+    txid: Hex | None
+    time: Time | None
+
+
+class PayoutDue(TypedDict):
+    """The amount due to one account for one payout period."""
+
+    month: Annotated[int, "The payout period."]
+    ends: Time
+    account: Hex
+    due: Annotated[int, "In µUSDT."]
+    rolls_on: Annotated[bool, "Whether the amount is below the minimum and is carried over."]
+    id: Annotated[Hex, "The payment ID."]
+
+
+class PayoutRow(PayoutDue, PayoutReceipt):
+    """An amount that is due, and its payment."""
+
+
+class PayoutList(TypedDict):
+    """The result of `payouts`."""
+
+    payouts: list[PayoutRow]
+    until: Annotated[Time, "The time up to which TRON was searched."]
+
+
+PAYOUTS: Final = DaemonCall(
+    "payouts",
+    NoFields,
+    PayoutList,
+    "List the payouts due to this node's accounts, and the payments received.",
+    http=HttpRoute("GET", "read:proofs"),
+)
+
+
+class FeeEstimate(TypedDict):
+    """The cost of a TRON transaction."""
+
+    energy: int
+    bytes: int
+    sun: Annotated[int, "The TRX that is burned, after staked and free resources."]
+    full: Annotated[int, "The same without those resources."]
+
+
+class RecentOrder(TypedDict):
+    """A recent order and its outcome."""
+
+    txid: Hex
+    at: Time
+    does: str
+    state: Annotated[str, "`waiting`, `solid`, `failed` or `expired`."]
+    reason: str
+
+
+class FormerTronAccount(TypedDict):
+    """The remaining balances of a former account."""
+
+    address: str
+    usdt: int
+    sun: int
+    staked: int
+
+
+class TronAccountSummary(TypedDict):
+    """The result of `tron_account`."""
+
+    address: Annotated[str, "In base58."]
+    account: Hex
+    usdt: Annotated[int, "In µUSDT."]
+    exists: Annotated[bool, "Whether the account is activated on TRON."]
+    sun: Annotated[int, "The TRX balance, in sun."]
+    energy: int
+    bandwidth: int
+    free_bandwidth: int
+    staked: Annotated[list[int], "Sun staked for bandwidth and for energy."]
+    lent: Annotated[list[int], "Sun of those stakes that is lent."]
+    unfreezing: Annotated[list[list[int]], "Pairs of an amount in sun and the time at which it can be claimed."]
+    total_energy: Annotated[int, "The daily energy that all stakes share."]
+    total_staked: Annotated[int, "TRX staked for energy by all accounts."]
+    owner_permission: Annotated[None, "Always null."]
+    actives: Annotated[int, "The number of active permissions."]
+    energy_a_trx: Annotated[float, "The daily energy per staked TRX."]
+    payment: Annotated[
+        dict[str, FeeEstimate | None],
+        "The cost of sending USDT to a `holder` of USDT and to a `stranger` who never had any.",
+    ]
+    unfreeze_days: int
+    waiting: Annotated[list[Hex], "Pending transactions."]
+    orders: Annotated[list[RecentOrder], "Newest first."]
+    former: list[FormerTronAccount]
+    alone: Annotated[bool, "Whether only one TRON node is configured, so that its responses are not cross-checked."]
+
+
+TRON_ACCOUNT: Final = DaemonCall(
+    "tron_account",
+    NoFields,
+    TronAccountSummary,
+    "Report the balances of this node's TRON account.",
+    http=HttpRoute("GET", "read:proofs"),
+)
+
+TronOrderArguments = TypedDict(
+    "TronOrderArguments",
+    {
+        "do": Annotated[str, "`withdraw`, `send_trx`, `stake`, `unstake`, `claim`, `lend` or `take_back`."],
+        "amount": NotRequired[
+            Annotated[
+                int | None, "In µUSDT or sun. For `withdraw`, `send_trx` and `unstake`, the default is everything."
+            ]
+        ],
+        "to": NotRequired[Annotated[str | None, "The other account's TRON address."]],
+        "from": NotRequired[Annotated[str | None, "A former account of this node to send from.", SOCKET_ONLY]],
+        "name": NotRequired[Annotated[str, "An idempotency key, required without `look`."]],
+        "most": NotRequired[Annotated[int | None, "The maximum fee in sun, required without `look`."]],
+        "look": NotRequired[Annotated[bool | None, "Only report the cost."]],
+    },
+)
+"""The arguments of `tron_order`."""
+
+TronOrderResult = TypedDict(
+    "TronOrderResult",
+    {
+        "sun": Annotated[int, "The fee: estimated with `look`, otherwise as paid."],
+        "energy": int,
+        "txid": NotRequired[Annotated[Hex, "Absent with `look`, like `block`."]],
+        "block": NotRequired[int],
+        "do": NotRequired[Annotated[str, "Absent for a repeated order, like the fields below."]],
+        "amount": NotRequired[int],
+        "from": NotRequired[str],
+        "to": NotRequired[str],
+        "bytes": NotRequired[int],
+        "full": NotRequired[Annotated[int, "The fee without staked and free resources."]],
+        "alone": NotRequired[Annotated[bool, "Whether only one TRON node is configured."]],
+        "energy_a_trx": NotRequired[Annotated[float, "Only with `look`, like the fields below."]],
+        "energy_price": NotRequired[int],
+        "waiting": NotRequired[Annotated[list[Hex], "Pending transactions."]],
+        "unfreeze_days": NotRequired[int],
+    },
+)
+"""The result of `tron_order`. A repeated order returns only `txid`, `block`, `sun` and `energy`."""
+
+TRON_ORDER: Final = DaemonCall(
+    "tron_order",
+    TronOrderArguments,
+    TronOrderResult,
+    "Withdraw USDT, or send or stake TRX, and wait until the transaction is final.",
+    http=HttpRoute("POST", "pay"),
+)
+
+
+class FoundPayoutsArguments(TypedDict):
+    """The arguments of `found_payouts`."""
+
+    usdt: Annotated[str, "The TRON address of the token contract."]
+    signers: Annotated[list[str], "The TRON addresses of the three signers."]
+    compliance: Annotated[str, "The TRON address of the compliance key."]
+    caps: Annotated[list[int], "The maximum per payment and per day, in µUSDT."]
+    first_month: Annotated[int, "The first payout period."]
+
+
+class FoundPayoutsResult(TypedDict):
+    """The result of `found_payouts`."""
+
+    payouts: Annotated[Hex, "The packed payout record for the network file."]
+
+
+FOUND_PAYOUTS: Final = DaemonCall(
+    "found_payouts",
+    FoundPayoutsArguments,
+    FoundPayoutsResult,
+    "Create the treasury and the payout routers on TRON.",
+    details="Only available on a network that has no payouts yet.",
+)
+
+
+class PausePayoutsArguments(TypedDict):
+    """The arguments of `pause_payouts`."""
+
+    pause: NotRequired[Annotated[bool | None, "False to resume (default: true)."]]
+
+
+class PausePayoutsResult(TypedDict):
+    """The result of `pause_payouts`."""
+
+    paused: bool
+    changed: Annotated[list[Hex], "The routers whose state changed."]
+
+
+PAUSE_PAYOUTS: Final = DaemonCall(
+    "pause_payouts",
+    PausePayoutsArguments,
+    PausePayoutsResult,
+    "Pause or resume the payout routers.",
+    http=HttpRoute("POST", "pay"),
+)
+
+
+class PrepareBatchArguments(TypedDict):
+    """The arguments of `prepare_batch`."""
+
+    month: Annotated[int, "The payout period."]
+    trx_price: Annotated[int, "The price of one TRX, in µUSDT."]
+    elsewhere: Annotated[list[Hex], "Signed payout address overrides."]
+
+
+class PrepareBatchResult(TypedDict):
+    """The result of `prepare_batch`."""
+
+    batch: Annotated[str, "The batch file, in base64."]
+    later: Annotated[int, "Payments that exceed the daily limit or the batch size, and need a later batch."]
+    too_large: Annotated[list[Hex], "Accounts that are due more than the limit per payment."]
+
+
+PREPARE_BATCH: Final = DaemonCall(
+    "prepare_batch",
+    PrepareBatchArguments,
+    PrepareBatchResult,
+    "Build a batch of a payout period's outstanding payments.",
+)
+
+
+class ReviewBatchResult(TypedDict):
+    """The result of `review_batch`."""
+
+    month: Annotated[int, "The payout period."]
+    orders: Annotated[int, "The number of transactions."]
+    waiting: Annotated[list[Hex], "Accounts that are waiting for attestation."]
+    signers: list[Hex]
+    sent: Annotated[dict[str, int], "The number of transactions that this node has sent, by state."]
+
+
+REVIEW_BATCH: Final = DaemonCall(
+    "review_batch", NoFields, ReviewBatchResult, "Check a batch against this node's own payroll.", file="the batch"
+)
+
+
+class PayoutDuties(TypedDict):
+    """The result of `payout_duties`."""
+
+    account: Hex
+    signs: Annotated[bool, "Whether the account is a signer."]
+    attests: Annotated[bool, "Whether this node holds the compliance key."]
+    signers: list[Hex]
+
+
+PAYOUT_DUTIES: Final = DaemonCall("payout_duties", NoFields, PayoutDuties, "Report this node's role in payouts.")
+
+
+class BatchDelivery(TypedDict):
+    """The outcome of sending a batch to one node."""
+
+    node: Hex
+    problem: str | None
+
+
+class StoredBatch(TypedDict):
+    """A batch in the node's inbox."""
+
+    file: str
+    signers: Annotated[list[Hex], "The accounts that have signed it."]
+    nodes: NotRequired[Annotated[list[BatchDelivery], "Present if the call waited for the distribution."]]
+
+
+class AttestBatchArguments(TypedDict):
+    """The arguments of `attest_batch`."""
+
+    people: Annotated[str, "The recipients who passed the KYC check, in the format of `lucid-node payout attest`."]
+
+
+ATTEST_BATCH: Final = DaemonCall(
+    "attest_batch",
+    AttestBatchArguments,
+    StoredBatch,
+    "Attest a batch's recipients with the compliance key, and distribute it.",
+    file="the batch",
+)
+
+SIGN_BATCH: Final = DaemonCall(
+    "sign_batch",
+    NoFields,
+    StoredBatch,
+    "Check and sign a batch with this node's account, and distribute it.",
+    file="the batch",
+)
+
+
+class WaitArguments(TypedDict):
+    """The arguments of `pass_batch` and `send_batch`."""
+
+    wait: NotRequired[
+        Annotated[bool | None, "False to return immediately and continue in the background (default: true)."]
+    ]
+
+
+PASS_BATCH: Final = DaemonCall(
+    "pass_batch", WaitArguments, StoredBatch, "Store a batch and distribute it to the signers' nodes.", file="the batch"
+)
+
+
+class BatchTransaction(TypedDict):
+    """The outcome of one transaction of a batch."""
+
+    txid: Hex
+    account: Annotated[Hex | None, "The account that is paid; null if the transaction is not a payment."]
+    to: Hex
+    amount: int
+    state: Annotated[str, "`waiting`, `solid`, `failed` or `expired`."]
+    done: bool
+    fee: int
+    reason: str
+
+
+class SendBatchResult(TypedDict):
+    """The result of `send_batch`."""
+
+    month: Annotated[int, "The payout period."]
+    transactions: Annotated[list[BatchTransaction], "Empty if the call did not wait."]
+
+
+SEND_BATCH: Final = DaemonCall(
+    "send_batch", WaitArguments, SendBatchResult, "Send a batch that two signers have signed.", file="the batch"
+)
+
+
+class TreasurySigners(TypedDict):
+    """The result of `treasury_signers`."""
+
+    present: Annotated[list[Hex], "The accounts that control the treasury."]
+    voted: Annotated[list[Hex], "The elected signers."]
+    raw: Annotated[Hex | None, "The transaction that two present signers must sign; null if nothing has to change."]
+
+
+TREASURY_SIGNERS: Final = DaemonCall(
+    "treasury_signers", NoFields, TreasurySigners, "Compare the treasury's signers with the elected ones."
+)
+
+
+class SendSignedArguments(TypedDict):
+    """The arguments of `send_signed`."""
+
+    raw: Annotated[Hex, "The transaction's raw data."]
+    signatures: NotRequired[list[Hex] | None]
+
+
+class SendSignedResult(TypedDict):
+    """The result of `send_signed`."""
+
+    txid: Hex
+    block: int
+    fee: Annotated[int, "In sun."]
+
+
+SEND_SIGNED: Final = DaemonCall(
+    "send_signed", SendSignedArguments, SendSignedResult, "Send a signed TRON transaction, and wait until it is final."
+)

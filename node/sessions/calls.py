@@ -1,0 +1,435 @@
+"""Declarations of the daemon calls that list, annotate, restore, delete and record sessions."""
+
+from typing import Annotated, Final, NotRequired, TypedDict
+
+from node.control.declaration import SOCKET_ONLY, Amount, DaemonCall, Hex, HttpRoute, NoFields, Time
+
+
+class SessionRow(TypedDict):
+    """The replication state of one session."""
+
+    session: Hex
+    started: Time
+    state: Annotated[str, "`open`, `sealed`, `incomplete`, `replicated` or `deleted`."]
+    complete: Annotated[bool | None, "Whether the session was closed normally; null while it is open."]
+    chunks: int
+    here: Annotated[int, "Chunks on this disk."]
+    missing: Annotated[int, "Chunks that are not on this disk."]
+    replicated: Annotated[int, "Chunks that have all their replicas."]
+    copies: Annotated[int, "The lowest replica count of any chunk."]
+    copies_wanted: int
+    owed: Annotated[int, "Replicas that still have to be placed."]
+    filed: Annotated[bool, "Whether the session's metadata archive is fully replicated."]
+
+
+class SessionsArguments(TypedDict):
+    """The arguments of `sessions`."""
+
+    before: NotRequired[Annotated[str | None, "Return only sessions that started before the session with this ID."]]
+    limit: NotRequired[Annotated[int | None, "Return only this many of the newest matching sessions."]]
+
+
+class SessionRows(TypedDict):
+    """The result of `sessions`."""
+
+    sessions: Annotated[list[SessionRow], "Oldest first."]
+
+
+SESSIONS: Final = DaemonCall(
+    "sessions",
+    SessionsArguments,
+    SessionRows,
+    "List sessions with their replication state.",
+    details="Over HTTP, use the paginated route `GET /api/v1/sessions`.",
+)
+
+
+class AnchorTransaction(TypedDict):
+    """The state of one anchoring transaction."""
+
+    state: Annotated[str, "`waiting` (for coins), `sent`, `included`, `final` or `failed`."]
+    block: int | None
+    time: Annotated[int | None, "The block's time, in seconds since 1970."]
+
+
+class SessionAnchors(TypedDict):
+    """The anchoring state of one session."""
+
+    state: Annotated[str, "`opening`, `opened`, `closing`, `anchored`, `final` or `failed`."]
+    opened: AnchorTransaction
+    heads: Annotated[int, "Intermediate heads that are in a block."]
+    last_head_block: int | None
+    closed: AnchorTransaction | None
+
+
+class AnchorsArguments(TypedDict):
+    """The arguments of `anchors`."""
+
+    sessions: NotRequired[Annotated[list[Hex] | None, "Full session IDs (default: all sessions)."]]
+
+
+class AnchorList(TypedDict):
+    """The result of `anchors`."""
+
+    sessions: Annotated[dict[str, SessionAnchors], "By session ID."]
+    account: Annotated[Hex | None, "The account that pays for anchoring; null if the network has no chain."]
+    wei: Annotated[Amount | None, "The balance of that account."]
+
+
+ANCHORS: Final = DaemonCall(
+    "anchors",
+    AnchorsArguments,
+    AnchorList,
+    "Report how far sessions are anchored on the chain.",
+    http=HttpRoute("GET", "read:proofs"),
+)
+
+
+class ChainStorage(TypedDict):
+    """A session's storage as recorded on the chain."""
+
+    chunks: int
+    held: Annotated[int, "Chunks with enough storage receipts."]
+    shown: Annotated[int, "Storage challenges that were passed."]
+    paid_slot: Annotated[int | None, "The slot that pays for the storage; null until the session is closed."]
+
+
+class ChainSession(TypedDict):
+    """A session of any node, as recorded on the chain."""
+
+    session: Hex
+    owner: Hex
+    state: Annotated[str, "`open`, `closed` or `abandoned`."]
+    opened_block: int
+    opened: Time
+    seen_block: Annotated[int, "The block of the session's latest anchor."]
+    seen: Time
+    closed_block: int | None
+    closed: Time | None
+    storage: Annotated[
+        ChainStorage | None, "Null if the chain does not track the session's storage, or no longer does."
+    ]
+
+
+class ChainSessionsArguments(TypedDict):
+    """The arguments of `chain_sessions`."""
+
+    hours: Annotated[int, "The number of epochs to look back, at least 1."]
+
+
+class ChainSessionList(TypedDict):
+    """The result of `chain_sessions`."""
+
+    sessions: list[ChainSession]
+    height: Annotated[int, "The height of the head block."]
+
+
+CHAIN_SESSIONS: Final = DaemonCall(
+    "chain_sessions",
+    ChainSessionsArguments,
+    ChainSessionList,
+    "List the sessions that any node recently opened on the chain.",
+    http=HttpRoute("GET", "read:proofs"),
+)
+
+
+class SessionNote(TypedDict):
+    """A note on a session."""
+
+    at: Time
+    text: str
+
+
+class SessionHold(TypedDict):
+    """A legal hold on a session."""
+
+    at: Time
+    reason: str
+
+
+class SessionAnnotations(TypedDict):
+    """The label, notes and legal holds of one session."""
+
+    session: Hex
+    started: Time | None
+    label: str
+    notes: list[SessionNote]
+    holds: list[SessionHold]
+    legal_hold: bool
+    deleted: bool
+
+
+class AnnotationChange(SessionAnnotations):
+    """A session's annotations after a change."""
+
+    changed: Annotated[bool, "False if the call had no effect."]
+
+
+class SessionArguments(TypedDict):
+    """The arguments of a call about one session."""
+
+    session: Annotated[str, "The session's ID or ID prefix."]
+
+
+class SessionTextArguments(SessionArguments):
+    """The arguments of `label` and `note`."""
+
+    text: str
+
+
+class HoldArguments(SessionArguments):
+    """The arguments of `hold`."""
+
+    reason: NotRequired[str]
+
+
+LABEL: Final = DaemonCall(
+    "label",
+    SessionTextArguments,
+    AnnotationChange,
+    "Set a session's label.",
+    http=HttpRoute("POST", "operate"),
+    early=True,
+)
+
+NOTE: Final = DaemonCall(
+    "note",
+    SessionTextArguments,
+    AnnotationChange,
+    "Add a note to a session.",
+    http=HttpRoute("POST", "operate"),
+    early=True,
+)
+
+HOLD: Final = DaemonCall(
+    "hold",
+    HoldArguments,
+    AnnotationChange,
+    "Put a session on legal hold.",
+    http=HttpRoute("POST", "operate"),
+    early=True,
+)
+
+RELEASE: Final = DaemonCall(
+    "release",
+    SessionArguments,
+    AnnotationChange,
+    "Release a session's legal holds.",
+    http=HttpRoute("POST", "operate"),
+    early=True,
+)
+
+
+class AnnotationsArguments(TypedDict):
+    """The arguments of `annotations`."""
+
+    sessions: NotRequired[Annotated[list[Hex] | None, "Full session IDs (default: all sessions).", SOCKET_ONLY]]
+
+
+class AnnotationList(TypedDict):
+    """The result of `annotations`."""
+
+    sessions: list[SessionAnnotations]
+
+
+ANNOTATIONS: Final = DaemonCall(
+    "annotations",
+    AnnotationsArguments,
+    AnnotationList,
+    "List the labels, notes and legal holds of sessions.",
+    http=HttpRoute("GET", "read:sessions"),
+    early=True,
+)
+
+
+class DeviceRow(TypedDict):
+    """One of the owner's paired devices."""
+
+    node: Hex
+    name: str
+    at: Time
+    offer: Annotated[Hex | None, "The pairing offer that the device used."]
+    reused: Annotated[bool, "Whether another device used the same single-use offer."]
+
+
+class DeviceList(TypedDict):
+    """The result of `devices`."""
+
+    devices: list[DeviceRow]
+
+
+DEVICES: Final = DaemonCall(
+    "devices", NoFields, DeviceList, "List the owner's devices.", http=HttpRoute("GET", "operate"), early=True
+)
+
+
+class RestoreArguments(TypedDict):
+    """The arguments of `restore`."""
+
+    session: NotRequired[
+        Annotated[str | None, "The ID or ID prefix of a session whose missing and damaged chunks to fetch."]
+    ]
+    verify: NotRequired[
+        Annotated[bool | None, "With `session`: also check the chunks offloaded to `chunks_to`.", SOCKET_ONLY]
+    ]
+    all: NotRequired[Annotated[bool | None, "Without `session`: fetch all chunks, not only the records.", SOCKET_ONLY]]
+
+
+class RestoreCounts(TypedDict):
+    """The progress of a restore."""
+
+    holders_asked: Annotated[int, "Storage nodes that were queried."]
+    sessions: Annotated[int, "Sessions whose records were restored."]
+    checked: Annotated[int, "Sessions whose chunks were checked."]
+    chunks: Annotated[int, "Chunks that were fetched."]
+    fetched_bytes: int
+    chunks_missing: int
+    incomplete: Annotated[int, "Sessions that still have a missing or damaged chunk."]
+    deleted: Annotated[int, "Deleted sessions that were skipped."]
+    reason: Annotated[str, "Why the last chunk could not be fetched."]
+
+
+class RestoreOutcome(TypedDict):
+    """The state after a restore."""
+
+    missing: Annotated[int, "Sessions that have not been restored yet."]
+    session: NotRequired[Annotated[Hex, "The session, if one was given. The fields below are present otherwise."]]
+    known: NotRequired[Annotated[int, "Sessions on this disk."]]
+    pages_missing: NotRequired[Annotated[int, "Pages of the session index that have not been fetched."]]
+    pages_lost: NotRequired[Annotated[int, "Missing pages that no storage node lists."]]
+    unreadable: NotRequired[Annotated[int, "Parts of the session index that this node's keys cannot decrypt."]]
+    unindexed_chunks: NotRequired[Annotated[int, "Chunks on storage nodes that belong to no session in the index."]]
+    connected: NotRequired[Annotated[bool, "Whether the node has synchronised its logs with peers."]]
+    holders: NotRequired[Annotated[int, "Known storage nodes."]]
+    holders_unreached: NotRequired[Annotated[int, "Storage nodes that have not responded."]]
+    holders_outdated: NotRequired[Annotated[int, "Storage nodes that run an older release."]]
+
+
+class RestoreResult(RestoreCounts, RestoreOutcome):
+    """The result of `restore`."""
+
+
+RESTORE: Final = DaemonCall(
+    "restore",
+    RestoreArguments,
+    RestoreResult,
+    "Restore one session's chunks, or the records of all sessions, from the network.",
+    http=HttpRoute("POST", "operate"),
+)
+
+
+class DeletionSummary(TypedDict):
+    """The signed record of a deletion."""
+
+    at: Time
+    by: Annotated[Hex, "The node that deleted the session."]
+    cause: str
+    reason: str
+    chunks: int
+    bytes: int
+
+
+class PlannedDeletion(TypedDict):
+    """The effect that deleting one session would have."""
+
+    session: Hex
+    started: Time
+    label: str
+    chunks: int
+    size: Annotated[int, "Bytes of its chunks on this disk."]
+    deletion: Annotated[DeletionSummary | None, "Set if the session is already deleted."]
+
+
+class DeletionPlanArguments(TypedDict):
+    """The arguments of `deletion_plan`."""
+
+    sessions: Annotated[list[str], "Session IDs or ID prefixes."]
+
+
+class PlannedDeletions(TypedDict):
+    """The result of `deletion_plan`."""
+
+    sessions: list[PlannedDeletion]
+
+
+DELETION_PLAN: Final = DaemonCall(
+    "deletion_plan",
+    DeletionPlanArguments,
+    PlannedDeletions,
+    "Preview the deletion of sessions.",
+    details="Fails if any of the sessions cannot be deleted.",
+    http=HttpRoute("GET", "operate"),
+)
+
+
+class DeleteArguments(TypedDict):
+    """The arguments of `delete`."""
+
+    session: Annotated[Hex, "The full session ID."]
+    reason: NotRequired[Annotated[str, "One line, stored in the deletion record."]]
+
+
+class DeleteResult(TypedDict):
+    """The result of `delete`."""
+
+    session: Hex
+    deletion: DeletionSummary
+
+
+DELETE: Final = DaemonCall(
+    "delete", DeleteArguments, DeleteResult, "Delete a session.", http=HttpRoute("POST", "operate")
+)
+
+
+class OrphanSummary(TypedDict):
+    """Sealed files that no record refers to."""
+
+    files: int
+    bytes: int
+    sessions: list[Hex]
+
+
+class DeleteUnknownArguments(TypedDict):
+    """The arguments of `delete_unknown`."""
+
+    look: NotRequired[Annotated[bool | None, "Only report the files."]]
+    confirmed: NotRequired[
+        Annotated[OrphanSummary | None, "The report that the user agreed to. Nothing is deleted if it has changed."]
+    ]
+
+
+class DeleteUnknownResult(OrphanSummary):
+    """The result of `delete_unknown`."""
+
+    kept: Annotated[int, "Files that are spared because their session is on hold, open, or has queued records."]
+
+
+DELETE_UNKNOWN: Final = DaemonCall(
+    "delete_unknown", DeleteUnknownArguments, DeleteUnknownResult, "Delete the sealed files that no record refers to."
+)
+
+
+class KeepArguments(TypedDict):
+    """One record from a recorder."""
+
+    session: Hex
+    record: Annotated[Hex, "The packed record: a `Row` for a chunk, otherwise a `Signed`."]
+
+
+class KeepResult(TypedDict):
+    """The acknowledgement that a record is durable."""
+
+    kept: Annotated[str, "`now`, or `before` if the same record was already stored."]
+
+
+KEEP_OPENING: Final = DaemonCall(
+    "keep_opening", KeepArguments, KeepResult, "Store a session's opening record.", early=True
+)
+
+KEEP_CHUNK: Final = DaemonCall(
+    "keep_chunk", KeepArguments, KeepResult, "Store the record of a sealed chunk.", early=True
+)
+
+KEEP_HEAD: Final = DaemonCall("keep_head", KeepArguments, KeepResult, "Store a session's signed head.", early=True)
+
+KEEP_MANIFEST: Final = DaemonCall("keep_manifest", KeepArguments, KeepResult, "Store a session's manifest.", early=True)

@@ -1,0 +1,185 @@
+"""Declarations of the daemon calls for shared desktops and their guests."""
+
+from typing import Annotated, Final, NotRequired, TypedDict
+
+from node.control.declaration import SOCKET_ONLY, DaemonCall, Hex, HttpRoute, NoFields, Time
+
+
+class GuestRow(TypedDict):
+    """A connected guest."""
+
+    node: Hex
+    name: Annotated[str, "The display name, which is not verified."]
+    since: Time
+    watches: Annotated[bool, "Whether the guest is view-only."]
+    ms: Annotated[int, "Round-trip latency; 0 until it is known."]
+    signed: Annotated[int, "Frames for which the guest has signed receipts."]
+
+
+class RightRequest(TypedDict):
+    """A guest's pending request for a right."""
+
+    node: Hex
+    right: str
+    at: Time
+
+
+class UnusedInvitation(TypedDict):
+    """An invitation that can still be redeemed."""
+
+    watches: Annotated[bool, "Whether it is view-only."]
+    expires: Time
+
+
+class DesktopRow(TypedDict):
+    """One shared desktop."""
+
+    session: Hex
+    since: Time
+    answers: Annotated[
+        bool, "False if its process does not respond. The fields below are then absent, and `since` is 0."
+    ]
+    guests: NotRequired[list[GuestRow]]
+    asks: NotRequired[list[RightRequest]]
+    allowed: NotRequired[Annotated[list[str], "The rights that guests have."]]
+    once: NotRequired[Annotated[list[str], "The rights that are granted for one use."]]
+    possible: NotRequired[Annotated[list[str], "The rights that the policy permits."]]
+    invitations: NotRequired[list[UnusedInvitation]]
+    missing: NotRequired[Annotated[str, "Why no video is being recorded, or empty."]]
+    paused: NotRequired[bool]
+    sound: NotRequired[Annotated[bool, "Whether sound is recorded."]]
+    files: NotRequired[Annotated[str, "The directory for file transfers."]]
+    policy: NotRequired[Annotated[list[str], "The policy in words."]]
+    display: NotRequired[str | None]
+
+
+class DesktopList(TypedDict):
+    """The result of `desks`."""
+
+    desks: Annotated[list[DesktopRow], "Newest first."]
+
+
+DESKS: Final = DaemonCall(
+    "desks",
+    NoFields,
+    DesktopList,
+    "List the desktops that are being shared, and their guests.",
+    http=HttpRoute("GET", "read:sessions"),
+    early=True,
+)
+
+
+class DeskArguments(TypedDict):
+    """The arguments of `desk`."""
+
+    session: Annotated[str, "The session's ID or ID prefix."]
+    do: Annotated[str, "`allow`, `deny`, `invite`, `end`, `again`, `stop`, `confirm` or `cancel`."]
+    rights: NotRequired[Annotated[list[str], "For `allow` (default: keyboard and mouse) and `deny` (default: all)."]]
+    once: NotRequired[Annotated[bool, "For `allow`: grant the rights for one use."]]
+    watch: NotRequired[Annotated[bool, "For `invite`: make the invitation view-only."]]
+    node: NotRequired[Annotated[str, "For `end` and `again`: the guest's ID or ID prefix."]]
+    days: NotRequired[Annotated[int, "For `again`: how long the guest may reconnect."]]
+    interactive: NotRequired[Annotated[bool, "Return a `confirmation` instead of making a grant.", SOCKET_ONLY]]
+    code: NotRequired[Annotated[str, "For `confirm`: the code of the confirmation.", SOCKET_ONLY]]
+
+
+class GrantConfirmation(TypedDict):
+    """A question that must be confirmed before a grant takes effect."""
+
+    text: str
+    code: str
+
+
+class DeskResult(TypedDict):
+    """The result of `desk`."""
+
+    invitation: NotRequired[str]
+    confirmation: NotRequired[GrantConfirmation]
+
+
+DESK: Final = DaemonCall(
+    "desk",
+    DeskArguments,
+    DeskResult,
+    "Control a shared desktop: grant or revoke rights, invite or remove a guest, or stop.",
+    http=HttpRoute("POST", "operate"),
+    early=True,
+)
+
+
+class MeetArguments(TypedDict):
+    """The arguments of `meet`."""
+
+    session: Hex
+
+
+class MeetResult(TypedDict):
+    """The result of `meet`."""
+
+    kept: Annotated[int | None, "The number of nodes that stored the record; null if the last record is still current."]
+
+
+MEET: Final = DaemonCall("meet", MeetArguments, MeetResult, "Publish the addresses of a shared session in the DHT.")
+
+
+class VisitArguments(TypedDict):
+    """The arguments of `visit`."""
+
+    node: Annotated[Hex, "The host's node ID."]
+    session: Annotated[Hex, "The session ID, or 32 zero bytes for the newest shared session."]
+    addresses: NotRequired[Annotated[list[Hex], "The host's binary multiaddresses."]]
+    again: NotRequired[Annotated[bool | None, "Connect with standing access instead of an invitation."]]
+
+
+VISIT: Final = DaemonCall(
+    "visit",
+    VisitArguments,
+    NoFields,
+    "Relay a socket to a remote desktop until either side closes.",
+    file="a connected socket",
+)
+
+
+class NodeSignature(TypedDict):
+    """A signature by this node's identity key."""
+
+    signature: Hex
+
+
+class ConsentArguments(TypedDict):
+    """The arguments of `consent`."""
+
+    session: Hex
+    network: Hex
+    policy: Annotated[Hex, "The hash of the session's policy."]
+    started: Time
+
+
+CONSENT: Final = DaemonCall(
+    "consent", ConsentArguments, NodeSignature, "Sign this node's consent to being recorded as a guest."
+)
+
+
+class SeenArguments(TypedDict):
+    """The arguments of `seen`."""
+
+    session: Hex
+    network: Hex
+    first: int
+    last: int
+    frames: int
+    digest: Hex
+
+
+SEEN: Final = DaemonCall(
+    "seen", SeenArguments, NodeSignature, "Sign a receipt for frames that this node's owner has seen as a guest."
+)
+
+
+class AgreeArguments(TypedDict):
+    """The arguments of `agree`."""
+
+    agreement: Annotated[Hex, "A packed `GuestAgreement` in which this node is the host or the guest."]
+
+
+AGREE: Final = DaemonCall("agree", AgreeArguments, NodeSignature, "Sign a standing access agreement.")

@@ -1,0 +1,69 @@
+"""Converts the types of call declarations to the pydantic models from which FastAPI builds the OpenAPI document."""
+
+from functools import cache
+from types import GenericAlias
+from typing import Any, Final, get_args, get_origin, is_typeddict
+
+from pydantic import BaseModel, ConfigDict, Field, create_model
+
+from node.control.declaration import DaemonCall
+from node.control.schema import fields_of, non_null, split_metadata
+
+
+class ErrorBody(BaseModel):
+    """The body of every error response."""
+
+    error: str = Field(description="The cause of the error and, where there is one, its fix.")
+
+
+ERRORS: Final = {
+    400: "The arguments are invalid, or the node is not configured for this call.",
+    401: "The token is missing, invalid or revoked.",
+    403: "The token does not have the required scope, or the request was refused.",
+    429: "Too many requests or open event streams. The header `Retry-After` gives the seconds to wait.",
+    503: "The daemon is not responding, or cannot do this at the moment.",
+}
+"""The meaning of the error statuses that every route can return."""
+
+_ERROR_CONTENT: Final = {"application/json": {"schema": {"$ref": f"#/components/schemas/{ErrorBody.__name__}"}}}
+ERROR_RESPONSES: Final[dict[int | str, dict[str, Any]]] = {
+    **{status: {"description": meaning, "content": _ERROR_CONTENT} for status, meaning in ERRORS.items()},
+    # Without a default response FastAPI would declare status 422, which this API never returns.
+    "default": {"description": "Any other error.", "content": _ERROR_CONTENT},
+}
+
+
+def arguments_model(call: DaemonCall[Any, Any]) -> type[BaseModel]:
+    """Return the model that parses a call's HTTP arguments and rejects unknown ones.
+
+    Every field is optional here, because the daemon reports missing arguments.
+    """
+    fields: dict[str, Any] = {}
+    declared: type = call.arguments
+    for field in fields_of(declared):
+        if not field.socket_only:
+            description = f"{'Required. ' if field.required else ''}{field.description}".strip()
+            fields[field.name] = (_model_type(field.annotation) | None, Field(None, description=description or None))
+    return create_model(f"{call.name}_arguments", __config__=ConfigDict(extra="forbid"), **fields)
+
+
+@cache
+def result_model(record: Any) -> type[BaseModel]:
+    """Return the model that documents a result type. It is never applied to a response."""
+    fields: dict[str, Any] = {}
+    for field in fields_of(record):
+        default = ... if field.required else None
+        fields[field.name] = (_model_type(field.annotation), Field(default, description=field.description or None))
+    return create_model(record.__name__, __config__=ConfigDict(defer_build=True), **fields)
+
+
+def _model_type(annotation: Any) -> Any:
+    """Replace the TypedDicts in a type with models. Before Python 3.12, pydantic rejects `typing.TypedDict`."""
+    kind, _ = split_metadata(annotation)
+    if (member := non_null(kind)) is not None:
+        return _model_type(member) | None
+    if is_typeddict(kind):
+        return result_model(kind)
+    if (container := get_origin(kind)) is not None:
+        return GenericAlias(container, tuple(_model_type(item) for item in get_args(kind)))
+    return kind
