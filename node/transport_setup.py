@@ -1,11 +1,13 @@
-"""The transport that a network prescribes, opened for one home: Tor, or loopback for devnets.
+"""Opening the transport that a network requires: Tor, or loopback for devnets.
 
-    HOME/onion          32 bytes, the seed of our onion: a key of its own, so that it can change while the identity stays. Of a
-                        node that has moved to another one, or begun to, all that node/tor/rotation keeps
-    HOME/rpc.onion      32 bytes, the same for the onion of the JSON-RPC
-    HOME/onion.socket   where tor hands over who comes through it
-    HOME/torrc          more lines for a tor of our own; where they name authorities it is a private Tor network, as of devnets
-    HOME/tor/           what a tor of our own keeps
+Files in the data directory:
+
+    HOME/onion          the 32-byte seed of our onion service, separate from the identity so that it can be rotated;
+                        once a rotation has started, the complete state of node/tor/rotation
+    HOME/rpc.onion      the 32-byte seed of the JSON-RPC onion service
+    HOME/onion.socket   the socket that tor forwards inbound connections to
+    HOME/torrc          extra lines for the managed tor; listing authorities selects a private network, as in devnets
+    HOME/tor/           the state of the managed tor
 
 Source: docs/architecture.md.
 """
@@ -56,21 +58,21 @@ from pipeline import durable
 
 SEED_BYTES = 32
 PRIVATE: Final = TorLimits(answer_s=5, quiet_s=5)
-"""Of a private network, whose tors run where little else does: a frozen one is killed within 25 s instead of 45."""
+"""Limits for a private network, whose machines are lightly loaded. A frozen tor is killed within 25 s instead of 45."""
 
 
 class Carried(NamedTuple):
-    """An open transport, and the tor under it, if any."""
+    """An open transport and the tor behind it, if any."""
 
     transport: Transport
     tor: Tor | None
     onion: RotatingOnion | None = None
-    """Ours, where we hold its key."""
+    """Our onion service, if we hold its key."""
 
 
 @asynccontextmanager
 async def carrier(home: Home, config: Config, terms: NetworkTerms, log: EventLog) -> AsyncIterator[Carried]:
-    """The transport, as long as the block runs; raises Unavailable, Usage."""
+    """Open the network's transport for the duration of the context. Raises UnavailableError or UsageError."""
     if carrier_of(home, terms) is Carrier.LOOPBACK:
         yield Carried(Loopback(int(config.listen.rpartition(":")[2])), None)
         return
@@ -110,7 +112,7 @@ def _mode(home: Home, config: Config, torrc: str) -> ManagedTor | SystemTor | Ex
 
 
 def more_torrc(home: Home) -> str:
-    """The lines of HOME/torrc, none where there is no such file; raises Unavailable."""
+    """Return the contents of HOME/torrc, or "" if it does not exist. Raises UnavailableError."""
     file = home.torrc
     try:
         return file.read_text(errors="replace")
@@ -128,13 +130,14 @@ def _endpoint(setting: str, text: str) -> Endpoint:
 
 
 def own_address(home: Home, carrier: Carrier) -> str:
-    """The multiaddr at which this home's daemon is met, known before it runs; raises Usage, Unavailable."""
+    """Return the daemon's multiaddr, even if it is not running. Raises UsageError or UnavailableError."""
     config = home.config()
     if carrier is Carrier.LOOPBACK:
         host, _, port = config.listen.rpartition(":")
         if port == "0":
             raise UsageError(
-                "over loopback newcomers need a fixed port: set network.listen in config.toml, or name --bootstrap"
+                "new nodes need a fixed port to join over loopback: set network.listen in config.toml, "
+                "or pass --bootstrap"
             )
         return f"/ip4/{host}/tcp/{port}"
     if config.tor_mode == "external":
@@ -144,7 +147,7 @@ def own_address(home: Home, carrier: Carrier) -> str:
 
 
 def onion_keys(home: Home) -> OnionKeys:
-    """The keys of this home's onion, made when they are first asked for; raises Unavailable where they cannot be kept."""
+    """Load the node's onion keys, creating them on first use. Raises UnavailableError if they cannot be stored."""
     kept = _kept(home.onion)
     if len(kept) == SEED_BYTES:
         return OnionKeys(kept)
@@ -152,17 +155,17 @@ def onion_keys(home: Home) -> OnionKeys:
         return unpack(OnionKeys, kept)
     except MalformedError as error:
         raise UsageError(
-            f"{home.onion} is damaged: it holds the keys of this node's onion; remove it for a new one"
+            f"{home.onion} is damaged (it holds this node's onion keys): remove it to generate a new onion address"
         ) from error
 
 
 def onion_since(home: Home, keys: OnionKeys) -> Millis:
-    """When this home's onion became the one to tell, Unix ms: at the last move, or when its file was made."""
+    """Return when the current address came into use, in Unix ms: the last rotation, or the file's creation."""
     return keys.since or Millis(home.onion.stat().st_mtime_ns // 1_000_000)
 
 
 def keep_onion(home: Home, keys: OnionKeys) -> None:
-    """Keep what has become of this home's onion, whole and durable; raises OSError."""
+    """Save the onion keys atomically and durably. Raises OSError."""
     made = home.onion.stat()
     durable.replace(home.onion, pack(keys))
     if keys.since is None:
@@ -170,17 +173,20 @@ def keep_onion(home: Home, keys: OnionKeys) -> None:
 
 
 def onion_seed(file: Path) -> bytes:
-    """The seed of an onion of this home that stays the same, made when it is first asked for; raises Usage, Unavailable."""
+    """Load the seed of a non-rotating onion service, creating it on first use. Raises UsageError or
+    UnavailableError.
+    """
     seed = _kept(file)
     if len(seed) != SEED_BYTES:
         raise UsageError(
-            f"{file} is damaged: it holds the {SEED_BYTES} bytes of an onion's seed; remove it for a new onion"
+            f"{file} is damaged (expected an onion key seed of {SEED_BYTES} bytes): "
+            "remove it to generate a new onion address"
         )
     return seed
 
 
 def _kept(file: Path) -> bytes:
-    """What a file of keys holds, a new seed where there is none."""
+    """Read a key file, first creating it with a new seed if it does not exist."""
     try:
         durable.create(file, os.urandom(SEED_BYTES), 0o600)
     except FileExistsError:
@@ -194,20 +200,24 @@ def _kept(file: Path) -> bytes:
 
 
 def onions_by(home: Home, config: Config) -> Endpoint:
-    """The SOCKS port through which this home's tor reaches onions; raises Usage."""
+    """Return the SOCKS port for reaching onion services. Raises UsageError."""
     mode = _mode(home, config, "")
     return mode.folder / "socks" if isinstance(mode, ManagedTor) else mode.socks
 
 
 def outside_by(home: Home, config: Config) -> Endpoint:
-    """The one through which it also reaches hosts outside the Tor network; raises Usage."""
+    """Return the SOCKS port that can also reach hosts outside the Tor network. Raises UsageError."""
     mode = _mode(home, config, "")
     return mode.folder / "outside" if isinstance(mode, ManagedTor) else mode.socks
 
 
 @contextmanager
 def outside_meanwhile(home: Home, config: Config, tell: Callable[[str], None]) -> Iterator[Endpoint]:
-    """The same for a command, with a tor of its own where no node runs, as on a machine that has no home yet; raises Ended."""
+    """Provide a command with a SOCKS port that can reach hosts outside the Tor network.
+
+    In managed mode a temporary tor is started if no node is running, for example on a machine that has no data
+    directory yet. Raises UsageError or UnavailableError.
+    """
     ours, torrc = outside_by(home, config), more_torrc(home)
     if config.tor_mode != "managed" or trio.run(_listens, ours):
         yield ours
@@ -227,7 +237,7 @@ async def _listens(endpoint: Endpoint) -> bool:
 
 
 def tron_of(home: Home, config: Config, terms: NetworkTerms) -> Tron | None:
-    """What asks TRON, where the settings name nodes of it; raises Usage for a place past tor."""
+    """Return a TRON client, or None if no TRON nodes are configured. Raises UsageError if a URL would bypass tor."""
     nodes, payouts = config.tron_nodes.split(), payouts_of(terms)
     genesis = None if payouts is None else payouts.tron
     if not nodes:

@@ -1,1 +1,1 @@
-"""The execution layer: what the payloads of blocks do, on an EVM that is frozen at Prague."""
+"""The execution layer: runs block payloads on an EVM that is frozen at the Prague fork."""

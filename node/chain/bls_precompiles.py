@@ -1,7 +1,7 @@
-"""BLS12-381 in py-evm from the first call of one of its precompiles on.
+"""Lazy loading of py-evm's BLS12-381 precompiles.
 
-py_ecc computes tables as it is imported, which took a quarter of the start of each process with an EVM; hardly a contract calls them.
-Until then functions stand in their place, so `defer` comes before py-evm's first import.
+py_ecc computes tables on import, which took a quarter of the startup time of every process with an EVM, although few
+contracts use these precompiles. Placeholders stand in until the first call. Call `defer` before importing py-evm.
 """
 
 import sys
@@ -23,7 +23,7 @@ NAMES: Final = (
 
 
 def defer() -> None:
-    """Has py-evm find the stand-ins; where it was imported already nothing is gained, and nothing is changed."""
+    """Install the placeholders. Does nothing if py-evm has already been imported."""
     if "eth.precompiles" not in sys.modules and PACKAGE not in sys.modules:
         stand_ins = ModuleType(PACKAGE)
         vars(stand_ins).update({name: _stand_in(name) for name in NAMES})
@@ -32,7 +32,7 @@ def defer() -> None:
 
 def _stand_in(name: str) -> Callable[[Any], Any]:
     def precompile(computation: Any) -> Any:
-        if not hasattr(sys.modules[PACKAGE], "__path__"):  # a package has one, and the stand-ins have none
+        if not hasattr(sys.modules[PACKAGE], "__path__"):  # only the real package has __path__
             del sys.modules[PACKAGE]
             import_module(PACKAGE)
         return getattr(sys.modules[PACKAGE], name)(computation)

@@ -1,6 +1,6 @@
-"""Calls of our contracts, typed: what an order says to whom, with how much gas, and what a contract's events say.
+"""Typed builders for calls to the system contracts, and a decoder for their events.
 
-Gas is what gas.json measured and half as much again, since what a call costs depends on what was there before.
+Gas limits are 1.5 times the measurements in gas.json, because the cost of a call depends on existing state.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,11 +15,11 @@ from node.chain.execution.genesis import PLACES, artefact
 from node.chain.execution.index import EmittedLog
 
 CHUNKS_MOST: Final = 50
-"""Commitments in a call."""
+"""The maximum number of commitments per call."""
 
 
 class Order(NamedTuple):
-    """A call that somebody wants made."""
+    """A contract call to be sent: recipient, calldata and gas limit."""
 
     to: Address
     data: bytes
@@ -27,7 +27,7 @@ class Order(NamedTuple):
 
 
 class Commitment(NamedTuple):
-    """A sealed chunk as LucidChunkStore knows it."""
+    """A sealed chunk as recorded in LucidChunkStore."""
 
     chunk: Digest
     size: int
@@ -35,7 +35,7 @@ class Commitment(NamedTuple):
 
 
 class VoterEntry(NamedTuple):
-    """An account in an ERA's list, and whether it may vote."""
+    """An account in an era's voter list, and whether it may vote."""
 
     place: int
     account: Address
@@ -43,27 +43,27 @@ class VoterEntry(NamedTuple):
 
 
 def open_session(uuid: bytes, ephemeral: bytes, policy: bytes) -> Order:
-    """Opens a session of the sender's."""
+    """Build a call that opens a session owned by the sender."""
     return _order("LucidAnchors", "open", 75_000, uuid, ephemeral, policy)
 
 
 def anchor_head(session: SessionId, number: int, head: Digest) -> Order:
-    """Anchors a head of an open session."""
+    """Build a call that anchors a head of an open session."""
     return _order("LucidAnchors", "head", 45_000, session, number, head)
 
 
 def close_session(session: SessionId, manifest: Digest, root: Digest, chunks: int, heads: int) -> Order:
-    """Closes a session for ever."""
+    """Build a call that permanently closes a session."""
     return _order("LucidAnchors", "close", 60_000, session, manifest, root, chunks, heads)
 
 
 def mint(payout: Minting, timestamp: int, siblings: Sequence[bytes]) -> Order:
-    """Mints what a block is worth, in the payload of a timestamp that follows it."""
+    """Build a call that mints a block's reward. `timestamp` identifies the payload that follows the block."""
     return _order("RewardMinter", "mint", 250_000, *payout, timestamp, list(siblings))
 
 
 def commit_credits(credited: Listed, timestamp: int, siblings: Sequence[bytes]) -> Order:
-    """Commits an HOUR's credits, in the payload of a timestamp that was told of them."""
+    """Build a call that commits an epoch's credits. `timestamp` identifies the payload that was given them."""
     return _order("WorkCreditsOracle", "commit", 90_000, *_listed(credited), timestamp, list(siblings))
 
 
@@ -74,7 +74,7 @@ def enrol_voters(
     entries: Sequence[VoterEntry],
     proofs: Sequence[Sequence[bytes]],
 ) -> Order:
-    """Makes entries of an ERA's list hold, in the payload of a timestamp that was told of it."""
+    """Build a call that applies entries of an era's voter list. `timestamp` identifies the payload given the list."""
     said = [tuple(entry) for entry in entries], [list(proof) for proof in proofs]
     gas = 120_000 + 130_000 * len(entries)
     return _order("WorkCreditsOracle", "enrol", gas, *_listed(voters), timestamp, list(siblings), *said)
@@ -85,28 +85,28 @@ def _listed(one: Listed) -> tuple[int, Digest, int]:
 
 
 def commit_chunks(session: SessionId, first: int, chunks: Sequence[Commitment]) -> Order:
-    """Commits to the next chunks of a session; first is how many there were before, and CHUNKS_MOST are the most."""
+    """Build a call that commits to a session's next chunks (at most CHUNKS_MOST), starting at index `first`."""
     listed = [(one.chunk, one.size, list(one.roots)) for one in chunks]
     return _order("LucidChunkStore", "commit", 80_000 + 10_000 * len(chunks), session, first, listed)
 
 
 def hold_chunks(session: SessionId, first: int, bits: int, replica: int) -> Order:
-    """Says that the sender holds a replica of the chunks `first` + i of a session, for each bit i that is set."""
+    """Build a call declaring that the sender holds a replica of chunk `first` + i for each bit i set in `bits`."""
     return _order("LucidChunkStore", "hold", 45_000, session, first, bits, replica)
 
 
 def show_replica(session: SessionId, number: int, replica: int, holder: Address) -> Order:
-    """Says that a holder has shown the sender a part of its replica of a chunk."""
+    """Build a call attesting that a storage node showed the sender part of its replica of a chunk."""
     return _order("LucidChunkStore", "probe", 45_000, session, number, replica, holder, True)
 
 
 def pay(to: Address) -> Order:
-    """Sends whatever coins go with it."""
+    """Build a plain transfer of the transaction's value."""
     return Order(to, b"", 21_000)
 
 
 def pay_lucid(to: Address, amount: int) -> Order:
-    """Sends LUCID of the sender's, in base units."""
+    """Build a call that transfers `amount` base units of the sender's LUCID."""
     return _order("LucidToken", "transfer", 200_000, to, amount)
 
 
@@ -115,20 +115,20 @@ def _order(contract: str, function: str, gas: int, *arguments: Any) -> Order:
 
 
 def calldata(contract: str, function: str, *arguments: Any) -> bytes:
-    """The bytes of a call."""
+    """Return the ABI-encoded calldata for a function call."""
     selector, types = _entry(contract, function, "function")
     return selector[:4] + encode(types, arguments)
 
 
 @cache
 def topic(contract: str, event: str) -> bytes:
-    """The first topic of an event."""
+    """Return the first topic of an event, which is the hash of its signature."""
     return _entry(contract, event, "event")[0]
 
 
 @cache
 def _entry(contract: str, name: str, kind: str) -> tuple[bytes, tuple[str, ...]]:
-    """What a function or an event is called by, and the types of what it takes."""
+    """Return the signature hash and the input types of a function or event."""
     found = artefact(contract)
     if found is None:
         raise KeyError(contract)
@@ -178,7 +178,7 @@ Said = Opened | Headed | Closed
 
 
 def said(log: EmittedLog) -> Said | None:
-    """What an event of LucidAnchors says; None for any other."""
+    """Decode a LucidAnchors event. Return None for any other log."""
     if log.address != PLACES["LucidAnchors"] or not log.topics:
         return None
     name, *topics = log.topics

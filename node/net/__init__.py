@@ -1,1 +1,1 @@
-"""Bytes between peers: the host that runs a machine, the swarm that carries its frames, and the ways that bytes travel."""
+"""Networking: the host that runs a state machine, the swarm interface for its frames, and transports."""

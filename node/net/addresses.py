@@ -1,7 +1,10 @@
-"""Where peers may be met: what they sign in the directory, what the network's file names, and what others say.
+"""Peer addresses from three sources: signed peer directory entries, the network file, and reports by other peers.
 
-Only the first is proven to be theirs; a wrong address costs a dial, for whoever answers there must prove to be the peer.
-Bounded: adverts by the directory, hearsay by HEARD_MAX, the longest unused first to go. Source: docs/architecture.md.
+Only the first source is authenticated. A wrong address costs just one dial, because the remote end must prove its
+identity. Signed addresses are bounded by the peer directory, and reported ones by HEARD_MAX, evicting the least
+recently reported.
+
+Source: docs/architecture.md.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,14 +14,14 @@ from consensus.ids import NodeId
 
 HEARD_MAX: Final = 4096
 ADDRESSES_MAX: Final = 4
-"""Tried of one peer."""
+"""The maximum number of addresses tried per peer."""
 
 
 class AddressBook:
-    """The addresses of peers, binary multiaddrs, and our own."""
+    """The binary multiaddrs of peers and of this node."""
 
     def __init__(self, me: NodeId, named: Mapping[NodeId, Sequence[bytes]], heard_max: int = HEARD_MAX) -> None:
-        """named: the bootstrap nodes of the network's file; heard_max: nodes of whom hearsay is kept."""
+        """Create a book with the bootstrap nodes `named` that holds reported addresses for up to `heard_max` nodes."""
         self._heard_max = heard_max
         self._me = me
         self._own: tuple[bytes, ...] = ()
@@ -27,18 +30,18 @@ class AddressBook:
         self._heard: dict[NodeId, tuple[bytes, ...]] = {}
 
     def locate(self, node: NodeId) -> tuple[bytes, ...]:
-        """The addresses of a node, the most trusted first; our own for ourselves."""
+        """Return a node's addresses, most trusted first. This also works for our own ID."""
         if node == self._me:
             return self._own
         known = (*self._signed.get(node, ()), *self._named.get(node, ()), *self._heard.get(node, ()))
         return tuple(dict.fromkeys(known))[:ADDRESSES_MAX]
 
     def own(self, addresses: Iterable[bytes]) -> None:
-        """Take note of where we are met."""
+        """Set this node's own addresses."""
         self._own = tuple(addresses)
 
     def signed(self, node: NodeId, addresses: Iterable[bytes]) -> None:
-        """Take what a node says of itself in its newest directory entry; none: it has left."""
+        """Set the addresses from a node's latest peer directory entry. No addresses means that it has left."""
         addresses = tuple(addresses)[:ADDRESSES_MAX]
         if addresses:
             self._signed[node] = addresses
@@ -46,7 +49,7 @@ class AddressBook:
             self._signed.pop(node, None)
 
     def heard(self, node: NodeId, addresses: Iterable[bytes]) -> None:
-        """Take what somebody says of another node."""
+        """Add addresses that a third party reported for a node."""
         said = tuple(dict.fromkeys((*addresses, *self._heard.pop(node, ()))))[:ADDRESSES_MAX]
         if node == self._me or not said:
             return

@@ -1,9 +1,10 @@
-"""The time that machines see: Unix milliseconds that never go back, whatever happens to the wall clock.
+"""The clock for state machines: Unix milliseconds that never go backwards, whatever the wall clock does.
 
-    now = wall clock at the start + CLOCK_BOOTTIME since      (which runs on while the machine sleeps)
+    now = wall clock at startup + CLOCK_BOOTTIME elapsed since      (which includes time spent suspended)
 
-When the wall clock is set, or peers say that it is wrong, `now` goes on from where it was and creeps towards it, by half a second a minute at most
-(docs/protocol.md §6), so that no deadline jumps; the step itself is told once. No NTP: it is UDP, and clearnet.
+If the wall clock is set, or peers report that it is wrong, `now` slews towards the new time by at most half a second
+per minute (docs/protocol.md §6), so no deadline jumps. The step itself is reported once. NTP is not used because it
+needs UDP and would bypass Tor.
 """
 
 import time
@@ -13,10 +14,10 @@ from typing import Final
 from consensus.ids import Millis
 
 STEP_MS: Final = 1_000
-"""Smaller differences are drift and are slewed in silence."""
+"""Smaller differences count as drift and are slewed without being reported."""
 
 SLEW: Final = 120
-"""One millisecond of correction for so many that pass: half a second a minute."""
+"""Elapsed milliseconds per millisecond of correction, which gives half a second per minute."""
 
 
 def _elapsed() -> int:
@@ -28,37 +29,40 @@ def _wall() -> int:
 
 
 class SteadyClock:
-    """Machine time of one run; `elapsed` and `wall` are in milliseconds."""
+    """A monotonic, slewed clock for one run. `elapsed` and `wall` return milliseconds."""
 
     def __init__(self, elapsed: Callable[[], int] = _elapsed, wall: Callable[[], int] = _wall) -> None:
         self._elapsed, self._wall = elapsed, wall
         self._last = elapsed()
         self._now = wall()
-        self._offset = 0  # of this time against the wall clock, as peers have it
-        self._behind = 0  # what is still to be slewed, signed
-        self._credit = 0  # milliseconds that passed and do not make one of slewing yet
+        self._offset = 0  # correction to the wall clock, according to peers
+        self._behind = 0  # signed amount that remains to be slewed
+        self._credit = 0  # elapsed milliseconds not yet converted into slewing
 
     def now(self) -> Millis:
-        """The present; at least as late as at the last call."""
+        """Return the current time, which is never earlier than the previous result."""
         elapsed = self._elapsed()
         passed = max(0, elapsed - self._last)
         self._last = elapsed
         self._now += passed
         if self._behind:
-            whole, self._credit = divmod(self._credit + passed, SLEW)  # whole ≤ passed: time slows, and never goes back
+            whole, self._credit = divmod(self._credit + passed, SLEW)  # whole ≤ passed, so time never reverses
             step = min(whole, abs(self._behind)) if self._behind > 0 else -min(whole, abs(self._behind))
             self._now += step
             self._behind -= step
         return Millis(self._now)
 
     def stepped(self) -> int:
-        """By how many ms the wall clock was set since the last call, 0 for less than STEP_MS; to be asked now and then."""
+        """Return how far the wall clock has been stepped since the last call, in ms, or 0 if less than STEP_MS.
+
+        Call this periodically.
+        """
         ahead = self._wall() + self._offset - self.now()
         delta = ahead - self._behind
         self._behind = ahead
         return delta if abs(delta) >= STEP_MS else 0
 
     def correct(self, ms: int) -> None:
-        """Peers are ahead by so much of where this time is going: creep towards them, in place of what was said before."""
+        """Slew by `ms` towards the time of our peers, replacing any earlier correction."""
         self._behind = ms
         self._offset = self.now() + ms - self._wall()

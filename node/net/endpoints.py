@@ -1,4 +1,4 @@
-"""Where a local service listens: a unix socket or a port on loopback, never anything that a packet could leave through."""
+"""Local endpoints: a Unix socket or a loopback port, never an address through which packets could leave."""
 
 import errno
 import ipaddress
@@ -12,22 +12,22 @@ import trio
 from consensus.errors import LucidError
 
 Endpoint = Path | tuple[str, int]
-"""The path of a unix socket, or a literal loopback address with a port; a name would have to be looked up."""
+"""A Unix socket path, or a literal loopback address and port. Host names are excluded because they need resolving."""
 
 PATH_BYTES_MAX: Final = 107
-"""What fits into Linux' sun_path with its final NUL."""
+"""The longest path that fits in Linux's sun_path with its terminating NUL."""
 
 
 class BadEndpointError(LucidError, ValueError):
-    """The place is no unix socket's path or loopback address; the message says why and what would be."""
+    """The value is not a usable Unix socket path or loopback address."""
 
 
 def checked(endpoint: Endpoint) -> Endpoint:
-    """The endpoint as it is; raises BadEndpoint unless it is local and can be connected to."""
+    """Return the endpoint unchanged. Raises BadEndpointError unless it is local and valid."""
     if isinstance(endpoint, Path):
         if len(bytes(endpoint)) > PATH_BYTES_MAX:
             raise BadEndpointError(
-                f"{endpoint} is over {PATH_BYTES_MAX} bytes long, too long for a socket: use a shorter folder"
+                f"{endpoint} is over {PATH_BYTES_MAX} bytes, which is too long for a socket: use a shorter path"
             )
         return endpoint
     host, port = endpoint
@@ -37,13 +37,13 @@ def checked(endpoint: Endpoint) -> Endpoint:
         local = False
     if not local or not 0 < port < 65536:
         raise BadEndpointError(
-            f"{host}:{port} is no port of loopback: write 127.0.0.1 and a port of 1 to 65535, or a path"
+            f"{host}:{port} is not a loopback port: use 127.0.0.1 with a port from 1 to 65535, or a socket path"
         )
     return endpoint
 
 
 def parse_endpoint(text: str) -> Endpoint:
-    """`unix:/path`, `/path`, `127.0.0.1:port` or `[::1]:port`; raises BadEndpoint."""
+    """Parse `unix:/path`, `/path`, `127.0.0.1:port` or `[::1]:port`. Raises BadEndpointError."""
     if text.startswith(("unix:", "/")):
         return checked(Path(text.removeprefix("unix:")))
     host, _, port = text.rpartition(":")
@@ -53,7 +53,7 @@ def parse_endpoint(text: str) -> Endpoint:
 
 
 def spelled(endpoint: Endpoint) -> str:
-    """The endpoint as tor and people write it."""
+    """Format an endpoint in tor's notation, which is also used in messages."""
     if isinstance(endpoint, Path):
         return f"unix:{endpoint}"
     host, port = endpoint
@@ -61,10 +61,10 @@ def spelled(endpoint: Endpoint) -> str:
 
 
 async def connect(endpoint: Endpoint, deadline_s: float = math.inf) -> trio.SocketStream:
-    """A stream to what listens there; raises OSError when nothing does, or is too busy. No name is ever looked up."""
+    """Connect to an endpoint without resolving any name. Raises OSError if nothing listens there or on timeout."""
     with trio.move_on_after(deadline_s):
         return await _connected(checked(endpoint))
-    raise TimeoutError(errno.ETIMEDOUT, "it takes no connection")
+    raise TimeoutError(errno.ETIMEDOUT, "connection timed out")
 
 
 async def _connected(endpoint: Endpoint) -> trio.SocketStream:

@@ -1,7 +1,7 @@
-"""Events to the host, in order: at once where a task of the swarm's brings them, soon where the host itself is at work.
+"""Ordered, non-reentrant delivery of events from the swarm to the host.
 
-`Deliver` is never called while the host is inside `post`, `drop` or another delivery; what comes up meanwhile waits for the
-swarm's own task. Nothing overtakes what waits.
+An event from a swarm task is delivered immediately. While the host is inside `post`, `drop` or another delivery, events
+are queued for the swarm's own task instead. No event overtakes a queued one.
 """
 
 from collections import deque
@@ -15,7 +15,7 @@ from node.overlay.machine import Event, PeerLost, PeerUp, Received
 
 
 class Teller:
-    """The one way to the host; `with teller:` around everything that the host calls."""
+    """The only path for events to the host. Wrap every method that the host calls in this context manager."""
 
     def __init__(self) -> None:
         self._deliver: Deliver | None = None
@@ -32,7 +32,7 @@ class Teller:
         self._depth -= 1
 
     def tell(self, event: Event) -> None:
-        """Deliver an event, now or soon; without effect while nobody listens."""
+        """Deliver an event, or queue it if necessary. Events are discarded unless `run` is active."""
         if self._depth or self._later or self._deliver is None:
             if self._deliver is not None:
                 self._later.append(event)
@@ -42,7 +42,7 @@ class Teller:
             self._deliver(event)
 
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED) -> None:
-        """Hand on what has to wait, until cancelled."""
+        """Deliver queued events until cancelled."""
         self._deliver = deliver
         task_status.started()
         try:
@@ -58,7 +58,7 @@ class Teller:
             self._later.clear()
 
     def unsay(self, peer: NodeId) -> bool:
-        """Take back what waits of a peer, but Failed; whether the host will then never have heard that it is up."""
+        """Discard a peer's queued frames and PeerUp, keeping Failed. Return whether the host never saw it come up."""
         kept: deque[Event] = deque()
         up = False
         for event in self._later:

@@ -1,16 +1,16 @@
-"""Runs one machine in trio: events in, actions done, callers answered.
+"""The trio host for a state machine: it delivers events, performs actions and returns results to callers.
 
-    swarm ── event ─→ ┐                          ┌─→ timers (at once)
+    swarm ── event ─→ ┐                          ┌─→ timers (immediately)
     timer ──────────→ ├─ machine.handle(now, …) ─┤
-    ask, tell ──────→ ┘                          └─→ release queue: Persist made durable, then Send, Finished, facts
+    commands ───────→ ┘                          └─→ release queue: Persist committed, then Send, Finished, Noted
 
-A step is atomic: it runs between two checkpoints, in whatever task brought the event. What it wants done in the world
-leaves in the order of the steps, and nothing of a step leaves before all that it and earlier steps persist is durable;
-while one commit is being written, the steps that follow gather for the next (group commit). A step that persists nothing
-while nothing waits is released at once. So a crash at any point is a crash before or after a step, never within.
+A step is atomic: it runs between two trio checkpoints, in the task that brought the event. Its effects are released in
+step order, and only after its writes and those of all earlier steps are durable. While one commit is in progress, later
+steps accumulate for the next (group commit). A step without writes is released immediately if the queue is empty. A
+crash therefore always falls before or after a step, never within one.
 
-A machine that raises has been asked something its author did not foresee and may be in any state: the exception ends the
-host, and all that is around it begins anew from the journal (node/supervision). A disk that takes no more ends it likewise.
+A state machine that raises may be in any state, so the exception stops the host and the surrounding components restart
+from the journal (node/supervision). A failed disk write has the same effect.
 
 Source: docs/architecture.md.
 """
@@ -46,13 +46,13 @@ from node.overlay.machine import (
 from node.store import Key, Store
 
 TABLES: Final = ("branches", "claims", "dht", "journal", "statements")
-"""The machines' tables that are read whole at the start. The chain, the logs and the custodies are read on demand."""
+"""The tables loaded completely at startup. The chain, logs and custody records are read on demand."""
 
 CLOCK_MS: Final = 10_000
-"""How often the wall clock is looked at; also how late a timer may be after the machine slept."""
+"""How often the wall clock is checked. This also bounds how late a timer fires after a suspend."""
 
 WAITING_MAX: Final = 1 << 16
-"""Actions that wait for the disk before the host gives up on it."""
+"""How many actions may wait for the disk before the host fails."""
 
 BACKLOG: Final = 2048
 
@@ -60,26 +60,26 @@ Hear = Callable[[Any], None]
 
 
 class WriteBacklogError(LucidError):
-    """The disk is so slow that what waits for it does not fit into memory any more."""
+    """The disk is so slow that the queue of pending actions has exceeded its limit."""
 
 
 async def load(store: Store, tables: Sequence[str] = (*TABLES, "logs", "replicas")) -> dict[tuple[str, Key], bytes]:
-    """Read what machines persisted in earlier runs. A machine with `StagedRows` needs only TABLES."""
+    """Load the rows persisted by earlier runs. A state machine that uses `StagedRows` needs only TABLES."""
     rows = {(table, key): value for table in tables async for key, value in store.scan(table)}
     has_order = [key async for key, _ in store.scan("chain", limit=1)]
     if all(table != "branches" for table, _ in rows) and not has_order:
-        # A node of an earlier release, whose blocks are in no order as yet, or one that has none.
+        # The node either has no blocks or is from an earlier release that did not index them in order.
         rows |= {("blocks", key): value async for key, value in store.scan("blocks")}
     return rows
 
 
 class Host:
-    """The host of one machine. `facts` takes each fact that the machine notes, by its type."""
+    """Runs one state machine, and dispatches its `Noted` events to handlers by type."""
 
     def __init__(
         self, machine: Machine, swarm: Swarm, store: Store, clock: SteadyClock, rows: StagedRows | None = None
     ) -> None:
-        """`rows` is the machine's view of the store, if it reads rows on demand."""
+        """Create a host. Pass `rows` if the state machine reads the store on demand through it."""
         self.machine, self._swarm, self._rows, self.clock = machine, swarm, rows or StagedRows(store), clock
         self._handlers: dict[type, tuple[Hear, ...]] = {}
         self._timers: list[tuple[Millis, int, TimerKey]] = []
@@ -88,24 +88,24 @@ class Host:
         self._sooner = trio.Event()
         self._next = Millis(0)
         self._queue: deque[Action] = deque()
-        self._unsaved = 0  # Persist actions in the queue
-        self._busy = False  # writing to the store, or releasing
+        self._unsaved = 0  # number of Persist actions in the queue
+        self._busy = False  # committing to the store or releasing actions
         self._queued = trio.Event()
         self._call = 0
         self._answers: dict[int, Callable[[object], None]] = {}
         self.running = False
         self.steps = 0
         self.handling: Event | None = None
-        """What the machine handles, and in the end what it failed on."""
+        """The event being handled. After a failure, this is the event that caused it."""
 
     def on_fact(self, kind: type, hear: Hear) -> None:
-        """Have every fact of exactly this type told, after what was persisted with it is durable."""
+        """Register a handler for noted events of exactly this type. It runs once the step's writes are durable."""
         self._handlers[kind] = (*self._handlers.get(kind, ()), hear)
 
     async def run(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled; starts with the addresses under which we are met, once the machine has begun.
+        """Run until cancelled. Pass our addresses to `task_status` once the state machine has started.
 
-        What was decided before the end is made durable even then. Raises what the machine, the store or the swarm raise.
+        Pending writes are committed even on cancellation. Exceptions from the state machine, store and swarm propagate.
         """
         try:
             async with trio.open_nursery() as nursery:
@@ -123,11 +123,11 @@ class Host:
 
     @property
     def waiting(self) -> int:
-        """Actions that wait until the store has what they follow from."""
+        """The number of actions waiting for a commit."""
         return len(self._queue)
 
     async def caught_up(self) -> None:
-        """Wait until few actions wait for the disk; for a task that gives thousands of commands in a row."""
+        """Wait until the backlog is small. This is backpressure for tasks that submit thousands of commands."""
         await trio.lowlevel.checkpoint()
         while len(self._queue) > BACKLOG:  # noqa: ASYNC110 - it is rare, and a commit takes about this long
             await trio.sleep(0.01)
@@ -135,26 +135,26 @@ class Host:
     # Steps
 
     def deliver(self, event: Event) -> None:
-        """Have the machine handle an event now."""
-        if self.running and self.handling is None:  # a machine that has failed is asked nothing more
+        """Pass an event to the state machine immediately."""
+        if self.running and self.handling is None:  # a failed state machine receives no further events
             self.handling = event
             actions = self.machine.handle(self.clock.now(), event)
             self.handling = None
             self._apply(actions)
 
     def step(self, call: Callable[[Millis], Sequence[Action]]) -> None:
-        """Have a method of the machine that is no event's, such as its start, called and its actions done."""
+        """Call a state machine method other than `handle`, such as `start`, and perform its actions."""
         self._apply(call(self.clock.now()))
 
     def tell(self, order: object) -> None:
-        """Give the machine a command that has no answer, or whose answer nobody needs."""
+        """Submit a command without waiting for a result."""
         self._call += 1
         self.deliver(Command(self._call, order))
 
     async def ask(self, order: object) -> Any:
-        """Give the machine a command and wait for its answer, which is durable then."""
+        """Submit a command and return its result once that is durable."""
         if not self.running:
-            raise trio.ClosedResourceError("the host does not run")
+            raise trio.ClosedResourceError("the host is not running")
         self._call += 1
         call = self._call
         found: list[object] = []
@@ -186,7 +186,7 @@ class Host:
         if self._busy:
             if len(self._queue) > WAITING_MAX:
                 raise WriteBacklogError(
-                    "more waits for the disk than may wait: it is too slow; check it, or what else loads it"
+                    "too many writes are waiting because the disk is too slow: check the disk and any other load on it"
                 )
         elif self._unsaved:
             self._queued.set()
@@ -207,9 +207,9 @@ class Host:
                 if take is not None:
                     take(result)
             case Persist() | SetTimer() | CancelTimer():
-                raise AssertionError(f"{action!r} is not released, it is done before")
+                raise AssertionError(f"{action!r} should have been handled before release")
 
-    # Release: Persist first
+    # Releasing actions, after their writes
 
     async def _release(self) -> None:
         while True:
@@ -218,7 +218,7 @@ class Host:
             await self._save()
 
     async def _save(self) -> None:
-        """Make durable what waits to be, and then release what waited for it, in order."""
+        """Commit pending writes, then release the actions that were waiting for them, in order."""
         while self._queue:
             count = len(self._queue)
             if writes := [action for action in self._queue if type(action) is Persist]:
@@ -230,7 +230,7 @@ class Host:
             self._drain(count)
 
     def _drain(self, count: int) -> None:
-        """Release so many actions, all of which may leave; what they lead to in hearers queues behind them."""
+        """Release the first `count` actions. Any actions that their handlers cause are queued behind them."""
         self._busy = True
         try:
             for _ in range(count):

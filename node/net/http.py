@@ -1,4 +1,4 @@
-"""HTTP/1.1 on a stream, one request after the other, for servers of this machine; a WebSocket takes the stream over."""
+"""Sequential HTTP/1.1 on a stream, for local servers. A WebSocket can take over the stream."""
 
 from collections.abc import Collection
 from typing import Any, Final
@@ -10,20 +10,20 @@ READ_BYTES: Final = 1 << 16
 
 HttpRequest = h11.Request
 NoHttp = h11.ProtocolError
-"""A client spoke something else."""
+"""Raised when a client violates the HTTP protocol."""
 
 
 class HttpConnection:
-    """HTTP/1.1 on a stream."""
+    """The server side of an HTTP/1.1 connection."""
 
     def __init__(self, stream: trio.SocketStream, body_bytes_max: int) -> None:
         self.stream, self._most = stream, body_bytes_max
         self.read = b""
-        """The bytes of the request, until its body begins."""
+        """The raw bytes of the current request, available until its body starts."""
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=16_384)
 
     async def request(self) -> tuple[h11.Request, bytes | None] | None:
-        """The next request with its body, None in its place where it is too long; None at the end."""
+        """Return the next request and its body, or None at end of stream. The body is None if it is too long."""
         if (request := await self.head()) is None:
             return None
         body, is_long = bytearray(), False
@@ -34,13 +34,13 @@ class HttpConnection:
         return request, None if is_long else bytes(body)
 
     async def head(self) -> h11.Request | None:
-        """The next request, whose body `part` gives; None at the end."""
+        """Return the head of the next request, or None at end of stream. Read its body with `part`."""
         self.read = self._http.trailing_data[0]
         event = await self._event()
         return event if isinstance(event, h11.Request) else None
 
     async def part(self) -> bytes:
-        """A part of the body, none at its end; raises NoHttp where the client went away before."""
+        """Return the next part of the body, or b"" at its end. Raises NoHttp if the client disconnects early."""
         event = await self._event()
         return bytes(event.data) if isinstance(event, h11.Data) else b""
 
@@ -56,7 +56,10 @@ class HttpConnection:
     async def answer(
         self, status: int, body: bytes, more: Collection[tuple[bytes, bytes]] = (), *, kind: bytes = b""
     ) -> bool:
-        """Send an answer, JSON or text unless its kind is said, with more headers than the usual; whether another request may follow."""
+        """Send a complete response and return whether another request may follow.
+
+        `more` holds extra headers. `kind` is the content type, which defaults to JSON or plain text.
+        """
         kind = kind or (b"application/json" if body[:1] in (b"{", b"[", b"") else b"text/plain; charset=utf-8")
         headers = [(b"content-type", kind), (b"content-length", b"%d" % len(body)), *more]
         await self.begin(status, headers)
@@ -64,15 +67,15 @@ class HttpConnection:
         return await self.end()
 
     async def begin(self, status: int, headers: Collection[tuple[bytes, bytes]]) -> None:
-        """Begin an answer whose body `send` and `end` make."""
+        """Start a response. Complete it with `send` and `end`."""
         await self._send(h11.Response(status_code=status, headers=[*headers]))
 
     async def send(self, part: bytes) -> None:
-        """Some of the body."""
+        """Send part of the response body."""
         await self._send(h11.Data(data=part))
 
     async def end(self) -> bool:
-        """The end of the body; whether another request may follow."""
+        """Finish the response and return whether another request may follow."""
         await self._send(h11.EndOfMessage())
         if self._http.our_state is h11.MUST_CLOSE:
             return False
@@ -86,7 +89,7 @@ class HttpConnection:
 
 
 class Begun(trio.abc.Stream):
-    """A stream from which a part was read already: that comes again first."""
+    """A stream that first replays bytes already read from the underlying stream."""
 
     def __init__(self, stream: trio.SocketStream, read: bytes) -> None:
         self._stream, self._read = stream, read

@@ -1,11 +1,13 @@
-"""A tripwire in this process: nothing but unix sockets and loopback, and no name is ever looked up.
+"""An in-process leak guard that allows only Unix sockets and loopback, and forbids name resolution.
 
-Whatever leaves a node leaves through tor, which is another process. A library that connects by itself, a version check, a
-resolver: each would show the node's address to whoever is asked. Python tells an audit hook of each call before it is
-made, and the hook raises. It cannot be taken out again. It is no sandbox: C code can do without Python, other processes
-are not touched, and a name that is given to the standard library's `socket.connect` itself is looked up before the hook
-hears of it (trio, asyncio and http.client look names up by getaddrinfo, which it does hear of). A network namespace without
-interfaces is the wall, and this is what names the culprit.
+All of a node's traffic must go through tor, which is a separate process. A library that connects directly, checks for
+updates or resolves a name would reveal the node's IP address. Python calls an audit hook before each such operation,
+and the hook raises. It cannot be removed.
+
+This is not a sandbox. C code can bypass it, and other processes are unaffected. A host name passed directly to
+`socket.connect` is resolved before the hook runs (trio, asyncio and http.client use getaddrinfo, which it does catch).
+Real isolation needs a network namespace without interfaces. This guard identifies the offending code.
+
 Source: PEP 578.
 """
 
@@ -24,11 +26,11 @@ _installed: list[bool] = []
 
 
 class NetworkLeakError(LucidError, RuntimeError):
-    """Something in this process wanted to reach the network without tor; the message says what and where to."""
+    """Code in this process tried to reach the network without tor. The message names the call and its target."""
 
 
 def forbid_leaks() -> None:
-    """From now on, for as long as the process lives, raises Leak out of whatever would leave this machine."""
+    """Make every non-local socket operation raise NetworkLeakError for the rest of the process's life."""
     if not _installed:
         _installed.append(True)
         sys.addaudithook(_hook)
@@ -37,12 +39,13 @@ def forbid_leaks() -> None:
 def _hook(
     event: str, arguments: tuple[Any, ...], _to: Collection[str] = _TO_ADDRESS, _look_up: Collection[str] = _LOOK_UP
 ) -> None:
-    # As arguments both are there still when the interpreter ends and has emptied this module.
+    # Default arguments remain available during interpreter shutdown, after this module has been cleared.
     if event in _to:
         _check_address(event, *arguments)
     elif event in _look_up and not _is_here(arguments[0]):
         raise NetworkLeakError(
-            f"{event} of {arguments[0]!r} would ask a name server, past tor: pass a literal address or an onion"
+            f"{event} of {arguments[0]!r} would query a name server, bypassing tor: "
+            "use a literal address or an onion address"
         )
 
 
@@ -51,12 +54,14 @@ def _check_address(event: str, sock: socket.socket, address: Any) -> None:
         return
     inet = sock.family in {socket.AF_INET, socket.AF_INET6}
     if not inet or not isinstance(address, tuple) or not _is_loopback(address[0]):
-        raise NetworkLeakError(f"{event} to {address!r} would leave this machine past tor: dial an onion instead")
+        raise NetworkLeakError(
+            f"{event} to {address!r} would leave this machine, bypassing tor: dial an onion service instead"
+        )
 
 
 def _is_here(host: Any) -> bool:
-    """Whether finding its address asks nobody: none at all, this machine, or a literal."""
-    if isinstance(host, tuple):  # getnameinfo's
+    """Return whether `host` needs no name server: it is None, localhost or a loopback address."""
+    if isinstance(host, tuple):  # getnameinfo passes an address tuple
         return _is_loopback(host[0])
     return host is None or host in {"localhost", b"localhost"} or _is_loopback(host)
 

@@ -1,6 +1,6 @@
-"""What one node's swarm holds at most, and how long it waits: all of its bounds in one place.
+"""All resource limits and timeouts of a swarm.
 
-Defaults are for Tor, where a dial takes seconds and the end of a connection is often hidden.
+The defaults suit Tor, where a dial takes seconds and a lost connection often goes unreported.
 """
 
 from dataclasses import dataclass
@@ -21,53 +21,55 @@ FRAME_BYTES_MAX: Final = {
     Channel.WITNESS: witness_frames.FRAME_BYTES_MAX,
     Channel.CLOCK: clocks.FRAME_BYTES,
 }
-"""The longest frame of each channel; a peer that announces a longer one loses the stream."""
+"""The maximum frame size on each channel. Announcing a longer frame ends the stream."""
 
 
 @dataclass(frozen=True, slots=True)
 class SwarmLimits:
-    """Bounds of a swarm; times in milliseconds."""
+    """Limits for a swarm. Times are in milliseconds."""
 
     connections: int = 192
-    """A peer keeps 64 and a newcomer always gets an answer first; beyond these, who comes is closed at once."""
+    """A node keeps 64 peers but always answers a new one first. Connections beyond this limit are closed
+    immediately.
+    """
     handshakes: int = 32
-    """Inbound connections whose peer is not proven yet; the oldest gives way, so that idlers cannot lock others out."""
+    """Inbound handshakes in progress. The oldest is evicted, so idle connections cannot lock others out."""
     handshake_ms: int = 30_000
     dials: int = 8
-    """At a time; each builds a circuit."""
+    """Concurrent dials. Each builds a circuit."""
     dial_ms: int = 90_000
-    """An address, handshake included; the transport's own deadline comes first."""
+    """Timeout per address, including the handshake. The transport's own timeout is shorter."""
     addresses: int = 4
-    """That are tried of one peer."""
+    """Addresses tried per peer."""
     backoff_ms: int = 1_000
     backoff_most_ms: int = 60_000
     failed_peers: int = 1024
-    """Whose failures are remembered."""
+    """Peers whose dial failures are remembered."""
     waiting_peers: int = 256
-    """To whom something waits for a connection."""
+    """Peers with frames waiting for a connection."""
     queue_frames: int = 512
-    """That wait on a channel to one peer, or for its connection."""
+    """Frames queued per peer and channel, or waiting for a peer's connection."""
     queue_bytes: int = 2 << 20
     streams: int = 96
-    """That a peer may have opened."""
+    """Streams that a peer may have open."""
     windows_bytes: int = 64 << 20
-    """Of unread bytes that fast streams over long lines may hold beyond their first 256 KiB, all together."""
+    """Total receive window that fast, high-latency streams may use beyond their initial 256 KiB."""
     negotiation_ms: int = 20_000
-    """Until a stream that was opened says what for."""
+    """Timeout for protocol negotiation on a new stream."""
     asked: int = 32
-    """Exchanges of a peer's that we have not answered, on one channel; the oldest gives way."""
+    """Unanswered inbound exchanges per peer and channel. The oldest is evicted."""
     asking: int = 256
-    """Exchanges of ours with one peer that it has not answered; the oldest fails."""
+    """Unanswered outbound exchanges per peer. The oldest fails."""
     exchange_ms: int = 60_000
-    """Until an exchange that nobody answers is ended; askers have deadlines of their own, shorter ones."""
+    """Timeout for an unanswered exchange. Requesters have their own, shorter timeouts."""
     pooled: int = 4
-    """Idle exchange streams that are kept on one channel to one peer."""
+    """Idle exchange streams kept per peer and channel."""
     pooled_ms: int = 8_000
-    """Of idleness; js-libp2p resets a DHT stream that is idle for 10 s."""
+    """Idle timeout for a pooled stream. js-libp2p resets a DHT stream after 10 s of inactivity."""
     keepalive_ms: int = 15_000
     dead_after_ms: int = 45_000
-    """Without a byte from the peer, or without a byte that it takes."""
+    """A peer is considered lost after this long without sending a byte, or without accepting one."""
     linger_ms: int = 5_000
-    """That a bulk stream which we have ended waits for the peer's end."""
+    """How long a bulk stream that we have closed waits for the peer to close its side."""
     look_ms: int = 5_000
-    """Between two looks at the clock for all of these."""
+    """How often these timeouts are checked."""

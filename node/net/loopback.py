@@ -1,6 +1,6 @@
-"""The transport of tests and devnets: TCP on 127.0.0.1, and no other address, ever.
+"""The transport for tests and devnets: TCP on 127.0.0.1 only.
 
-Addresses are multiaddrs, /ip4/127.0.0.1/tcp/‹port›, 8 bytes. Source: multiformats/multiaddr, protocols.csv.
+Addresses are 8-byte multiaddrs, /ip4/127.0.0.1/tcp/‹port›. Source: multiformats/multiaddr, protocols.csv.
 """
 
 from collections.abc import Awaitable, Callable
@@ -16,22 +16,22 @@ DIAL_S: Final = 10.0
 
 
 def address(port: int) -> bytes:
-    """The multiaddr of a port of this machine."""
+    """Return the binary multiaddr of a local port."""
     return _HEAD + port.to_bytes(2, "big")
 
 
 class Loopback:
-    """A Transport (node.net.swarm). `port` 0 lets the system choose."""
+    """A `Transport` (node.net.swarm) on loopback. Port 0 selects a free port."""
 
     def __init__(self, port: int = 0) -> None:
         self._port = port
 
     def handles(self, address: bytes) -> bool:
-        """Whether it is a port of 127.0.0.1."""
+        """Return whether `address` is a port on 127.0.0.1."""
         return len(address) == len(_HEAD) + 2 and address.startswith(_HEAD) and any(address[-2:])
 
     async def dial(self, address: bytes, isolation: bytes) -> trio.abc.Stream:
-        """A connection to a port of this machine; raises Unreachable. All connections are isolated here."""
+        """Connect to a local port, ignoring `isolation`. Raises PeerUnreachableError."""
         del isolation
         if not self.handles(address):
             raise PeerUnreachableError("not an address on 127.0.0.1")
@@ -41,7 +41,7 @@ class Loopback:
                 await socket.connect((HOST, int.from_bytes(address[-2:], "big")))
         except (OSError, trio.TooSlowError) as error:
             socket.close()
-            raise PeerUnreachableError(f"nobody answers there: {error}") from error
+            raise PeerUnreachableError(f"connection failed: {error}") from error
         except BaseException:
             socket.close()
             raise
@@ -53,9 +53,10 @@ class Loopback:
         *,
         task_status: "trio.TaskStatus[tuple[bytes, ...]]",
     ) -> None:
-        """Serve until cancelled, each stream in a task of its own; starts with the address."""
+        """Accept streams until cancelled, each in its own task. Pass our address to `task_status`."""
         socket = trio.socket.socket()
-        socket.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)  # a restart finds its port in TIME_WAIT
+        # after a restart the port is in TIME_WAIT
+        socket.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_REUSEADDR, 1)
         await socket.bind((HOST, self._port))
         socket.listen(128)
         async with trio.open_nursery() as nursery:

@@ -1,9 +1,11 @@
-"""The two kinds of multiaddr that this network has: an onion service, and a port of this machine for devnets.
+"""The two supported kinds of multiaddr: onion services, and loopback ports for devnets.
 
     /onion3/‹56 base32›:‹port›       code 0x01bd as a varint ‖ 35 bytes of address ‖ port u16
     /ip4/127.0.0.1/tcp/‹port›        04 ‖ 7f000001 ‖ 06 ‖ port u16
 
-All others are refused: they would have to be resolved, or reached outside Tor. Source: multiformats/multiaddr, protocols.csv.
+All others are rejected, because they would need name resolution or a connection outside Tor.
+
+Source: multiformats/multiaddr, protocols.csv.
 """
 
 import re
@@ -18,7 +20,7 @@ _PORT_MAX: Final = 65_535
 
 
 def binary(text: str) -> bytes:
-    """The bytes of a multiaddr that is written out; raises ValueError for one of another kind."""
+    """Convert a multiaddr from text to binary. Raises ValueError for an unsupported kind."""
     if (found := _LOOPBACK.fullmatch(text)) and int(found[1]) <= _PORT_MAX:
         return _LOOPBACK_HEAD + int(found[1]).to_bytes(2, "big")
     if (found := _ONION.fullmatch(text)) and int(found[2]) <= _PORT_MAX:
@@ -27,10 +29,10 @@ def binary(text: str) -> bytes:
 
 
 def written_out(address: bytes) -> str:
-    """A multiaddr for people; raises ValueError for one of another kind."""
+    """Convert a multiaddr from binary to text. Raises ValueError for an unsupported kind."""
     port = int.from_bytes(address[-2:], "big")
     if port and address.startswith(_LOOPBACK_HEAD) and len(address) == len(_LOOPBACK_HEAD) + 2:
         return f"/ip4/127.0.0.1/tcp/{port}"
     if port and address.startswith(_ONION_HEAD) and len(address) == len(_ONION_HEAD) + 35 + 2:
         return f"/onion3/{b32encode(address[2:37]).decode().lower()}:{port}"
-    raise ValueError("not a multiaddr of this network")
+    raise ValueError("unsupported kind of multiaddr")

@@ -1,4 +1,4 @@
-"""A nursery whose error comes out as it is, so that callers can name what they catch."""
+"""Nurseries that raise plain exceptions instead of groups, so that callers can catch them by type."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -9,9 +9,9 @@ import trio
 
 @asynccontextmanager
 async def bare_nursery() -> AsyncIterator[trio.Nursery]:
-    """A nursery; of what its tasks and body raise the first comes out, bare, and the others are lost with it.
+    """Open a nursery that raises the first error from its tasks or body unwrapped, and discards any others.
 
-    So for errors alone: an interruption from the keyboard, and a group that is nothing but cancelled, stay in their group.
+    Groups that contain a KeyboardInterrupt, or only cancellations, are raised unchanged.
     """
     try:
         async with trio.open_nursery() as nursery:
@@ -27,7 +27,7 @@ async def bare_nursery() -> AsyncIterator[trio.Nursery]:
 
 
 async def together(*asks: Callable[[], Awaitable[Any]]) -> list[Any]:
-    """What several questions find that are asked at once, in their order; the first error ends them all, and comes out bare."""
+    """Run the calls concurrently and return their results in order. The first error cancels all and is raised."""
     found: dict[int, Any] = {}
 
     async def one(place: int, ask: Callable[[], Awaitable[Any]]) -> None:

@@ -1,7 +1,9 @@
-"""What a node does by the clock: says in the directory where it is met, and tells its machine HOUR, seed and registry.
+"""A node's periodic tasks: advertising in the peer directory, and supplying epoch, seed and registry to the overlay.
 
-The registry of replication is the directory (every listed node that offers room), so that newcomers hold chunks before they
-are registered; who challenges whom in an HOUR goes by the interim seeds of consensus/calendar. Source: docs/protocol.md §1, §4; docs/architecture.md.
+The replication registry consists of every node in the peer directory that offers storage, so new nodes can hold chunks
+before they are registered. The challenges of an epoch are assigned by the interim seeds of consensus/calendar.
+
+Source: docs/protocol.md §1, §4; docs/architecture.md.
 """
 
 from collections.abc import Iterable
@@ -22,48 +24,48 @@ from node.overlay.kademlia.queries import Located
 from node.overlay.peer import Peer
 
 LIFE_MS: Final = 7 * 86_400_000
-"""Of an advert; who has left is forgotten after it."""
+"""The lifetime of an advert. A node that has left is forgotten after this time."""
 RENEWED_MS: Final = 86_400_000
 TWIN_MS: Final = 10_000
-"""Our own entry, written so long after we began, and not by us: another program has our key."""
+"""An entry under our key that we did not write, dated this long after startup, means another process has our key."""
 TWIN_S: Final = 600
-"""How often we contradict such a program: each of our entries has it write one of its own."""
+"""Minimum time between our adverts in that case, because each one makes the other process write its own."""
 REGISTRY_MS: Final = 10_000
-"""How soon a change of the directory reaches the registry; sooner where HOURs are short."""
+"""The delay before a peer directory change reaches the registry. It is shorter on networks with short epochs."""
 
 
 class Presence:
-    """Keeps one node in its directory, and its machine in time."""
+    """Keeps a node listed in the peer directory and notifies its state machine of each new epoch."""
 
     def __init__(self, host: Host, peer: Peer, book: AddressBook, calendar: Timeline, network: Network) -> None:
         self._host, self._peer, self._book, self._calendar, self._network = host, peer, book, calendar, network
         self._advert: Advert | None = None
         self._listed: dict[NodeId, tuple[Millis, Advert]] = {}
-        """The newest advert of each node, with its expiry."""
+        """Each node's latest advert and its expiry."""
         self._changed = trio.Event()
         self._stirred = trio.Event()
         host.on_fact(Learned, self._learned)
         host.on_fact(Located, lambda fact: book.heard(fact.peer, fact.addresses))
         self._began = host.clock.now()
         self.has_twin = False
-        """Whether another program says in the directory, with our key, where we are met."""
+        """Whether another process is advertising in the peer directory with our key."""
         host.on_fact(Outrun, self._outrun)
         for _, chain in peer.logs.directory.chains():
             self._note(chain)
 
     def advertise(self, advert: Advert) -> None:
-        """Say this of ourselves from now on."""
+        """Set the advert to publish for this node."""
         self._advert = advert
         self._book.own(advert.addresses)
         self._changed.set()
 
     def met_at(self, addresses: tuple[bytes, ...]) -> None:
-        """Say the same as before, with other addresses."""
+        """Update the addresses in the current advert."""
         if self._advert is not None:
             self.advertise(replace(self._advert, addresses=addresses))
 
     def adverts(self) -> list[tuple[NodeId, Advert]]:
-        """What the nodes of the directory say of themselves, those whose entry has not expired."""
+        """Return all unexpired adverts, sorted by node ID."""
         now = self._host.clock.now()
         self._listed = {node: listed for node, listed in self._listed.items() if listed[0] > now}
         return sorted(((node, advert) for node, (_, advert) in self._listed.items()), key=lambda pair: pair[0])
@@ -78,8 +80,8 @@ class Presence:
         return [node for node, one in holders if one.is_current], [node for node, one in holders if not one.is_current]
 
     async def run(self) -> None:
-        """Do it until cancelled; the host runs already."""
-        self._changed.set()  # it may have been said before this began
+        """Run until cancelled. The host must already be running."""
+        self._changed.set()  # the advert may have been set before this task started
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_listed)
             nursery.start_soon(self._keep_time)
@@ -91,7 +93,7 @@ class Presence:
             self._stirred.set()
 
     def _outrun(self, _fact: Outrun) -> None:
-        """An entry of ours that we do not know: of before a disk was rolled back, or of a twin's."""
+        """Handle an unknown entry under our key, which predates a disk rollback or comes from another process."""
         found = self._peer.logs.directory.chain(self._peer.me)
         self.has_twin |= bool(found) and found[-1].expiry > self._began + LIFE_MS + TWIN_MS
         self._changed.set()
@@ -120,9 +122,9 @@ class Presence:
             self._changed.set()
 
     async def _keep_time(self) -> None:
-        """Begin each HOUR with its seed, and each ERA with a registry; the present ones right away.
+        """Supply the seed at the start of each epoch and the registry at the start of each era, beginning now.
 
-        Receipts are judged by the registry of their own ERA: without it nobody takes a chunk for repair.
+        Receipts are validated against the registry of their own era. Without it, no node accepts a chunk for repair.
         """
         calendar, era = self._calendar, None
         while True:
@@ -136,7 +138,7 @@ class Presence:
             await self._until(calendar.starts(hour + 1))
 
     async def _until(self, moment: Millis) -> None:
-        """Machine time is slewed, so one sleep may end early."""
+        """Sleep until `moment`. The clock is slewed, so a single sleep may end early."""
         while (left := moment - self._host.clock.now()) > 0:  # noqa: ASYNC110 - no event tells of a time
             await trio.sleep(left / 1000)
 

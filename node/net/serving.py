@@ -1,6 +1,6 @@
-"""Serving programs of this machine, one connection a task: what goes wrong in one reaches no other, and never who serves.
+"""Serving local clients with one task per connection. An error in one affects neither the others nor the server.
 
-Descriptors that have run out, or a client that went away before it was accepted, delay the next one and end nothing.
+Running out of file descriptors, or a client that disconnects before it is accepted, only delays the next accept.
 """
 
 from collections.abc import Awaitable, Callable
@@ -14,17 +14,20 @@ BACKLOG: Final = 64
 
 
 class Serving:
-    """Answers each connection of a listener, so many at once; `failures` counts those that ended by an unforeseen error."""
+    """Handles up to `most` connections concurrently. `failures` counts unexpected errors."""
 
     def __init__(self, log: EventLog, most: int) -> None:
         self._log, self._most = log, most
         self.failures = 0
 
     def failed(self, what: str, error: Exception) -> str:
-        """Log and count an error that nobody foresaw; what the asker is told."""
+        """Log and count an unexpected error, and return the message for the client."""
         self.failures += 1
         self._log.error("request.failed", what=what, error=repr(error), where=where(error))
-        return f"the node failed to answer ({type(error).__name__}): its log says where; it runs on"
+        return (
+            f"the request failed with an internal error ({type(error).__name__}), but the node is still running: "
+            "see its log"
+        )
 
     async def run(
         self,

@@ -1,11 +1,14 @@
-"""One file from several holders at once: each sends a stripe, and who is done takes half of what another has most left of.
+"""Downloading one file from several storage nodes in parallel, with work stealing.
+
+Each node sends a stripe. A node that finishes takes over half of the largest remaining stripe:
 
     ├──── from a ────┼──── from b ────┼──── from c ────┤      c ends first:      ├─ a ─┼─ c ─┼──── from b ────┤
 
-Towards the end, who has had nothing to do for a while sends what another still owes as well: the first to be done counts,
-so that a holder that is slow or silent costs seconds.
-A circuit of Tor carries what its windows allow (some 4 MiB/s at best), so holders, who are met on circuits of their own,
-add up. Every holder's replica decodes to the same bytes. Over Tor throughput is bound by the circuit.
+Near the end, a node that has been idle for a while duplicates another's remaining range and the first to finish wins,
+so a slow or silent node costs only seconds.
+
+A Tor circuit is limited by its flow control windows to about 4 MiB/s. Each storage node is reached on its own circuit,
+so their rates add up. Every replica decodes to the same bytes.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,17 +22,17 @@ from node.net.swarm import PeerRejectedError, PeerUnreachableError, Swarm
 from node.net.transfer import PIECE_BYTES, Replica, pieces
 
 SPLIT_BYTES_MIN: Final = 8 * PIECE_BYTES
-"""A stripe that has fewer bytes left than twice this is not split: asking costs a round trip, seconds over Tor."""
+"""A stripe with less than twice this remaining is not split. A request costs a round trip, which is seconds on Tor."""
 BLOCK: Final = 64
-"""Decoding begins at a multiple of it (pipeline.sealing.replica)."""
+"""Decoding must start at a multiple of this (pipeline.sealing.replica)."""
 IDLE_S: Final = 5
-"""After so long without anything to do a holder sends what another still owes."""
+"""Idle time after which a node duplicates another's remaining range."""
 QUIET_S: Final = 50
-"""A holder that sends nothing for so long gives its stripe back; a dial over Tor alone may take 45 s."""
+"""Silence after which a node loses its stripe. A dial over Tor alone can take 45 s."""
 
 
 class Source(NamedTuple):
-    """A holder of the file: its replica, and how bytes of that from an offset, a multiple of 64, become the file's."""
+    """A storage node, its replica, and a function that decodes replica bytes at an offset (a multiple of 64)."""
 
     node: NodeId
     what: Replica
@@ -37,32 +40,32 @@ class Source(NamedTuple):
 
 
 class Stripe:
-    """A range that one holder is sending: the next byte, and the byte after the last, which others may bring nearer."""
+    """The range that one node is sending. `at` is the next byte, and `end` is exclusive and shrinks on a split."""
 
     __slots__ = ("at", "end", "rival")
 
     def __init__(self, at: int, end: int, rival: "Stripe | None" = None) -> None:
         self.at, self.end = at, end
         self.rival = rival
-        """The other one that sends the same."""
+        """The other stripe that covers the same range, if any."""
 
 
 class Stripes:
-    """What of a file is still to come, and who sees to it."""
+    """The missing ranges of a file and their assignment to stripes."""
 
     def __init__(self, size: int) -> None:
         self._free = [Stripe(0, size)] if size else []
         self._taken: list[Stripe] = []
         self.changed = trio.Event()
-        """Set, and replaced, whenever there may be something to take, or all has come."""
+        """Set and replaced whenever a range may have become available or the file is complete."""
 
     @property
     def complete(self) -> bool:
-        """Whether every byte has come."""
+        """Whether every byte has arrived."""
         return not self._free and not self._taken
 
     def take(self) -> Stripe | None:
-        """A range that nobody sees to, or else the second half of the longest; None when none is worth splitting."""
+        """Claim a free range, or else the second half of the longest stripe. Return None if none is worth splitting."""
         if self._free:
             stripe = self._free.pop()
         else:
@@ -77,7 +80,7 @@ class Stripes:
         return stripe
 
     def double(self) -> Stripe | None:
-        """What the one that owes most still owes, to be sent twice; None when all of that is under way."""
+        """Duplicate the longest remaining stripe. Return None if all stripes are already duplicated."""
         longest = max((one for one in self._taken if one.rival is None), key=_left, default=None)
         if longest is None:
             return None
@@ -87,7 +90,7 @@ class Stripes:
         return stripe
 
     def give_back(self, stripe: Stripe) -> None:
-        """The holder is done with it: what has not come, and nobody else sends, is free again."""
+        """Release a stripe. Its missing bytes become free again unless a duplicate covers them."""
         self._taken = [one for one in self._taken if one is not stripe]
         rival = stripe.rival
         if rival is not None:
@@ -108,9 +111,9 @@ def _left(stripe: Stripe) -> int:
 
 
 async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: int) -> bytearray | None:
-    """The file, not checked, from as many of the sources at a time; None when they all failed before it was whole.
+    """Download a file from up to `at_once` sources in parallel. Return it unverified, or None if all sources fail.
 
-    The sources are asked in their order; one that fails makes room for the next. size: of the file, as of each replica.
+    Sources are tried in order, and a failed one is replaced by the next. The file and each replica are `size` bytes.
     """
     whole, stripes = bytearray(size), Stripes(size)
     room = trio.Semaphore(at_once)
@@ -129,7 +132,7 @@ async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: in
                     await changed.wait()
                 elif not await _fill(swarm, source, stripe, stripes, whole):
                     return
-            nursery.cancel_scope.cancel()  # somebody may still wait for bytes that have come from elsewhere
+            nursery.cancel_scope.cancel()  # a task may still be waiting for bytes that another source has delivered
         finally:
             room.release()
 
@@ -143,7 +146,7 @@ async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: in
 
 
 async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, whole: bytearray) -> bool:
-    """Have a source send its stripe; whether it did."""
+    """Download a stripe from a source and return whether it is complete."""
     try:
         with trio.move_on_after(QUIET_S) as patience:
             async with aclosing(pieces(swarm, source.node, source.what, stripe.at, stripe.end - stripe.at)) as coming:
@@ -153,7 +156,7 @@ async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, 
                     whole[stripe.at : stripe.at + len(wanted)] = wanted
                     stripe.at += len(wanted)
                     if stripe.at >= stripe.end:
-                        break  # somebody else sees to what follows
+                        break  # the rest has been reassigned
     except (PeerUnreachableError, PeerRejectedError):
         return False
     finally:

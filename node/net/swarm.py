@@ -1,20 +1,20 @@
-"""What the host asks of the network: a swarm of connections to peers, and the transport below it that carries bytes.
+"""The host's interface to the network: a swarm of peer connections, on top of a transport for bytes.
 
     host ── post, drop ──→ swarm ── dial, listen ──→ transport (tor, loopback)
          ←── deliver(event) ──                          bytes only, no identities
 
-The swarm proves who a peer is, shares one connection among all channels, and speaks the machines' own vocabulary
-(node.overlay.machine). Its promises, which one contract suite checks for every implementation:
+The swarm authenticates peers, multiplexes all channels over one connection, and uses the events and actions of
+node.overlay.machine. One contract test suite checks these guarantees for every implementation:
 
-* `post` never blocks and never raises. To a peer that is not connected it dials first; what waits is bounded, the oldest
-  goes first, and a frame that opens an exchange and cannot be sent yields `Failed`.
-* Frames of one channel to one peer arrive in order. An exchange is a stream of its own and ends by one answer, by
-  `Failed`, or by the asker's deadline; who is asked sees its number negative.
-* `PeerUp` comes before the first frame of a peer, `PeerLost` after the last, once each, and every exchange of ours that
-  was open yields `Failed` before it. Two connections between the same two nodes count as one.
-* `drop` closes at once; nothing of that peer is delivered after it but `Failed` and `PeerLost`.
-* A peer that says nothing for `dead_after_ms` is lost: Tor often hides the end of a connection.
-* What a peer can make the swarm hold is bounded: connections, streams, frames, bytes, handshakes under way.
+* `post` never blocks or raises. It dials the peer if necessary. Queues are bounded and drop their oldest frame first. A
+  frame that opens an exchange and cannot be sent yields `Failed`.
+* Frames on one channel to one peer arrive in order. An exchange has its own stream and ends with one response, `Failed`
+  or the requester's timeout. The responder sees a negative exchange number.
+* `PeerUp` precedes a peer's first frame and `PeerLost` follows its last, once each. Every open outbound exchange yields
+  `Failed` before `PeerLost`. Two connections between the same nodes count as one.
+* `drop` closes immediately. Afterwards only `Failed` and `PeerLost` are delivered for that peer.
+* A peer that is silent for `dead_after_ms` is lost, because Tor often does not report a broken connection.
+* The resources a peer can consume are bounded: connections, streams, frames, bytes and pending handshakes.
 
 Source: docs/architecture.md.
 """
@@ -30,28 +30,28 @@ if TYPE_CHECKING:
     import trio
 
 Deliver: TypeAlias = Callable[[Event], None]
-"""Takes an event at once; called from the swarm's own tasks, one at a time, between two checkpoints."""
+"""A synchronous event handler. The swarm's tasks call it one at a time, between two trio checkpoints."""
 
 Locate: TypeAlias = Callable[[NodeId], Sequence[bytes]]
-"""The binary multiaddrs under which a peer may be met, the most promising first; empty when none is known."""
+"""Returns a peer's binary multiaddrs, most promising first, or an empty sequence if none is known."""
 
 
 class PeerUnreachableError(LucidError):
-    """The peer cannot be reached now: no address is known, nobody answers there, or it refuses what was asked."""
+    """The peer cannot be reached now: it has no known address, does not respond, or refused the request."""
 
 
 class PeerRejectedError(LucidError):
-    """The peer could be reached, and is not who was looked for or does not speak the protocol; again will not help."""
+    """The peer was reached, but has the wrong identity or does not support the protocol. A retry will not help."""
 
 
 class Transport(Protocol):
-    """A way for bytes to travel; it knows addresses, not peers."""
+    """A carrier of byte streams. It deals with addresses, not peers."""
 
     def handles(self, address: bytes) -> bool:
-        """Whether this transport can dial a binary multiaddr; all others are never dialled and never resolved."""
+        """Return whether this transport can dial a binary multiaddr. Other addresses are never dialled or resolved."""
 
     async def dial(self, address: bytes, isolation: bytes) -> "trio.abc.Stream":
-        """A stream to an address, one that shares no circuit with other isolations; raises Unreachable, in time."""
+        """Open a stream that shares no circuit with other isolations. Raises PeerUnreachableError, in bounded time."""
 
     async def listen(
         self,
@@ -59,46 +59,46 @@ class Transport(Protocol):
         *,
         task_status: "trio.TaskStatus[tuple[bytes, ...]]",
     ) -> None:
-        """Serve until cancelled, each stream in a task of its own; starts with the addresses under which we are met."""
+        """Accept streams until cancelled, each in its own task. Pass our addresses to `task_status`."""
 
 
 class PeerStream(Protocol):
-    """A byte stream to a peer under a protocol of our own, beside the channels: bulk goes here."""
+    """A byte stream to a peer, separate from the channels, for bulk transfer protocols."""
 
     @property
     def peer(self) -> NodeId:
-        """Who is at the other end; proven."""
+        """The authenticated ID of the remote peer."""
 
     async def read(self, most: int) -> bytes:
-        """1 to most bytes; b"" at the end. Raises Unreachable when the connection is gone."""
+        """Read 1 to `most` bytes, or b"" at end of stream. Raises PeerUnreachableError if the connection is lost."""
 
     async def write(self, data: bytes) -> None:
-        """Send all of it, slowly when the reader is slow; raises Unreachable when the connection is gone."""
+        """Send all of `data`, with backpressure. Raises PeerUnreachableError if the connection is lost."""
 
     async def close_writing(self) -> None:
-        """Say that no more comes; reading goes on."""
+        """Close the sending side. Reading remains possible."""
 
     async def aclose(self) -> None:
-        """End it, both ways."""
+        """Close the stream in both directions."""
 
 
 class Swarm(Protocol):
     """All connections of one node."""
 
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
-        """Listen and carry until cancelled, then close everything; starts with the addresses that we are met under."""
+        """Listen and carry traffic until cancelled, then close everything. Pass our addresses to `task_status`."""
 
     def post(self, send: Send) -> None:
-        """Have a frame sent, or what `machine.Send` promises instead; without effect before `run` and after it."""
+        """Send a frame as specified by `machine.Send`. Does nothing unless `run` is active."""
 
     def drop(self, peer: NodeId, reason: str) -> None:
-        """Close the connection to a peer; none is no error."""
+        """Close the connection to a peer, if there is one."""
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
-        """A stream to a peer, dialled if need be; raises Unreachable and Unwilling."""
+        """Open a stream to a peer, dialling if necessary. Raises PeerUnreachableError or PeerRejectedError."""
 
     def serve_streams(self, protocol: str, handler: Callable[[PeerStream], Awaitable[None]], most_a_peer: int) -> None:
-        """Handle what peers open under a protocol; to be called before `run`. More than that at once are reset."""
+        """Register a handler for a protocol, before `run`. Concurrent streams beyond `most_a_peer` are reset."""
 
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
-        """Of each connected peer, bytes received and sent on its connection so far."""
+        """Return the bytes received and sent so far on the connection to each peer."""

@@ -1,11 +1,12 @@
-"""Bulk between two nodes: ranges of a replica, asked for by its root, on a stream beside the channels.
+"""Bulk transfer of replica ranges, identified by the replica's root, on a stream separate from the channels.
 
-    asker: Ask {chunk, root, offset, most}      holder: Give {size} then the bytes, or Give {refusal}      (again on the same stream)
+    client: Ask {chunk, root, offset, most}      server: Give {size} and the bytes, or Give {refusal}      (repeatable)
 
-Every range can be asked for by itself, so a fetch that broke off goes on where it was, and several circuits can share one
-file. What comes is not believed: whoever fetched recomputes the root. Who may read what is the server's `Find` to say.
+Ranges are requested independently, so an interrupted download can resume and several circuits can share one file. The
+data is untrusted, and the client must recompute the root. The server's `Find` function controls access. Records are
+framed as u16 length ‖ canonical CBOR.
 
-Records travel as u16 length ‖ canonical CBOR. Source: docs/architecture.md.
+Source: docs/architecture.md.
 """
 
 import random
@@ -25,18 +26,18 @@ from node.net.swarm import PeerRejectedError, PeerStream, PeerUnreachableError, 
 PROTOCOL: Final = "/lucid/replica/1"
 STREAMS_A_PEER: Final = 8
 PIECE_BYTES: Final = 128 << 10
-"""What is read from the disk and written at once; below the 256 KB that may be in flight."""
+"""The unit of disk reads and stream writes. It is below the 256 KB that may be in flight."""
 IDLE_S: Final = 60
-"""A stream on which nothing moves for so long is given up: Tor hides dead ends."""
+"""Idle timeout for a stream, because Tor does not report dead connections."""
 PAUSE_S: Final = (1.0, 30.0)
-"""Between two attempts at one file: from, doubling, to."""
+"""The initial and maximum delay between attempts. The delay doubles after each failure."""
 
 _Record = TypeVar("_Record")
 
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """A range of a replica, please."""
+    """A request for a range of a replica."""
 
     VERSION: ClassVar = 1
     chunk: Annotated[Digest, Size(32)]
@@ -47,7 +48,7 @@ class Ask:
 
 @dataclass(frozen=True, slots=True)
 class Give:
-    """What follows: the bytes of the range, as far as the replica of that size goes; or nothing, and why."""
+    """A response header: the replica's size, followed by the requested bytes up to its end, or a refusal."""
 
     VERSION: ClassVar = 1
     size: int
@@ -55,14 +56,14 @@ class Give:
 
 
 class Readable(NamedTuple):
-    """Something whose ranges can be read; read raises OSError and KeyError when it is gone."""
+    """A source of byte ranges. `read` raises OSError or KeyError if the data no longer exists."""
 
     size: int
     read: Callable[[int, int], Awaitable[bytes]]
 
 
 class Replica(NamedTuple):
-    """What is fetched: a chunk's replica by its root, and how long it is."""
+    """The replica to fetch: its chunk, root and size."""
 
     chunk: Digest
     root: Digest
@@ -70,11 +71,11 @@ class Replica(NamedTuple):
 
 
 Find = Callable[[NodeId, Digest, Digest], Readable | None]
-"""What a peer may read of a chunk under a root, None when there is nothing or it may not."""
+"""Takes a peer, chunk and root. Returns the replica, or None if it is absent or the peer may not read it."""
 
 
 class TransferProtocolError(LucidError):
-    """A peer broke the protocol of transfers."""
+    """A peer violated the transfer protocol."""
 
 
 async def _write(stream: PeerStream, record: object) -> None:
@@ -83,13 +84,13 @@ async def _write(stream: PeerStream, record: object) -> None:
 
 
 async def read_exactly(stream: PeerStream, count: int) -> bytes:
-    """So many bytes, or fewer at the end of the stream."""
+    """Read `count` bytes, or fewer at end of stream."""
     parts = bytearray()
     while len(parts) < count:
         with trio.move_on_after(IDLE_S) as waited:
             part = await stream.read(count - len(parts))
         if waited.cancelled_caught:
-            raise PeerUnreachableError(f"nothing came for {IDLE_S} s")
+            raise PeerUnreachableError(f"no data received for {IDLE_S} s")
         if not part:
             break
         parts += part
@@ -97,7 +98,7 @@ async def read_exactly(stream: PeerStream, count: int) -> bytes:
 
 
 async def _read(stream: PeerStream, kind: type[_Record]) -> _Record | None:
-    """The next record; None at the end. Raises Wrong, Unreachable."""
+    """Read the next record, or None at end of stream. Raises TransferProtocolError or PeerUnreachableError."""
     head = await read_exactly(stream, 2)
     if not head:
         return None
@@ -108,11 +109,11 @@ async def _read(stream: PeerStream, kind: type[_Record]) -> _Record | None:
     try:
         return unpack(kind, data)
     except MalformedError as error:
-        raise TransferProtocolError(f"not a record of transfers: {error}") from error
+        raise TransferProtocolError(f"invalid transfer record: {error}") from error
 
 
 async def serve(stream: PeerStream, find: Find) -> None:
-    """Answer the asks of one stream until it ends; whatever goes wrong ends it, and nothing else."""
+    """Answer requests on one stream until it ends. An error closes only this stream."""
     try:
         while (ask := await _read(stream, Ask)) is not None:
             found = find(stream.peer, ask.chunk, ask.root)
@@ -124,7 +125,7 @@ async def serve(stream: PeerStream, find: Find) -> None:
             while at < end:
                 piece = await found.read(at, min(PIECE_BYTES, end - at))
                 if not piece:
-                    return  # shorter than it was: the stream ends early, and the asker sees it
+                    return  # the replica has shrunk; the client sees the stream end early
                 with trio.move_on_after(IDLE_S) as waited:
                     await stream.write(piece)
                 if waited.cancelled_caught:
@@ -138,9 +139,10 @@ async def serve(stream: PeerStream, find: Find) -> None:
 
 
 async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: int) -> AsyncGenerator[bytes, None]:
-    """The bytes of a range as they come; raises Unreachable when they stop early, Unwilling when the peer has them not.
+    """Yield the bytes of a range as they arrive.
 
-    size: of the whole replica, which the peer has to agree with.
+    Raises PeerUnreachableError if the transfer stops early, and PeerRejectedError if the peer does not have the replica
+    or reports a size other than `what.size`.
     """
     stream = await swarm.open_stream(peer, PROTOCOL)
     try:
@@ -150,7 +152,7 @@ async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: i
         except TransferProtocolError as error:
             raise PeerRejectedError(str(error)) from error
         if given is None:
-            raise PeerUnreachableError("the peer closed the stream before it answered")
+            raise PeerUnreachableError("the peer closed the stream before responding")
         if given.refusal or given.size != what.size:
             raise PeerRejectedError(
                 given.refusal or f"the peer has {given.size} bytes under that root, not {what.size}"
@@ -159,7 +161,7 @@ async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: i
         while left:
             piece = await read_exactly(stream, min(left, PIECE_BYTES))
             if not piece:
-                raise PeerUnreachableError(f"the transfer broke off {left} bytes before its end")
+                raise PeerUnreachableError(f"the transfer was interrupted with {left} bytes remaining")
             left -= len(piece)
             yield piece
     finally:
@@ -170,9 +172,9 @@ async def pieces(swarm: Swarm, peer: NodeId, what: Replica, offset: int, most: i
 async def fetch(
     swarm: Swarm, peer: NodeId, what: Replica, have: int, put: Callable[[int, bytes], Awaitable[None]]
 ) -> None:
-    """Fetch the rest of a replica behind what is there, over as many interruptions as its deadline allows.
+    """Fetch a replica from offset `have` onwards, retrying after interruptions until the caller cancels.
 
-    The deadline is the caller's cancel scope. Raises Unwilling when asking again is of no use, and what put raises.
+    Raises PeerRejectedError if a retry would not help. Exceptions from `put` propagate.
     """
     at, pause = have, PAUSE_S[0]
     while at < what.size:

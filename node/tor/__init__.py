@@ -1,1 +1,1 @@
-"""Tor: one of ours or somebody else's, what it publishes and dials for us, and the private network of devnets and tests."""
+"""Tor integration: managed and external tor processes, onion services, dialling, and private networks for testing."""

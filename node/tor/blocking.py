@@ -1,4 +1,4 @@
-"""A tor of our own beside a command that blocks: a thread looks after it, and it ends with the command."""
+"""A managed tor for synchronous commands. A background thread supervises it until the command ends."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -14,12 +14,12 @@ from node.tor.interface import ManagedTor, TorLimits, TorOutdatedError, TorState
 from node.tor.supervisor import open_tor
 
 ARRIVES_S: Final = 300.0
-"""A tor that knows no relay yet fetches their list first, which takes minutes over a bridge."""
+"""Bootstrap timeout. A new tor must first download the relay list, which takes minutes over a bridge."""
 
 
 @contextmanager
 def tor_beside(mode: ManagedTor, limits: TorLimits, tell: Callable[[str], None]) -> Iterator[None]:
-    """The block runs once tor is in its network; `tell` hears how far it is until then. Raises Unavailable."""
+    """Start tor and enter the block once it has bootstrapped, reporting progress to `tell`. Raises UnavailableError."""
     arrived, ended = Future[None](), Event()
 
     async def keep() -> None:
@@ -27,7 +27,7 @@ def tor_beside(mode: ManagedTor, limits: TorLimits, tell: Callable[[str], None])
             status, deadline = await tor.changed(tor.status()), trio.current_time() + ARRIVES_S
             while status.progress < 100:
                 if status.state is TorState.DOWN or trio.current_time() >= deadline:
-                    raise UnavailableError(f"the Tor network was not reached: {status.reason}")
+                    raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
                 tell(f"tor: {status.progress} %, {status.reason}")
                 with trio.move_on_at(deadline):
                     status = await tor.changed(status)

@@ -1,9 +1,10 @@
-"""Bridges: the way into the Tor network for those who are kept from its relays.
+"""Tor bridges, for networks that block the public relays.
 
-    [TRANSPORT] ADDRESS:PORT [FINGERPRINT] [KEY=VALUE…]        one a line, as torproject.org gives them
+    [TRANSPORT] ADDRESS:PORT [FINGERPRINT] [KEY=VALUE…]        one per line, as provided by torproject.org
 
-A transport is a program that makes the connection look like something else; tor starts it.
-Source: tor(1), Bridge and ClientTransportPlugin; the transports are those that Tor Browser offers.
+A pluggable transport is a program, started by tor, that disguises the connection.
+
+Source: tor(1), Bridge and ClientTransportPlugin. The supported transports are those of Tor Browser.
 """
 
 import shutil
@@ -17,15 +18,15 @@ PROGRAMS: Final = {
     "webtunnel": ("lyrebird", "webtunnel-client"),
     "snowflake": ("snowflake-client",),
 }
-"""By transport, the programs that speak it; the first is a package of that name."""
+"""The programs that implement each transport. The first is also the name of a package."""
 
 
 class NoTransportError(LucidError):
-    """A bridge cannot be used; the message says which program is missing."""
+    """A bridge needs a pluggable transport that is unknown or not installed."""
 
 
 def torrc_of(bridges: str) -> str:
-    """The torrc lines that have tor go through bridges, one a line, and nowhere else; raises NoTransport."""
+    """Return torrc lines that make tor connect only through `bridges` (one per line). Raises NoTransportError."""
     if not bridges:
         return ""
     lines = bridges.splitlines()
@@ -38,13 +39,11 @@ def _program(transport: str) -> str:
     programs = PROGRAMS.get(transport)
     if programs is None:
         known = ", ".join(PROGRAMS)
-        raise NoTransportError(
-            f"tor.bridges has a bridge of the transport {transport}, and known are {known}: ask for one"
-        )
+        raise NoTransportError(f"tor.bridges uses the unknown transport {transport}: use a bridge with one of {known}")
     for program in programs:
         if found := shutil.which(program):
             return found
     raise NoTransportError(
-        f"tor.bridges has a bridge of the transport {transport}, and {' or '.join(programs)} is not installed: "
+        f"tor.bridges uses the transport {transport}, but {' or '.join(programs)} is not installed: "
         f"apt-get install {programs[0]}"
     )

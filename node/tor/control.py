@@ -1,12 +1,13 @@
-"""A client of tor's control port: authenticates, commands, and hands on events.
+"""A client for tor's control port: authentication, commands and events.
 
-tor answers in order, so each command leaves a waiter in a queue and one reader gives replies to waiters. A command is sent
-whole or not at all; a caller that is cancelled leaves its waiter behind, so that replies stay in step. Events go to
-bounded channels; one that is full loses the newest event, and never makes tor or the reader wait.
+tor replies in order, so each command queues a waiter and a single reader task matches replies to waiters. A command is
+sent completely or not at all. A cancelled caller leaves its waiter in the queue, which keeps replies in step. Events go
+to bounded channels. A full channel drops the newest event and never blocks tor or the reader.
 
-SAFECOOKIE alone is spoken (and no authentication where tor asks for none): tor proves that it knows the cookie before it
-is told anything that depends on it.
-Source: Tor control-spec; why it is not stem's, README.md tells.
+Only SAFECOOKIE authentication is supported (or none, if tor requires none): tor must prove that it knows the cookie
+before we send anything derived from it.
+
+Source: Tor control-spec. README.md explains why stem is not used.
 """
 
 import base64
@@ -30,11 +31,12 @@ from node.tor.onion import Onion, expand, onion_of
 from node.tor.wire import ControlProtocolError, ControlReply, ReplyParser, TorEvent, event_of, line_of, pairs
 
 ANSWER_S: Final = 30.0
-"""How long an answer may take: tor gives them within milliseconds, and a minute of silence is a hung tor."""
+"""Reply timeout. tor normally replies within milliseconds, so a long silence means that it has hung."""
 COLLISION: Final = 550
 _DEFENCE: Final = "PoWDefensesEnabled=1 PoWQueueRate=20 PoWQueueBurst=100"
-"""Who comes in a crowd queues, and work buys a place in front. tor's own 250 a second are for a server: each takes it 2 ms
-of a fast processor and our handshake more, and a node has a hundred peers, who may all come back at once.
+"""Proof-of-work defence: under load, clients are queued and ordered by effort. tor's default of 250 requests a second
+suits a server. Each request costs tor 2 ms on a fast CPU, and our handshake costs more. A node has about a hundred
+peers, which may all reconnect at once.
 """
 
 _SERVER_HASH: Final = b"Tor safe cookie authentication server-to-controller hash"
@@ -42,19 +44,19 @@ _CLIENT_HASH: Final = b"Tor safe cookie authentication controller-to-server hash
 
 
 class TorUnreachableError(LucidError):
-    """The control port could not be opened or refused us; the message names it, the method and the mend."""
+    """Connecting or authenticating to the control port failed. The message names the port, the method and the fix."""
 
 
 class TorClosedError(LucidError):
-    """The control connection has ended: tor died, closed it, or is not tor. Whatever was tied to it is gone."""
+    """The control connection has closed, and its onion services are gone. tor exited, hung up, or was not tor."""
 
 
 class TorUnresponsiveError(LucidError):
-    """tor holds its control connection open and does not answer: it is frozen, or the machine is overloaded."""
+    """The control connection is open but tor does not reply: it is frozen, or the machine is overloaded."""
 
 
 class TorCommandError(LucidError):
-    """tor answered a command with an error; `code` is control-spec's, 510 and above."""
+    """tor replied to a command with an error. `code` is the control-spec status code (510 or above)."""
 
     def __init__(self, verb: str, code: int, text: str) -> None:
         super().__init__(f"tor refused {verb}: {code} {text}")
@@ -70,7 +72,7 @@ class _Waiter:
 
 
 class TorControl:
-    """An authenticated control connection; made by `open_control`."""
+    """An authenticated control connection, created by `open_control`."""
 
     def __init__(self, stream: trio.abc.Stream, *, answer_s: float = ANSWER_S) -> None:
         self._stream = stream
@@ -84,7 +86,10 @@ class TorControl:
         self._has_pow = True
 
     async def command(self, command: str) -> ControlReply:
-        """What tor answers to one command line; raises TorRefusal, TorClosed, TorSilent, and ValueError for more than a line."""
+        """Send one command and return tor's reply.
+
+        Raises TorCommandError, TorClosedError or TorUnresponsiveError, and ValueError if `command` has several lines.
+        """
         line = line_of(command)
         waiter = _Waiter()
         async with self._sending:
@@ -97,33 +102,36 @@ class TorControl:
         if waiter.reply is None:
             self._ensure_open()
             raise TorUnresponsiveError(
-                f"tor did not answer {verb} within {self._answer_s:g} s: if it goes on, restart tor"
+                f"tor did not reply to {verb} within {self._answer_s:g} s: if this persists, restart tor"
             )
         if not waiter.reply.ok:
             raise TorCommandError(verb, waiter.reply.code, "; ".join(waiter.reply.lines))
         return waiter.reply
 
     async def info(self, key: str) -> str:
-        """GETINFO of one key; raises NotTor when the answer does not have it."""
+        """Return the GETINFO value of one key. Raises ControlProtocolError if the reply omits it."""
         return (await self.infos(key))[0]
 
     async def infos(self, *keys: str) -> list[str]:
-        """GETINFO of several keys, in their order."""
+        """Return the GETINFO values of several keys, in order."""
         said = (await self.command(f"GETINFO {' '.join(keys)}")).values()
         if missing := set(keys) - set(said):
-            raise ControlProtocolError(f"tor was asked for {', '.join(sorted(missing))} and answered something else")
+            raise ControlProtocolError(f"tor's reply to GETINFO does not contain {', '.join(sorted(missing))}")
         return [said[key] for key in keys]
 
     async def signal(self, name: str) -> None:
-        """RELOAD, ACTIVE, SHUTDOWN and others. NEWNYM forgets what all users of that tor share: never for one peer."""
+        """Send a signal such as RELOAD, ACTIVE or SHUTDOWN.
+
+        Never send NEWNYM for the sake of one peer: it discards state shared by all users of that tor.
+        """
         await self.command(f"SIGNAL {name}")
 
     async def version(self) -> str:
-        """Such as "0.4.9.11", without what follows the number."""
+        """Return tor's version number without any suffix, for example "0.4.9.11"."""
         return (await self.info("version")).split()[0]
 
     async def bootstrap(self) -> dict[str, str]:
-        """PROGRESS, TAG, SUMMARY and, in trouble, WARNING and REASON of tor's way into the network."""
+        """Return the bootstrap status: PROGRESS, TAG and SUMMARY, plus WARNING and REASON if there is a problem."""
         return pairs(await self.info("status/bootstrap-phase"))
 
     async def add_onion(
@@ -135,11 +143,14 @@ class TorControl:
         streams_max: int = 0,
         defend: bool = True,
     ) -> Onion:
-        """Starts publishing the onion of a seed, tied to this connection, and returns its address at once.
+        """Start publishing the onion service for `seed` and return its address without waiting.
 
-        `ports` leads each virtual port to a local endpoint. With `readers` (`onion.reader_key`) only they can find it.
-        `streams_max` bounds the streams of one circuit; breaking it closes the circuit. `defend` asks for proof of work under
-        load, and is left out where tor does not know it. TorRefusal with code COLLISION: this tor has that onion already.
+        The service lasts as long as this connection. `ports` maps each virtual port to a local endpoint. If `readers`
+        (client authorisation keys, see `onion.reader_key`) is given, only those clients can connect. `streams_max`
+        limits the streams per circuit, and a circuit that exceeds it is closed. `defend` requires proof of work under
+        load, if tor supports it.
+
+        Raises TorCommandError with code COLLISION if this tor already hosts the service.
         """
         flags = ["DiscardPK", *(["V3Auth"] if readers else []), *(["MaxStreamsCloseCircuit"] if streams_max else [])]
         words = [f"ADD_ONION ED25519-V3:{base64.b64encode(expand(seed)).decode()}", f"Flags={','.join(flags)}"]
@@ -155,38 +166,41 @@ class TorControl:
             self._has_pow = False
         published, onion = reply.values().get("ServiceID"), onion_of(seed)
         if published != onion:
-            raise ControlProtocolError(f"tor published {published} for the key of another onion, {onion}")
+            raise ControlProtocolError(f"tor published {published}, but the key belongs to {onion}")
         return onion
 
     async def del_onion(self, onion: Onion) -> None:
-        """Ends new connections to an onion of this connection; streams that are open stay."""
+        """Stop accepting connections on an onion service of this connection. Open streams are unaffected."""
         await self.command(f"DEL_ONION {onion}")
 
     async def fetch_descriptor(self, onion: Onion, directory: str = "") -> None:
-        """Makes tor ask a directory, or the one of that fingerprint, for an onion's descriptor; HS_DESC events tell of it."""
+        """Make tor fetch an onion service's descriptor, optionally from the HSDir with fingerprint `directory`.
+
+        HS_DESC events report the result.
+        """
         await self.command(f"HSFETCH {onion} SERVER={directory}" if directory else f"HSFETCH {onion}")
 
     async def begin_circuit(self, relays: Sequence[str]) -> str:
-        """Has tor build a circuit over the relays of these fingerprints, and returns its number; CIRC events tell of it."""
+        """Start a circuit through the relays with these fingerprints and return its ID. CIRC events report progress."""
         return (await self.command(f"EXTENDCIRCUIT 0 {','.join(relays)}")).lines[0].removeprefix("EXTENDED ")
 
     async def close_circuit(self, circuit: str) -> None:
-        """Ends a circuit of that number."""
+        """Close the circuit with this ID."""
         await self.command(f"CLOSECIRCUIT {circuit}")
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """Gives tor the 32-byte X25519 secret that finds and opens an onion with readers, until tor ends."""
+        """Give tor the 32-byte X25519 client authorisation secret for an onion service. It lasts until tor exits."""
         await self.command(f"ONION_CLIENT_AUTH_ADD {onion} x25519:{base64.b64encode(secret).decode()}")
 
     @asynccontextmanager
     async def events(self, *names: str, most: int = 1000) -> AsyncIterator[trio.MemoryReceiveChannel[TorEvent]]:
-        """A channel of at most so many unread events of these names; it ends with the connection."""
+        """Subscribe to the named events. The channel buffers up to `most` events and closes with the connection."""
         send, receive = trio.open_memory_channel[TorEvent](most)
         listener = (frozenset(names), send)
         self._listeners.append(listener)
         try:
             if not self._wanted.issuperset(names):
-                # Only ever grows, so that leaving needs no answer of tor's: what nobody listens for is thrown away.
+                # The subscription only grows, so unsubscribing needs no reply from tor. Unwanted events are discarded.
                 self._wanted.update(names)
                 await self.command(f"SETEVENTS {' '.join(sorted(self._wanted))}")
             async with receive:
@@ -198,12 +212,12 @@ class TorControl:
             receive.close()
 
     async def wait_closed(self) -> str:
-        """Returns when the connection has ended, with the reason."""
+        """Wait until the connection closes and return the reason."""
         await self._closed.wait()
         return self._why
 
     async def read(self) -> None:
-        """Takes in what tor sends until the connection ends; run once, by `open_control`."""
+        """Read from tor until the connection closes. `open_control` runs this once."""
         parser = ReplyParser()
         try:
             while data := await self._stream.receive_some(65536):
@@ -212,14 +226,14 @@ class TorControl:
         except ControlProtocolError as error:
             self._why = str(error)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            self._why = f"the control connection broke: {error}"
+            self._why = f"the control connection failed: {error}"
         finally:
             self._end()
 
     def _take(self, reply: ControlReply) -> None:
         if not reply.asynchronous:
             if not self._waiters:
-                raise ControlProtocolError("an answer came over the control connection to what was not asked")
+                raise ControlProtocolError("received an unsolicited reply on the control connection")
             waiter = self._waiters.popleft()
             waiter.reply = reply
             waiter.done.set()
@@ -227,7 +241,7 @@ class TorControl:
         event = event_of(reply)
         for names, send in self._listeners:
             if event.name in names:
-                # A slow listener loses the newest, and one that is leaving needs none.
+                # A slow listener loses the newest event. A closing listener does not need it.
                 with suppress(trio.WouldBlock, trio.BrokenResourceError):
                     send.send_nowait(event)
 
@@ -240,15 +254,15 @@ class TorControl:
         self._listeners.clear()
 
     async def _send(self, line: bytes) -> None:
-        # Shielded: half a command on the wire would be finished by whatever is sent next.
+        # Shielded, because tor would read the next command as the rest of a partly sent one.
         with trio.CancelScope(shield=True), trio.move_on_after(self._answer_s) as patience:
             try:
                 await self._stream.send_all(line)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise TorClosedError(f"the control connection broke: {error}") from error
+                raise TorClosedError(f"the control connection failed: {error}") from error
         if patience.cancelled_caught:
             await trio.aclose_forcefully(self._stream)
-            raise TorUnresponsiveError(f"tor took no command for {self._answer_s:g} s")
+            raise TorUnresponsiveError(f"tor has not accepted a command for {self._answer_s:g} s")
 
     def _ensure_open(self) -> None:
         if self._closed.is_set():
@@ -257,9 +271,10 @@ class TorControl:
 
 @asynccontextmanager
 async def open_control(endpoint: Endpoint, *, answer_s: float = ANSWER_S) -> AsyncIterator[TorControl]:
-    """A connection to the tor whose control port is there, authenticated; what is tied to it ends with the context.
+    """Open an authenticated control connection. Onion services created on it end with the context.
 
-    Raises TorUnreachable, TorClosed, TorSilent, NotTor; what the body raises comes out as it is, in no group.
+    Raises TorUnreachableError, TorClosedError, TorUnresponsiveError or ControlProtocolError. Exceptions from the body
+    are not wrapped in an exception group.
     """
     stream = await _connected(endpoint, answer_s)
     control = TorControl(stream, answer_s=answer_s)
@@ -282,8 +297,8 @@ async def _connected(endpoint: Endpoint, deadline_s: float) -> trio.SocketStream
         raise TorUnreachableError(f"{_may_not(endpoint, 'open the control socket')}") from error
     except OSError as error:
         raise TorUnreachableError(
-            f"nothing answers at tor's control port {spelled(endpoint)} ({error.strerror}): start tor with "
-            f"`{'ControlSocket' if isinstance(endpoint, Path) else 'ControlPort'}` set to it, or name the right one"
+            f"cannot connect to tor's control port {spelled(endpoint)} ({error.strerror}): start tor with "
+            f"`{'ControlSocket' if isinstance(endpoint, Path) else 'ControlPort'}` set to it, or correct the address"
         ) from error
 
 
@@ -298,50 +313,50 @@ async def _authenticate(control: TorControl, place: str) -> None:
         proof = ""
     else:
         raise TorUnreachableError(
-            f"tor at {place} offers the authentication {','.join(methods) or 'none'}, and this program speaks SAFECOOKIE: "
+            f"tor at {place} offers {','.join(methods) or 'none'} for authentication, but SAFECOOKIE is required: "
             "set `CookieAuthentication 1` in its torrc"
         )
     try:
         await control.command(f"AUTHENTICATE {proof}".rstrip())
     except TorCommandError as refusal:
         raise TorUnreachableError(
-            f"tor at {place} refused our proof of its cookie ({refusal}): reload tor and try again"
+            f"tor at {place} rejected cookie authentication ({refusal}): reload tor and try again"
         ) from refusal
 
 
 async def _proof(control: TorControl, place: str, path: Path) -> str:
-    """What AUTHENTICATE wants: a hash over the cookie and both sides' nonces, after tor has shown the like."""
+    """Verify tor's SAFECOOKIE hash and return ours for AUTHENTICATE: an HMAC of the cookie and both nonces."""
     try:
         cookie = path.read_bytes()
     except PermissionError as error:
         raise TorUnreachableError(_may_not(path, f"read the SAFECOOKIE of tor at {place},")) from error
     except OSError as error:
         raise TorUnreachableError(
-            f"the SAFECOOKIE of tor at {place} should be in {path}, which cannot be read ({error.strerror}): tor may run in "
-            "another container or chroot; give both the same path with `CookieAuthFile`"
+            f"cannot read {path}, the SAFECOOKIE of tor at {place} ({error.strerror}): "
+            "if tor runs in another container or chroot, set `CookieAuthFile` to a path that both can access"
         ) from error
     ours = secrets.token_bytes(32)
     answer = pairs((await control.command(f"AUTHCHALLENGE SAFECOOKIE {ours.hex()}")).lines[0])
     try:
         shown, theirs = bytes.fromhex(answer["SERVERHASH"]), bytes.fromhex(answer["SERVERNONCE"])
     except (KeyError, ValueError) as error:
-        raise ControlProtocolError(f"what listens at {place} answered AUTHCHALLENGE without a hash") from error
+        raise ControlProtocolError(f"the process at {place} replied to AUTHCHALLENGE without a hash") from error
     message = cookie + ours + theirs
     if len(cookie) != 32 or not hmac.compare_digest(hmac.digest(_SERVER_HASH, message, "sha256"), shown):
         raise TorUnreachableError(
-            f"what listens at {place} does not know the cookie in {path}: something else has tor's port, or the file is of "
-            "another tor; stop what listens there and restart tor"
+            f"the process at {place} does not know the cookie in {path}, "
+            "so either it is not tor or the file belongs to another tor: stop that process and restart tor"
         )
     return hmac.digest(_CLIENT_HASH, message, "sha256").hex()
 
 
 def _may_not(path: Path, act: str) -> str:
-    """The sentence for a permission that is missing, with the group that has it and how to get in."""
+    """Format a permission error that names the required group and how to join it."""
     user = getpass.getuser()
     group = _group(path)
     return (
-        f"{user} may not {act} {path}: only its owner and the group {group} may; add yourself with "
-        f"`adduser {user} {group}`, log in anew and start again"
+        f"{user} may not {act} {path}, which is restricted to its owner and the group {group}: "
+        f"run `adduser {user} {group}`, log in again and retry"
     )
 
 
@@ -355,10 +370,10 @@ def _group(path: Path) -> str:
 
 
 def target(endpoint: Endpoint) -> str:
-    """The endpoint as ADD_ONION takes it; raises BadEndpoint for what it cannot name."""
+    """Format an endpoint for ADD_ONION. Raises BadEndpointError if it cannot be expressed there."""
     text = spelled(checked(endpoint))
     if any(character.isspace() or character in '",\\' for character in text):
         raise BadEndpointError(
-            f"{text} has a space, comma or quote in it, which ADD_ONION cannot name: use another folder"
+            f"{text} contains a space, comma or quote, which ADD_ONION does not allow: use another directory"
         )
     return text

@@ -1,8 +1,9 @@
-"""Asking the directories what they have of an onion: whoever dials is told what tor remembers, which may be of hours ago.
+"""Fetching onion service descriptors from the HSDirs. A dial alone uses tor's cache, which may be hours old.
 
-tor chooses one of the six directories that should have a descriptor, and none again within fifteen minutes unless the onion
-was reached meanwhile: then the command succeeds, and nothing is asked. One that is named is asked all the same, so whom tor
-chose is remembered.
+tor picks one of the six HSDirs (onion service directories) responsible for a descriptor. It does not pick the same one
+again for fifteen minutes unless the service has been reached since. When none is left, HSFETCH succeeds without sending
+a request. An explicitly named HSDir is always queried, so this module remembers which ones tor picked.
+
 Source: control-spec, HSFETCH and HS_DESC; tor, hs_pick_hsdir and hs_client_launch_v3_desc_fetch.
 """
 
@@ -17,20 +18,20 @@ from node.tor.onion import Onion
 from node.tor.wire import TorEvent
 
 _CHOSEN_S: Final = 1.0
-"""tor tells whom it asks right after it has taken the command, or asks nobody."""
+"""How long to wait for tor to name the HSDir it picked. It does so immediately, or it sends no request."""
 _FETCHING: Final = "NO_AUTH"
-"""Marks events of a fetch; those of an upload have UNKNOWN in its place."""
+"""Identifies the events of a fetch. Upload events have UNKNOWN in this position."""
 
 
 class DescriptorSearch:
-    """Which directories were asked for the descriptors of so many onions, and what they have."""
+    """Fetches descriptors and remembers the HSDirs queried for up to `most` onion services."""
 
     def __init__(self, most: int) -> None:
         self._most = most
         self._chosen: OrderedDict[Onion, list[str]] = OrderedDict()
 
     async def fetch(self, control: TorControl, onion: Onion, deadline_s: float) -> bool | None:
-        """Has tor renew an onion's descriptor; False when no directory has one, None when that cannot be said in time."""
+        """Refresh a descriptor. Return True if it was found, False if no HSDir has it, and None if unknown in time."""
         with trio.move_on_after(deadline_s):
             return await self._fetch(control, onion)
         return None
@@ -60,25 +61,25 @@ class DescriptorSearch:
                 elif directory not in without:
                     asked.add(directory)
                     self._remember(onion, directory)
-                elif not asked:  # tor begins anew with those that had none
+                elif not asked:  # tor is starting over with HSDirs that already failed
                     break
-        # One that failed otherwise, as a busy one does, may have a descriptor.
+        # An HSDir that failed for another reason, such as load, may still have the descriptor.
         return False if reasons == {"NOT_FOUND"} else None
 
     async def _ask_again(self, control: TorControl, onion: Onion, without: set[str]) -> bool:
-        """Has tor ask a directory that it would not choose now; whether there is one."""
+        """Query a remembered HSDir that tor would not pick now. Return whether there was one."""
         chosen = self._chosen.get(onion, [])
         while rest := [directory for directory in chosen if directory not in without]:
             try:
                 await control.fetch_descriptor(onion, rest[0])
-            except TorCommandError:  # it has left the network
+            except TorCommandError:  # the HSDir has left the network
                 chosen.remove(rest[0])
             else:
                 return True
         return False
 
     def _remember(self, onion: Onion, directory: str) -> None:
-        """As the last to be asked again."""
+        """Record an HSDir as the last one to query again."""
         chosen = self._chosen.setdefault(onion, [])
         if directory in chosen:
             chosen.remove(directory)
@@ -89,7 +90,7 @@ class DescriptorSearch:
 
 
 async def _next(events: trio.MemoryReceiveChannel[TorEvent], onion: Onion) -> TorEvent:
-    """What tor tells next of fetching the onion's descriptor."""
+    """Wait for the next event about fetching this service's descriptor."""
     async for event in events:
         kind, *about = event.words[:4]
         if kind in {"REQUESTED", "RECEIVED", "FAILED"} and about[:2] == [onion, _FETCHING] and len(about) == 3:

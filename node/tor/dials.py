@@ -1,10 +1,11 @@
-"""Dials to onions of peers that may have restarted, moved or slept: what tor remembers of them may lead nowhere, and tor waits there.
+"""Dialling peers that may have restarted, moved or been suspended, where tor's cached state would stall the dial.
 
-A peer has one connection, so whoever dials it again has lost that. tor would attach the new stream to the circuit of the old
-one, which stays open when a machine is gone without a word: each dial has circuits of its own. A descriptor names introduction
-points, and a tor that is started again has new ones, while whoever holds the old descriptor hangs for up to two minutes: it is
-renewed before a peer is dialled again, and whenever that is slow, for another attempt beside the first. Renewing asks one
-directory; forgetting everything (NEWNYM) would hit all who share that tor.
+There is one connection per peer, so a repeated dial means that the connection was lost. tor would attach the new stream
+to the old circuit, which stays open if the remote machine vanished silently. Each dial therefore uses new circuits.
+
+A restarted tor has new introduction points, and a client with the old descriptor hangs for up to two minutes. The
+descriptor is therefore refreshed before a repeated dial. If a dial is slow, it is refreshed again and another attempt
+runs in parallel. A refresh queries one HSDir, whereas NEWNYM would affect every user of that tor.
 """
 
 import itertools
@@ -22,7 +23,10 @@ from node.tor.socks import DialFailedError, dial_onion
 
 
 class OnionDials:
-    """Dials through one SOCKS port; `renew` has its tor renew an onion's descriptor, ends in time, and raises nothing."""
+    """Dials onion services through one SOCKS port.
+
+    `renew` refreshes a service's descriptor. It must return in bounded time and must not raise.
+    """
 
     def __init__(self, socks: Endpoint, limits: TorLimits, renew: Callable[[Onion], Awaitable[object]]) -> None:
         self._socks, self._limits, self._renew = socks, limits, renew
@@ -31,7 +35,7 @@ class OnionDials:
         self._dialled: OrderedDict[Onion, None] = OrderedDict()
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.SocketStream:
-        """See node.tor.interface."""
+        """Implement `Tor.dial`."""
         began = trio.current_time()
         if onion in self._dialled:
             await self._renew(onion)
@@ -42,14 +46,14 @@ class OnionDials:
         return await self._raced(onion, port, isolation, began + self._limits.dial_s)
 
     async def dial_once(self, onion: Onion, port: int, isolation: str) -> trio.SocketStream:
-        """One attempt, and nothing is renewed."""
+        """Dial once, without refreshing the descriptor."""
         return await self._once(onion, port, isolation, trio.current_time() + self._limits.dial_s)
 
     async def _raced(self, onion: Onion, port: int, isolation: str, deadline: float) -> trio.SocketStream:
-        """The first stream of a dial and, as long as that is slow, of others with the peer's descriptor renewed.
+        """Return the first stream to connect, adding attempts with a refreshed descriptor while the dial is slow.
 
-        tor may be waiting at introduction points of before the peer's tor restarted, and goes on doing so when it learns of
-        newer ones, or when the peer is back at the old: only another attempt reaches it there.
+        tor may be waiting on introduction points from before the peer's tor restarted. It keeps waiting even after it
+        learns of newer ones, or after the peer returns to the old ones, so only a new attempt can succeed.
         """
         won: list[trio.SocketStream] = []
         failed: list[DialFailedError] = []

@@ -1,8 +1,8 @@
-"""A Tor without a control port: an onion that somebody configured in a torrc, and a SOCKS port to dial through.
+"""A tor without a control port: an onion service configured in a torrc, and a SOCKS port for dialling.
 
-For those who run tor by hand, or in a container that gives no control port away. Nothing of that tor can be asked or
-changed, its version included, so the onion is judged by whether dialling it works. That tor may dial by a descriptor that it
-remembers: whether newcomers find one is not known here.
+This is for operators who run tor manually, or in a container that exposes no control port. That tor cannot be queried
+(not even for its version) or configured, so the service is checked by dialling it. The dial may use a cached
+descriptor, so it does not prove that new clients can find the service.
 """
 
 from dataclasses import replace
@@ -18,11 +18,11 @@ from node.tor.socks import BACKEND_REFUSED, DialFailedError
 
 
 class NoControlPortError(LucidError):
-    """What was asked needs tor's control port; the message says what to write into its torrc instead."""
+    """The operation requires tor's control port. The message explains what to configure in the torrc instead."""
 
 
 class ExternalTor:
-    """A Tor (node.tor.interface) that is not controlled; made by `supervisor.open_tor`."""
+    """A `Tor` implementation without a control connection, created by `supervisor.open_tor`."""
 
     def __init__(self, mode: ExternalOnion, limits: TorLimits) -> None:
         self._mode = mode
@@ -32,23 +32,27 @@ class ExternalTor:
         self._served = False
         self._reached = trio.Event()
         self._doubt = trio.Event()
-        """Set to have the onion dialled at once."""
+        """Set to probe the onion service immediately."""
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """See node.tor.interface."""
+        """Implement `Tor.dial`."""
         return await self._dials.dial(onion, port, isolation)
 
     async def serve(self, service: OnionService) -> Onion:
-        """See node.tor.interface; whatever the seed, it is the configured onion. Raises NotControlled for other ports or readers."""
+        """Implement `Tor.serve`, ignoring the seed and returning the configured address.
+
+        Raises NoControlPortError if the ports differ from the configuration or client authorisation is requested.
+        """
         mode = self._mode
         if dict(service.ports) != {mode.port: mode.backend}:
             raise NoControlPortError(
-                f"this onion leads from port {mode.port} to {spelled(mode.backend)} alone: listen there, or change "
-                "HiddenServicePort in the torrc and the settings here"
+                f"this onion service only forwards port {mode.port} to {spelled(mode.backend)}: listen there, "
+                "or change both HiddenServicePort in the torrc and this node's settings"
             )
         if service.readers:
             raise NoControlPortError(
-                "who may find this onion is said by the files in authorized_clients of its HiddenServiceDir"
+                "cannot set client authorisation without a control port: "
+                "use the authorized_clients directory in the onion service's HiddenServiceDir"
             )
         self._served = True
         self._doubt.set()
@@ -56,31 +60,32 @@ class ExternalTor:
         return mode.onion
 
     async def withdraw(self, onion: Onion) -> None:
-        """See node.tor.interface; tor goes on leading to where we listened."""
+        """Implement `Tor.withdraw`. tor itself keeps forwarding to the local endpoint."""
         await trio.lowlevel.checkpoint()
         if onion == self._mode.onion and self._served:
             self._served = False
             self._status.set(replace(self._status.now, onions=()))
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """Raises NotControlled: the secret goes into that tor's ClientOnionAuthDir."""
+        """Raise NoControlPortError: the secret must be placed in that tor's ClientOnionAuthDir."""
         if len(secret) != 32:
-            raise ValueError("a reader's secret is 32 bytes")
+            raise ValueError("a client authorisation secret must be 32 bytes")
         await trio.lowlevel.checkpoint()
         raise NoControlPortError(
-            f"put our key for {onion[:8]}….onion into the ClientOnionAuthDir of that tor and reload it"
+            f"cannot add a client key without a control port: put the key for {onion[:8]}….onion in tor's "
+            "ClientOnionAuthDir and reload tor"
         )
 
     def status(self) -> TorStatus:
-        """See node.tor.interface; its version is not known."""
+        """Implement `Tor.status`. The version is unknown."""
         return self._status.now
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """See node.tor.interface."""
+        """Implement `Tor.changed`."""
         return await self._status.other_than(since)
 
     async def supervise(self) -> None:
-        """Dials the onion now and then, until cancelled."""
+        """Probe the onion service periodically until cancelled."""
         limits, failed = self._limits, 0
         while True:
             self._doubt = trio.Event()
@@ -90,24 +95,25 @@ class ExternalTor:
                 await self._doubt.wait()
 
     async def _probe(self) -> bool:
-        """Whether all is well, after dialling our onion; it goes into the status."""
+        """Dial our onion service, update the status, and return whether it is healthy."""
         mode = self._mode
         try:
             await trio.aclose_forcefully(await connect(mode.socks, self._limits.answer_s))
         except OSError as error:
             return self._judge(
-                TorState.DOWN, f"nothing answers at tor's SOCKS port {spelled(mode.socks)} ({error.strerror})"
+                TorState.DOWN, f"cannot connect to tor's SOCKS port {spelled(mode.socks)} ({error.strerror})"
             )
         try:
             await trio.aclose_forcefully(await self._dials.dial_once(mode.onion, mode.port, "probe"))
         except DialFailedError as failed:
             if failed.code != BACKEND_REFUSED:
                 state = TorState.DEGRADED if self._reached.is_set() else TorState.PUBLISHING
-                return self._judge(state, f"our onion could not be reached: {failed}")
+                return self._judge(state, f"this node's onion service could not be reached: {failed}")
             self._reached.set()
             if self._served:
                 return self._judge(
-                    TorState.DEGRADED, f"nothing listens at {spelled(mode.backend)}, where our onion leads"
+                    TorState.DEGRADED,
+                    f"nothing is listening at {spelled(mode.backend)}, the target of this node's onion service",
                 )
         self._reached.set()
         return self._judge(TorState.UP, "")
@@ -120,5 +126,5 @@ class ExternalTor:
 
 
 async def _not_asked(_: Onion) -> None:
-    """Without a control port tor renews a descriptor when it wants to."""
+    """Do nothing: without a control port, tor decides when to refresh a descriptor."""
     await trio.lowlevel.checkpoint()

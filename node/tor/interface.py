@@ -1,12 +1,12 @@
-"""Tor as the rest of the program sees it: dial an onion, serve an onion, and say how it is.
+"""The interface to Tor: dial an onion service, host one, and report status.
 
-Whoever holds a `Tor` neither knows nor cares whether it is one that we run (`ManagedTor`), the system's (`SystemTor`), an
-onion that somebody else configured (`ExternalOnion`), or sockets of this machine (node.tor.loopback), which pass the
-same tests. node.tor.supervisor is what keeps the first two alive.
+Users of `Tor` need not know which implementation they have: a tor that we run (`ManagedTor`), the system's tor
+(`SystemTor`), an externally configured onion service (`ExternalOnion`) or local sockets (node.tor.loopback). All pass
+the same tests. node.tor.supervisor supervises the first two.
 
-    DOWN → CONNECTING → BOOTSTRAPPING → PUBLISHING → UP ⇄ DEGRADED        from anywhere to DOWN when tor is lost
+    DOWN → CONNECTING → BOOTSTRAPPING → PUBLISHING → UP ⇄ DEGRADED        any state → DOWN when tor is lost
 
-Source: docs/architecture.md; Tor changelog 0.4.9.11 (a rendezvous point could pose as the onion service, #41297).
+Source: docs/architecture.md; Tor changelog 0.4.9.11 (a rendezvous point could impersonate the service, #41297).
 """
 
 import re
@@ -25,53 +25,53 @@ from node.tor.onion import Onion
 VERSION_PUBLIC: Final = (0, 4, 9, 11)
 VERSION_PRIVATE: Final = (0, 4, 8)
 SYSTEM_SOCKS: Final = Path("/run/tor/socks")
-"""Where Debian's service has it."""
+"""The SOCKS socket of Debian's tor service."""
 
 
 class TorState(Enum):
-    """How far tor is."""
+    """The stage that tor has reached."""
 
     DOWN = "down"
-    """There is no tor; it is tried again."""
+    """tor is not available, and the supervisor is retrying."""
     CONNECTING = "connecting"
     BOOTSTRAPPING = "bootstrapping"
-    """It looks for the network; `progress` and `reason` say how far it is."""
+    """tor is connecting to the network. `progress` and `reason` give details."""
     PUBLISHING = "publishing"
-    """Our onions are being made known; dialling works."""
+    """Our onion services are being published. Dialling already works."""
     UP = "up"
     DEGRADED = "degraded"
-    """Something of `reason` is wrong, and what is not named works."""
+    """`reason` describes a problem. Everything else works."""
 
 
 @dataclass(frozen=True, slots=True)
 class TorStatus:
-    """What tor is doing; `reason` is a sentence for people, empty when all is well."""
+    """The current state of tor. `reason` is human-readable, and empty when tor is healthy."""
 
     state: TorState
     reason: str = ""
     progress: int = 0
-    """Percent of the way into the network."""
+    """Bootstrap progress in percent."""
     version: str = ""
     onions: tuple[Onion, ...] = ()
-    """Ours that are published, in the order of their addresses."""
+    """Our published onion services, sorted by address."""
 
 
 class LatestStatus:
-    """The status that holds now, and waiting for another one."""
+    """The current status, with a way to wait for changes."""
 
     def __init__(self, now: TorStatus) -> None:
         self.now = now
         self._change = trio.Event()
 
     def set(self, status: TorStatus) -> None:
-        """Tells whoever waits, unless it is the same."""
+        """Set the status and wake all waiters if it changed."""
         if status != self.now:
             self.now = status
             self._change.set()
             self._change = trio.Event()
 
     async def other_than(self, since: TorStatus) -> TorStatus:
-        """As soon as it differs from that one; what came and went in between is not seen."""
+        """Return the status as soon as it differs from `since`. Intermediate values may be missed."""
         while self.now == since:
             await self._change.wait()
         return self.now
@@ -79,117 +79,120 @@ class LatestStatus:
 
 @dataclass(frozen=True, slots=True)
 class OnionService:
-    """An onion of ours: its 32-byte seed, and to which local endpoint each virtual port leads."""
+    """An onion service to host: its 32-byte seed and the local endpoint for each virtual port."""
 
     seed: bytes = field(repr=False)
     ports: Mapping[int, Endpoint]
     readers: tuple[str, ...] = ()
-    """`onion.reader_key` of each peer that may find it; empty: whoever knows the address."""
+    """Client authorisation keys (`onion.reader_key`). If empty, anyone who knows the address can connect."""
     streams_max: int = 64
-    """Streams of one circuit; a peer needs one connection, and has a circuit of its own."""
+    """The maximum number of streams per circuit. A peer needs one connection and has its own circuit."""
 
 
 class Tor(Protocol):
-    """A way to reach onions and to be one."""
+    """A way to dial and host onion services."""
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """A stream to an onion's virtual port, on a circuit of its own; raises socks.DialFailed.
+        """Open a stream to a virtual port of an onion service, on its own circuit. Raises DialFailedError.
 
-        An isolation is a name of 1 to 199 bytes, usually the peer's id: what it names shares no circuit with others.
+        `isolation` is a label of 1 to 199 bytes, usually the peer ID. Different labels never share a circuit.
         """
 
     async def serve(self, service: OnionService) -> Onion:
-        """Returns when the onion can be found, and keeps it so until it is withdrawn, whatever becomes of tor.
+        """Publish an onion service and return its address. It stays published across tor restarts until withdrawn.
 
-        The address is the seed's, save where somebody else holds the key (ExternalOnion).
-        Serving the seed of an onion that is served replaces its ports and readers. Endpoints are connected to when a peer
-        comes, so whoever listens there may do so later. Waits as long as tor takes; cancelled, it leaves the onion served,
-        and it returns too when the onion is withdrawn meanwhile.
+        The address is derived from the seed, unless the key is held externally (ExternalOnion). Serving the same seed
+        again replaces its ports and client keys. tor connects to an endpoint only when a peer arrives, so the listener
+        may start later.
+
+        There is no timeout. If the call is cancelled, the service is still hosted. The call also returns if the service
+        is withdrawn in the meantime.
         """
 
     async def withdraw(self, onion: Onion) -> None:
-        """Ends new connections to an onion of ours; streams that are open stay. One that is not served is no error."""
+        """Stop accepting connections on an onion service, if we host it. Open streams are unaffected."""
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """Keeps a 32-byte X25519 secret for an onion that opens only for its readers; replaces one from before."""
+        """Set the 32-byte X25519 client authorisation secret for an onion service, replacing any previous one."""
 
     def status(self) -> TorStatus:
-        """How it is now."""
+        """Return the current status."""
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """How it is as soon as that is not `since`; what came and went in between is not seen."""
+        """Return the status as soon as it differs from `since`. Intermediate values may be missed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ManagedTor:
-    """A tor that we start, and that dies with us; its files and sockets lie in `folder`, which is its alone."""
+    """A tor that we start and that exits with us. `folder` is reserved for its files and sockets."""
 
     folder: Path
     network: str = ""
-    """More torrc lines, as those of a private network."""
+    """Additional torrc lines, such as those for a private network."""
     bridges: str = ""
-    """Through which it goes, one a line (node.tor.bridges); empty: none."""
+    """Bridges to connect through, one per line (see node.tor.bridges). Empty for none."""
 
 
 @dataclass(frozen=True, slots=True)
 class SystemTor:
-    """A tor that somebody else runs, such as Debian's service, whose control port we may use."""
+    """An existing tor, such as Debian's service, whose control port we may use."""
 
     control: Endpoint = Path("/run/tor/control")
     socks: Endpoint = SYSTEM_SOCKS
     private: bool = False
-    """Whether it is in a private network."""
+    """Whether it is part of a private network."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExternalOnion:
-    """An onion that somebody configured in a torrc, and the SOCKS port to dial through; nothing of it is controlled."""
+    """An onion service configured in a torrc, and a SOCKS port for dialling. There is no control connection."""
 
     onion: Onion
     backend: Endpoint
-    """Where its HiddenServicePort leads, which is where we have to listen."""
+    """The target of its HiddenServicePort, where we must listen."""
     port: int
     socks: Endpoint
 
 
 @dataclass(frozen=True, slots=True)
 class TorLimits:
-    """Deadlines and bounds, for the real network; a private one allows for shorter ones."""
+    """Timeouts and limits. The defaults suit the public network, and a private one can use shorter timeouts."""
 
     allow_outdated: bool = False
     dial_s: float = 45.0
-    slow_s: float = 10.0  # a dial that takes longer is raced by another, with the peer's descriptor renewed
-    uploads: int = 4  # at least, and none that is not answered: after one alone, a third of first dials found nothing
-    settle_s: float = 10.0  # after the first upload, if there are no more
-    publish_s: float = 120.0  # then it is published anew
-    publications: int = 10  # at a time: some twenty wedge a tor
+    slow_s: float = 10.0  # a slower dial is raced by another attempt with a refreshed descriptor
+    uploads: int = 4  # minimum descriptor uploads, with none outstanding; after only one, a third of first dials failed
+    settle_s: float = 10.0  # how long to wait for further uploads after the first
+    publish_s: float = 120.0  # timeout before publishing again
+    publications: int = 10  # concurrent publications; about twenty stall tor
     retry_first_s: float = 0.1
     retry_last_s: float = 5.0
     heartbeat_s: float = 5.0
-    quiet_s: float = 10.0  # longer than a relay is ever silent: then one is asked
-    relay_s: float = 5.0  # for a relay's answer: it is one hop away
-    answer_s: float = 10.0  # of a heartbeat: tor answers within milliseconds
-    silences: int = 4  # heartbeats without an answer before a managed tor is killed
+    quiet_s: float = 10.0  # longer than a live relay is ever silent; the relays are then probed
+    relay_s: float = 5.0  # timeout for a one-hop probe of a relay
+    answer_s: float = 10.0  # heartbeat timeout; tor normally replies within milliseconds
+    silences: int = 4  # missed heartbeats before a managed tor is killed
     probe_s: float = 600.0
-    reprobe_s: float = 60.0  # while one has failed
-    probes_failed: int = 3  # in a row, before the onion is published anew, and again before tor is restarted
-    fetch_s: float = 5.0  # for a newer descriptor: a dial waits for it
-    dialled_most: int = 4_096  # peers that are known to have been dialled
+    reprobe_s: float = 60.0  # probe interval after a failure
+    probes_failed: int = 3  # consecutive failures before republishing, and as many again before restarting tor
+    fetch_s: float = 5.0  # timeout for a descriptor refresh, which delays the dial
+    dialled_most: int = 4_096  # how many dialled peers are remembered
 
 
 class TorOutdatedError(LucidError):
-    """The tor that is there is too old; the message names its version, what is needed and how to get it."""
+    """The installed tor is too old. The message gives its version, the required version and how to upgrade."""
 
 
 def is_private(torrc: str) -> bool:
-    """Whether these lines lead into another network than the public one; a bridge is but another way into that."""
+    """Return whether these torrc lines select a private network. Bridges still lead to the public one."""
     return re.search(r"(?im)^[ \t]*[+/]?(?:Alternate)?DirAuthority[ \t]+\S", torrc) is not None
 
 
 def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None:
-    """Raises TorOutdated for a version such as "0.4.8.10" that is too old for its network.
+    """Raise TorOutdatedError if `version` (such as "0.4.8.10") is too old for the network.
 
-    A private network has no strangers, and takes what Ubuntu 24.04 ships; a public one only if that is allowed.
+    A private network has no untrusted relays, so the version in Ubuntu 24.04 is accepted there. On the public network
+    it is accepted only with `allow_outdated`.
     """
     found = re.match(r"(\d+)\.(\d+)\.(\d+)(?:\.(\d+))?", version)
     number = tuple(int(part or 0) for part in found.groups()) if found else (0,)
@@ -197,7 +200,10 @@ def ensure_version(version: str, *, private: bool, allow_outdated: bool) -> None
     if number < least:
         wanted = ".".join(map(str, least))
         raise TorOutdatedError(
-            f"tor is of version {version}, and this network needs {wanted} or newer, in which others cannot pose as an onion "
-            "service: upgrade tor (`apt-get install tor`; an older system takes it from the Tor project's own Debian repository)"
-            + ("" if private or allow_outdated else ", or set tor.allow_outdated and bear the risk")
+            (
+                f"tor {version} is too old; this network needs {wanted} or newer, which prevents impersonation of "
+                "onion services: upgrade tor (`apt-get install tor`; on older systems, "
+                "use the Tor Project's Debian repository)"
+            )
+            + ("" if private or allow_outdated else ", or set tor.allow_outdated to accept the risk")
         )

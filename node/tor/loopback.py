@@ -1,7 +1,7 @@
-"""A Tor made of this machine's sockets: onions are entries of a table, and dialling one connects to where it leads.
+"""A `Tor` implementation on local sockets: onion services are entries in a table, and a dial connects directly.
 
-For tests and for networks of nodes on one machine, where the real one's seconds would only be in the way. It passes the
-tests that the real one passes; nothing is anonymous, and nothing leaves the machine.
+It is for tests and single-machine networks, where Tor's latency is unwanted. It passes the same tests as the real
+implementations. Nothing is anonymous, and nothing leaves the machine.
 """
 
 from dataclasses import dataclass
@@ -24,18 +24,18 @@ class _Known:
 
 
 class LoopbackOnions:
-    """The onions that can be dialled: one table for all nodes of a test."""
+    """The table of onion services shared by all nodes of a test."""
 
     def __init__(self) -> None:
         self.known: dict[Onion, _Known] = {}
 
     def tor(self) -> "LoopbackTor":
-        """One more node's Tor."""
+        """Create the `Tor` for one more node."""
         return LoopbackTor(self)
 
 
 class LoopbackTor:
-    """A Tor (node.tor.interface) of one node; made by `LoopbackOnions.tor`."""
+    """One node's `Tor`, created by `LoopbackOnions.tor`."""
 
     def __init__(self, onions: LoopbackOnions) -> None:
         self._onions = onions
@@ -43,9 +43,9 @@ class LoopbackTor:
         self._status = LatestStatus(TorStatus(TorState.UP, "", 100, VERSION))
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """See node.tor.interface; the isolation isolates nothing."""
+        """Implement `Tor.dial`. `isolation` is validated but has no effect."""
         if not 0 < len(isolation.encode()) < 200:
-            raise ValueError("an isolation is 1 to 199 bytes long")
+            raise ValueError("an isolation label must be 1 to 199 bytes long")
         await trio.lowlevel.checkpoint()
         known = self._onions.known.get(onion)
         if known is None:
@@ -65,7 +65,7 @@ class LoopbackTor:
             raise _failed(onion, BACKEND_REFUSED) from error
 
     async def serve(self, service: OnionService) -> Onion:
-        """See node.tor.interface; takes no time."""
+        """Implement `Tor.serve`, without any publication delay."""
         await trio.lowlevel.checkpoint()
         onion = onion_of(service.seed)
         self._onions.known[onion] = _Known(service, self)
@@ -73,7 +73,7 @@ class LoopbackTor:
         return onion
 
     async def withdraw(self, onion: Onion) -> None:
-        """See node.tor.interface."""
+        """Implement `Tor.withdraw`."""
         await trio.lowlevel.checkpoint()
         known = self._onions.known.get(onion)
         if known is not None and known.owner is self:
@@ -81,18 +81,18 @@ class LoopbackTor:
             self._tell()
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """See node.tor.interface."""
+        """Implement `Tor.add_reader`."""
         if len(secret) != 32:
-            raise ValueError("a reader's secret is 32 bytes")
+            raise ValueError("a client authorisation secret must be 32 bytes")
         await trio.lowlevel.checkpoint()
         self._secrets[onion] = secret
 
     def status(self) -> TorStatus:
-        """Always up."""
+        """Return the status, whose state is always UP."""
         return self._status.now
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """See node.tor.interface."""
+        """Implement `Tor.changed`."""
         return await self._status.other_than(since)
 
     def _tell(self) -> None:

@@ -1,24 +1,24 @@
-"""A private Tor network on loopback: one authority, some relays and clients by number, from Debian's tor package alone.
+"""A private Tor network on loopback, with one authority, relays and numbered clients. It needs only Debian's tor.
 
     async with tor_network(folder, relays=4) as net:          python -m node.tor.network FOLDER --clients 2
         client = await net.client(0)                          client.control, client.socks: unix sockets
 
-It is ready in some 10 s, and a client in 2 s more. Every process dies with the context or with the process that made it.
-A folder that held a network is that network again, sooner: its keys, addresses and consensus are used as they are.
+The network starts in about 10 s, and a client in another 2 s. All processes exit with the context or with their parent.
+Reusing a directory restarts the same network faster, with its existing keys, addresses and consensus.
 
-What makes it quick, and reliable: the first vote is placed by TestingV3AuthVotingStartOffset a few seconds after the start,
-wherever the wall clock stands; relays are told to RELOAD once there is a consensus, since their own retries back off; no
-client starts before every relay can serve it, since it would wait ten seconds before asking again. A vote that a relay
-missed on a slow machine cannot be mended within the interval: all starts anew, with more time before the vote.
+Three measures make startup fast and reliable. TestingV3AuthVotingStartOffset schedules the first vote a few seconds
+after the start, regardless of the wall clock. Relays are sent RELOAD once a consensus exists, because their own retries
+back off. No client starts until every relay can serve it, because it would wait ten seconds to retry. If a relay misses
+the vote on a slow machine, it cannot join within that interval, so the network restarts with more time before the vote.
 
-The authority is no guard. It has served every relay when the first vote comes, and may be the only node that has measured
-any bandwidth: all paths then end at it, and those that would begin there too are refused until the next consensus. By the next
-a relay that carried nothing counts for nothing, so each is given some traffic at the start.
+The authority is not a guard. By the first vote it has served every relay and may be the only node with measured
+bandwidth. All paths then end at it, and paths that also start there are refused until the next consensus. In that
+consensus a relay that has carried no traffic has no weight, so each relay is given some traffic at startup.
 
-Its clients have the constants of the public network. tor's own test mode is for relays alone: in a client it moves introduction
-points every thirty seconds instead of every day, so that nobody is dialled at an old one.
+Clients use the constants of the public network, and only relays use tor's test mode. In test mode a client rotates its
+introduction points every thirty seconds instead of daily, so it could not be dialled at an old one.
 
-Each network has a 127.a.b.0/24 of its own, one address a node, so that fixed ports do for any number of networks at once.
+Each network has its own 127.a.b.0/24 with one address per node, so any number of networks can use the same ports.
 """
 
 import argparse
@@ -47,21 +47,24 @@ from pipeline.child import Child, child
 
 OR_PORT, DIR_PORT = 5000, 7000
 LEAD_S: Final = 7.0
-"""From the start to the first consensus; 6 s missed one vote in five on two busy cores, 7 s none in 46."""
+"""Time from startup to the first consensus. On two busy cores, 6 s missed one vote in five and 7 s none in 46."""
 _LEAD_MORE_S: Final = 10.0
-"""After each vote that a relay missed: a machine that is that busy needs much more."""
+"""Added to the lead time after each missed vote. A machine that busy needs much longer."""
 _VOTE_S: Final = 20.0
-"""For the vote itself, which takes four: an authority that began after its time holds none before the next interval."""
+"""Timeout for the vote, which takes 4 s. An authority that starts too late does not vote until the next interval."""
 _ATTEMPTS: Final = 4
 _INTERVAL_S: Final = 300
-"""Between consensuses; clients take none that lasts shorter."""
+"""Time between consensuses. Clients reject a consensus with a shorter lifetime."""
 _PERIOD: Final = f"hsdir_interval={24 * _INTERVAL_S // 60}"
-"""Minutes for which a descriptor has its key. Its revision counts seconds, and begins anew every 24 consensuses: under a key that
-lasts longer, directories refuse each new descriptor as older than theirs. Source: rend-spec, "Managing revision counters"."""
+"""Lifetime of a descriptor's key in minutes. The revision counter counts seconds and resets every 24 consensuses. With
+a longer-lived key, HSDirs would reject each new descriptor as outdated.
+
+Source: rend-spec, "Managing revision counters".
+"""
 _CIRCUITS: Final = 40
-"""That go over each relay at the start: some 50 KB, of which tor measures the speed in ten seconds, in whole KB a second."""
+"""Circuits built through each relay at startup, about 50 KB. tor measures bandwidth over 10 s, in whole KB/s."""
 _STEP_S: Final = 0.1
-"""How often a tor that is starting is asked whether it is there: nothing tells of a socket that comes to be."""
+"""Polling interval for a starting tor. There is no notification when its socket appears."""
 _STAGE_S: Final = 120.0
 
 _NETWORK: Final = """\
@@ -105,7 +108,7 @@ DoSCircuitCreationEnabled 0
 DoSConnectionEnabled 0
 DoSRefuseSingleHopClientRendezvous 0
 """
-# A client that has learnt how long circuits take gives up one after some seconds, and a new one after a minute.
+# A client that has learnt circuit build times abandons a circuit after seconds, but a new client waits a minute.
 _AUTHORITY: Final = f"""\
 AuthoritativeDirectory 1
 V3AuthoritativeDirectory 1
@@ -136,7 +139,7 @@ SocksPort unix:"{folder}/socks" IsolateSOCKSAuth ExtendedErrors OnionTrafficOnly
 
 
 class NoTorNetworkError(LucidError):
-    """The private network could not be made; the message says what is missing or which part did not come up."""
+    """The private network could not be started. The message names the missing program or the part that failed."""
 
 
 class _MissedVoteError(LucidError):
@@ -144,7 +147,7 @@ class _MissedVoteError(LucidError):
 
 
 class TorNode:
-    """One tor of the network: its folder, and where it listens."""
+    """One tor in the network, with its directory and endpoints."""
 
     def __init__(self, folder: Path, address: str) -> None:
         self.folder = folder
@@ -159,14 +162,14 @@ class TorNode:
         return self.folder.name
 
     def running(self) -> Child:
-        """Its process; raises NoTorNetwork when it was never started."""
+        """Return the process. Raises NoTorNetworkError if it was never started."""
         if self.process is None:
             raise NoTorNetworkError(f"{self.name} was not started")
         return self.process
 
 
 class TorNetwork:
-    """A network that serves; made by `tor_network`."""
+    """A running private network, created by `tor_network`."""
 
     def __init__(self, folder: Path, relays: int, children: AsyncExitStack, lead_s: float) -> None:
         place = folder / "addresses"
@@ -185,13 +188,13 @@ class TorNetwork:
 
     @property
     def torrc(self) -> str:
-        """The lines that make any tor a client of this network."""
+        """The torrc lines that make any tor a client of this network."""
         a = self.authority
         where = f"orport={OR_PORT} no-v2 v3ident={self._identity} {a.address}:{DIR_PORT} {a.fingerprint}"
         return f"{_NETWORK}DirAuthority {a.name} {where}\n"
 
     async def client(self, number: int) -> TorNode:
-        """The client of that number, 0 to 99, started and bootstrapped when it is first asked for."""
+        """Return client `number` (0 to 99), starting and bootstrapping it on first use."""
         async with self._lock:
             if number not in self._clients:
                 node = self._node(f"client{number}", 100 + number)
@@ -201,7 +204,7 @@ class TorNetwork:
         return self._clients[number]
 
     async def start(self, node: TorNode) -> None:
-        """Starts a client, for the first time or again, and returns when it has bootstrapped."""
+        """Start or restart a client and wait until it has bootstrapped."""
         await self._spawn(node)
         with _stage(f"{node.name} did not bootstrap", node):
             async with _reached(node) as control, control.events("STATUS_CLIENT") as events:
@@ -211,12 +214,12 @@ class TorNetwork:
                             break
 
     async def stop(self, node: TorNode, how: signal.Signals = signal.SIGKILL) -> None:
-        """Sends the signal and returns when the process has ended."""
+        """Send a signal to a node and wait for its process to exit."""
         node.running().signal(how)
         await node.running().wait()
 
     async def begin(self) -> None:
-        """Starts authority and relays and returns when each relay can serve clients."""
+        """Start the authority and relays, and wait until every relay can serve clients."""
         await self._make_keys()
         offset = math.ceil(time.time() + self.lead_s) % _INTERVAL_S
         guards = ",".join(relay.fingerprint for relay in self.relays)
@@ -247,7 +250,7 @@ class TorNetwork:
         (node.folder / "torrc").write_text(self.torrc + (_NODE + torrc).format(**values))
 
     async def _spawn(self, node: TorNode) -> None:
-        (node.folder / "control").unlink(missing_ok=True)  # of a tor that was killed: it would be connected to, in vain
+        (node.folder / "control").unlink(missing_ok=True)  # a killed tor leaves a stale socket
         command = ["tor", *OWN_TORRC_ONLY, "-f", str(node.folder / "torrc"), "--quiet"]
         node.process = await self._children.enter_async_context(child(command))
 
@@ -258,7 +261,7 @@ class TorNetwork:
             nursery.start_soon(self._certify)
 
     async def _fingerprint(self, node: TorNode) -> None:
-        # "ORPort 1" makes it a relay, which has keys; the false authority keeps it from looking for a real one.
+        # "ORPort 1" makes tor generate relay keys. The dummy authority stops it from contacting a real one.
         none = ["--DirAuthority", f"x 127.0.0.1:1 {'F' * 40}", "--Nickname", node.name, "--ORPort", "1"]
         command = ["tor", *OWN_TORRC_ONLY, "-f", "/nonexistent", "--quiet", "--list-fingerprint", *none]
         said = await _output([*command, "--DataDirectory", str(node.folder)])
@@ -281,7 +284,7 @@ class TorNetwork:
             await _output([*command, *places], typed=b"none\n")
         found = re.search(r"^fingerprint ([0-9A-F]{40})$", certificate.read_text(), re.MULTILINE)
         if found is None:
-            raise NoTorNetworkError(f"{certificate} names no fingerprint: remove {self._folder} and start again")
+            raise NoTorNetworkError(f"{certificate} contains no fingerprint: remove {self._folder} and start again")
         self._identity = found[1]
 
     async def _consensus(self, control: TorControl) -> None:
@@ -290,7 +293,7 @@ class TorNetwork:
             if listed.strip():
                 break
             await trio.sleep(_STEP_S)
-        # The authority itself need not be in it: it looks at its own descriptor once a minute only.
+        # The authority itself may be absent from the consensus: it checks its own descriptor only once a minute.
         for relay in self.relays:
             entry = re.search(rf"^r {relay.name} .*\n(?:[^rs].*\n)*s (.*)", listed, re.MULTILINE)
             if entry is None or not {"HSDir", "Guard", "Running", "Valid"} <= set(entry[1].split()):
@@ -307,7 +310,7 @@ class TorNetwork:
                             return
 
     async def _exercise(self) -> None:
-        """Circuits that begin at each relay in turn."""
+        """Give the relays traffic by building circuits that start at each one in turn."""
         names = [relay.fingerprint for relay in self.relays]
         async with _reached(self.authority) as control:
             for turn in range(_CIRCUITS * len(names)):
@@ -317,16 +320,17 @@ class TorNetwork:
 
 @asynccontextmanager
 async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) -> AsyncIterator[TorNetwork]:
-    """A private network in a folder of its own, which is made if need be; raises NoTorNetwork.
+    """Run a private network in `folder`, creating the directory if necessary. Raises NoTorNetworkError.
 
-    Four relays are the fewest with which an onion is always found, and none of them can be spared: eight survive the loss
-    of one. Costs 0.13 GB and a second or two of processor time; loopback must be up.
+    Four relays are the minimum for onion services to be found reliably, and all four are then needed. Eight tolerate
+    the loss of one. A network uses 0.13 GB of memory and a second or two of CPU time. The loopback interface must be
+    up.
     """
     for program, package in (("tor", "tor"), ("tor-gencert", "tor"), ("setpriv", "util-linux")):
         if shutil.which(program) is None:
             raise NoTorNetworkError(f"{program} is not installed: apt-get install {package}")
     if len(bytes(folder.absolute() / "client99" / "control")) > PATH_BYTES_MAX:
-        raise NoTorNetworkError(f"{folder} is too long a path for tor's sockets: use a shorter one")
+        raise NoTorNetworkError(f"the path {folder} is too long for tor's sockets: use a shorter one")
     folder = folder.absolute()
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not _is_ours(folder):
@@ -339,7 +343,7 @@ async def tor_network(folder: Path, *, relays: int = 4, lead_s: float = LEAD_S) 
                 return
         _forget(folder)
     raise NoTorNetworkError(
-        f"the first vote was missed by a relay {_ATTEMPTS} times: the machine is too busy, try again later"
+        f"a relay missed the first vote {_ATTEMPTS} times because the machine is too busy: try again later"
     )
 
 
@@ -352,13 +356,13 @@ async def _begun(net: TorNetwork) -> bool:
 
 
 def _is_ours(folder: Path) -> bool:
-    """Whether clients take the consensus that is in there: one that was made with other intervals is of no use."""
+    """Return whether the stored consensus is usable. Clients reject one that was made with other intervals."""
     made = folder / "authority" / "torrc"
     return not made.exists() or f"{_PERIOD}\n" in made.read_text()
 
 
 def _forget(folder: Path) -> None:
-    """Leaves of each node its keys alone."""
+    """Delete each node's state except for its keys."""
     for path in folder.glob("*/*"):
         if path.name == "keys":
             continue
@@ -370,14 +374,14 @@ def _forget(folder: Path) -> None:
 
 @asynccontextmanager
 async def _reached(node: TorNode) -> AsyncIterator[TorControl]:
-    """A control connection to a tor that may still be starting."""
+    """Open a control connection to a tor that may still be starting."""
     async with AsyncExitStack() as stack:
         while True:
             try:
                 control = await stack.enter_async_context(open_control(node.control))
             except (TorUnreachableError, TorClosedError, TorCommandError):
                 if node.running().process.poll() is not None:
-                    raise NoTorNetworkError(f"{node.name} ended at once: see {node.folder / 'log'}") from None
+                    raise NoTorNetworkError(f"{node.name} exited during startup: see {node.folder / 'log'}") from None
                 await trio.sleep(_STEP_S / 2)
                 continue
             yield control
@@ -386,7 +390,7 @@ async def _reached(node: TorNode) -> AsyncIterator[TorControl]:
 
 @contextmanager
 def _stage(what: str, node: TorNode) -> Iterator[None]:
-    """Bounds a stage of the start by _STAGE_S and says which one it was."""
+    """Limit a startup stage to _STAGE_S, and name the stage in the error."""
     with trio.move_on_after(_STAGE_S) as scope:
         yield
     if scope.cancelled_caught:
@@ -394,7 +398,7 @@ def _stage(what: str, node: TorNode) -> Iterator[None]:
 
 
 async def _output(command: list[str], *, typed: bytes = b"") -> str:
-    """What a short command prints; raises NoTorNetwork when it fails."""
+    """Run a short command and return its output. Raises NoTorNetworkError if it fails."""
     done = await trio.run_process(command, stdin=typed, capture_stdout=True, capture_stderr=True, check=False)
     if done.returncode:
         last = (done.stdout + done.stderr).decode(errors="replace").strip().splitlines()[-1:]
@@ -416,9 +420,13 @@ async def _serve(folder: Path, relays: int, clients: int) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs a network until SIGINT or SIGTERM, after one line of JSON that says how to use it: `torrc` and `clients`."""
-    parser = argparse.ArgumentParser(prog="python -m node.tor.network", description="a private Tor network on loopback")
-    parser.add_argument("folder", type=Path, help="keeps it; a network that is in it already is started again")
+    """Run a network until SIGINT or SIGTERM. Once it is ready, print one line of JSON with `torrc` and `clients`."""
+    parser = argparse.ArgumentParser(
+        prog="python -m node.tor.network", description="run a private Tor network on loopback"
+    )
+    parser.add_argument(
+        "folder", type=Path, help="directory for the network's state; an existing network in it is restarted"
+    )
     parser.add_argument("--relays", type=int, default=4)
     parser.add_argument("--clients", type=int, default=0)
     asked = parser.parse_args(arguments)

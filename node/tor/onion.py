@@ -1,13 +1,14 @@
-"""Onion keys and addresses, and the signed records that say which onion is whose.
+"""Onion keys and addresses, and the signed record of an address rotation.
 
-An onion key is independent of the identity key: one key for both would let whoever learns a node's identity probe it and
-flood it for ever, would put the identity's secret inside tor's process, and would make a new onion a new identity. The two
-are linked by a signed record, which is given only to those that shall know it and means nothing before the encrypted
-session has shown who is at the other end.
+The onion key is independent of the identity key. With a single key, anyone who learnt a node's identity could probe and
+flood it indefinitely, tor's process would hold the identity secret, and a new address would mean a new identity. A
+signed record links the two keys. It is given only to those who should know the link, and proves nothing until the
+encrypted session has authenticated the other end.
 
     address = base32(key 32 B ‖ checksum 2 B ‖ version 03)      checksum = SHA3-256(".onion checksum" ‖ key ‖ 03)[:2]
 
-What is kept of a key is its 32-byte seed. tor takes and gives the expanded form, with which libraries cannot sign.
+A key is stored as its 32-byte seed. tor uses the expanded form, which signing libraries do not accept.
+
 Source: Tor rend-spec-v3 §6 [ONIONADDRESS]; control-spec ADD_ONION; docs/architecture.md.
 """
 
@@ -26,7 +27,7 @@ from consensus.records import Size, pack, unpack
 from consensus.signing import KeyPair, verify
 
 Onion = NewType("Onion", str)
-"""A v3 onion address without its ending ".onion": 56 characters of a-z and 2-7 with a right checksum and a valid key."""
+"""A v3 onion address without ".onion": 56 characters of a-z and 2-7, with a valid checksum and key."""
 
 SUFFIX: Final = ".onion"
 
@@ -38,51 +39,53 @@ Bytes64 = Annotated[bytes, Size(64)]
 
 
 class BadOnionError(LucidError, ValueError):
-    """The text is no v3 onion address; the message says what is wrong with it, and that it should be copied anew."""
+    """The text is not a valid v3 onion address."""
 
 
 class InvalidOnionRecordError(LucidError):
-    """A record about an onion is malformed, out of its time, not newer than what is known, or lacks a valid signature."""
+    """A record about an onion is malformed, out of its time, not newer than what is known, or lacks a valid
+    signature.
+    """
 
 
 def address_of(key: bytes) -> Onion:
-    """The address of a 32-byte Ed25519 public key; raises BadOnion for 32 bytes that are no key."""
+    """Return the address for a 32-byte Ed25519 public key. Raises BadOnionError if the key is invalid."""
     if len(key) != 32 or not crypto_core_ed25519_is_valid_point(key):
-        raise BadOnionError("an onion's key is a point of Ed25519's prime-order group, and these bytes are none")
+        raise BadOnionError("invalid onion key: it is not a point in Ed25519's prime-order group")
     return Onion(base64.b32encode(key + _checksum(key) + _VERSION).decode().lower())
 
 
 def parse_onion(text: str) -> Onion:
-    """The onion that text spells, with or without ".onion"; raises BadOnion for every other text.
+    """Parse an onion address, with or without ".onion". Raises BadOnionError.
 
-    Upper case is refused too, so that an onion has one spelling everywhere.
+    Upper case is rejected, so that every address has exactly one representation.
     """
     name = text.removesuffix(SUFFIX)
     if not _SPELLING.fullmatch(name):
-        raise BadOnionError(f"{text[:80]!r} is not 56 characters of a-z and 2-7: copy the address anew")
+        raise BadOnionError(f"{text[:80]!r} is not 56 characters of a-z and 2-7: copy the address again")
     raw = base64.b32decode(name.upper())
     key, checksum, version = raw[:32], raw[32:34], raw[34:]
     if version != _VERSION:
-        raise BadOnionError(f"{text} is an onion of version {version[0]}, not 3: copy the address anew")
+        raise BadOnionError(f"{text} is an onion address of version {version[0]}, not 3: copy the address again")
     if checksum != _checksum(key):
-        raise BadOnionError(f"the checksum of {text} is wrong, a character was changed: copy the address anew")
+        raise BadOnionError(f"the checksum of {text} is wrong, so a character has been changed: copy the address again")
     return address_of(key)
 
 
 def key_of(onion: Onion) -> bytes:
-    """The 32-byte public key inside an address."""
+    """Return the 32-byte public key contained in an address."""
     return base64.b32decode(onion.upper())[:32]
 
 
 def onion_of(seed: bytes) -> Onion:
-    """The address of a 32-byte seed."""
+    """Return the address for a 32-byte seed."""
     return address_of(KeyPair.from_seed(seed).public)
 
 
 def expand(seed: bytes) -> bytes:
-    """The 64-byte expanded secret key that ADD_ONION wants: SHA-512 of the seed with its lower half clamped (RFC 8032)."""
+    """Return the 64-byte expanded secret key for ADD_ONION: the seed's SHA-512, lower half clamped (RFC 8032)."""
     if len(seed) != 32:
-        raise ValueError("the seed of an onion key is 32 bytes")
+        raise ValueError("the seed of an onion key must be 32 bytes")
     wide = bytearray(hashlib.sha512(seed).digest())
     wide[0] &= 0xF8
     wide[31] = wide[31] & 0x3F | 0x40
@@ -90,7 +93,7 @@ def expand(seed: bytes) -> bytes:
 
 
 def reader_key(secret: bytes) -> str:
-    """The public half of a 32-byte X25519 secret in unpadded base32, as ADD_ONION's ClientAuthV3 wants it."""
+    """Return the public key of a 32-byte X25519 secret in unpadded base32, for ADD_ONION's ClientAuthV3."""
     return base64.b32encode(crypto_scalarmult_base(secret)).decode().rstrip("=")
 
 
@@ -100,7 +103,9 @@ def _checksum(key: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class OnionBinding:
-    """An identity says: this onion leads to me, from not_before to not_after, Unix ms; a higher seq replaces a lower."""
+    """An identity says: this onion leads to me, from not_before to not_after, Unix ms; a higher seq replaces a
+    lower.
+    """
 
     VERSION: ClassVar = 1
     identity: Annotated[NodeId, Size(32)]
@@ -113,9 +118,10 @@ class OnionBinding:
 
 @dataclass(frozen=True, slots=True)
 class OnionRotation:
-    """An identity moves from the old onion to the new one; the old one answers until old_until, Unix ms.
+    """A statement that an identity has moved to a new onion address. The old one works until `old_until` (Unix ms).
 
-    An emergency is told by the identity alone, because the old key is lost or stolen: whoever reads it asks a person.
+    An emergency rotation is signed only by the identity, because the old key is lost or stolen. It should be accepted
+    only after confirmation by a person.
     """
 
     VERSION: ClassVar = 1
@@ -130,7 +136,7 @@ class OnionRotation:
 
 @dataclass(frozen=True, slots=True)
 class SignedOnion:
-    """A binding or rotation with its signatures; the onions' are absent in a binding and in an emergency."""
+    """An encoded record with its signatures. An emergency rotation has no signatures from the onion keys."""
 
     VERSION: ClassVar = 1
     body: bytes
@@ -146,7 +152,9 @@ _ROTATION: Final = "onion-rotation"
 
 
 def sign_binding(binding: OnionBinding, identity: KeyPair, network: Network) -> bytes:
-    """The bytes to hand to a peer. Dialling the onion and finding the identity there is what proves the onion's side."""
+    """The bytes to hand to a peer. Dialling the onion and finding the identity there is what proves the onion's
+    side.
+    """
     body = pack(binding)
     return pack(SignedOnion(body, identity.sign(_BINDING, network, body), None, None))
 
@@ -166,13 +174,15 @@ def open_binding(data: bytes, identity: NodeId, network: Network, now: Millis, *
 def sign_rotation(
     rotation: OnionRotation, identity: KeyPair, network: Network, *, old: KeyPair | None, new: KeyPair | None
 ) -> bytes:
-    """The bytes to hand to peers; an emergency is signed without the onions' keys, everything else with both.
+    """Sign and encode a rotation. The identity always signs, and both onion keys sign unless it is an emergency.
 
-    Raises ValueError when the keys are not those the rotation names.
+    Raises ValueError if the keys differ from those in the rotation.
     """
     wanted = (rotation.identity, None, None) if rotation.emergency else (rotation.identity, rotation.old, rotation.new)
     if wanted != (identity.public, old and old.public, new and new.public):
-        raise ValueError("a rotation is signed by the keys it names, and an emergency by the identity alone")
+        raise ValueError(
+            "a rotation must be signed by the keys it names, and an emergency rotation by the identity alone"
+        )
     body = pack(rotation)
     by_old, by_new = (key.sign(_ROTATION, network, body) if key else None for key in (old, new))
     return pack(SignedOnion(body, identity.sign(_ROTATION, network, body), by_old, by_new))
@@ -181,8 +191,9 @@ def sign_rotation(
 def open_rotation(data: bytes, binding: OnionBinding, network: Network) -> OnionRotation:
     """The rotation in data if it continues a known binding; raises Unproven.
 
-    Continues: the same identity, away from the known onion, with a higher seq, signed by identity, old onion and new onion.
-    An emergency lacks the onions' signatures: whoever stole the identity could have made it, so it needs a person's yes.
+    Continues: the same identity, away from the known onion, with a higher seq, signed by identity, old onion and new
+    onion. An emergency lacks the onions' signatures: whoever stole the identity could have made it, so it needs a
+    person's yes.
     """
     signed, rotation = _opened(data, OnionRotation)
     identity = binding.identity

@@ -1,7 +1,7 @@
-"""A tor of our own: its torrc, its process, and what it said when it ended.
+"""The managed tor process: its torrc, its lifecycle and its last log messages.
 
-Everything it offers is a unix socket in its folder: no port that another user of this machine could use, and nothing to
-collide with a tor that is there already. It dies with us, by its parent-death signal and by its own watch.
+It listens only on Unix sockets in its own directory, so other local users have no port to connect to and it cannot
+collide with an existing tor. It exits with us, through both the parent-death signal and tor's own owner monitoring.
 """
 
 import os
@@ -19,7 +19,7 @@ from node.tor.interface import ManagedTor
 from pipeline.child import Child, child
 
 OWN_TORRC_ONLY: Final = ("--defaults-torrc", "/nonexistent", "--ignore-missing-torrc")
-"""Keeps the distribution's defaults out."""
+"""Arguments that make tor ignore the distribution's defaults."""
 
 _TORRC: Final = """\
 DataDirectory "{folder}/data"
@@ -39,11 +39,11 @@ _STAMP: Final = re.compile(r"^\w+ \d+ [\d:.]+ \[\w+\] ")
 
 
 class NoTorProcessError(LucidError):
-    """Our tor could not be started, or ended; the message has what it said last and where the rest is."""
+    """The managed tor could not be started or has exited. The message gives the cause."""
 
 
 class TorProcess:
-    """The process of a managed tor, started again as often as need be; ended with the exit stack it was given."""
+    """A managed tor process that can be restarted. It is stopped when the exit stack `until` closes."""
 
     def __init__(self, mode: ManagedTor, until: AsyncExitStack) -> None:
         self._mode = mode
@@ -56,24 +56,27 @@ class TorProcess:
 
     @property
     def pid(self) -> int | None:
-        """Of the process that runs, if one does."""
+        """The process ID, or None if tor is not running."""
         return self._child.pid if self._child is not None and self._child.process.poll() is None else None
 
     async def ensure_running(self) -> str:
-        """Starts it unless it runs; what the one before said last, empty if there was none. Raises NoTorProcess."""
+        """Start tor unless it is running, and return the previous process's last output, if any.
+
+        Raises NoTorProcessError.
+        """
         if self.pid is not None:
             return ""
         said = self._last_words() if self._child is not None else ""
         await self._end()
         self._prepare()
         command = ["tor", *OWN_TORRC_ONLY, "-f", str(self._folder / "torrc")]
-        # What is wrong with a torrc is told before any log file is open, so tor's output is the log.
+        # tor reports torrc errors before it opens a log file, so its standard output serves as the log.
         with Path(self._folder / "log").open("wb") as log:
             self._child = await self._own.enter_async_context(child(command, stdout=log.fileno()))
         return said
 
     def kill(self) -> None:
-        """Ends it at once, even when it is frozen."""
+        """Kill the process, even if it is frozen."""
         if self._child is not None:
             self._child.signal(signal.SIGKILL)
 
@@ -87,10 +90,13 @@ class TorProcess:
                 raise NoTorProcessError(f"{program} is not installed: apt-get install {package}")
         if len(bytes(self.control)) > PATH_BYTES_MAX:
             raise NoTorProcessError(
-                f"{self._folder} is too long a path for tor's sockets: use a folder with a shorter one"
+                f"the path {self._folder} is too long for tor's sockets: use a directory with a shorter path"
             )
         if re.search(r'["\\\n]', str(self._folder)):
-            raise NoTorProcessError(f"{self._folder} has a quote in it, which a torrc cannot name: use another folder")
+            raise NoTorProcessError(
+                f"{self._folder} contains a quote, backslash or newline, which a torrc does not allow: "
+                "use another directory"
+            )
         self._folder.mkdir(mode=0o700, exist_ok=True)
         own = _TORRC.format(folder=self._folder, owner=os.getpid())
         try:
@@ -99,7 +105,7 @@ class TorProcess:
             raise NoTorProcessError(str(error)) from error
         torrc = f"{own}{bridges}{self._mode.network}"
         Path(self._folder / "torrc").write_text(torrc)
-        # Of a tor that was killed: it would be connected to, in vain.
+        # A killed tor leaves a stale socket.
         self.control.unlink(missing_ok=True)
 
     def _last_words(self) -> str:
@@ -109,4 +115,4 @@ class TorProcess:
         except OSError:
             lines = []
         told = [line for line in lines if "[err]" in line or "[warn]" in line] or lines
-        return f"{'; '.join(_STAMP.sub('', line) for line in told[-3:]) or 'it said nothing'} (see {log})"
+        return f"{'; '.join(_STAMP.sub('', line) for line in told[-3:]) or 'no output'} (see {log})"

@@ -1,10 +1,11 @@
-"""Making an onion known: ADD_ONION, and waiting until enough directories hold its descriptor.
+"""Publishing an onion service: ADD_ONION, then waiting until enough HSDirs have its descriptor.
 
-Not all at once: some twenty publications side by side make tor distrust its guards ("failing an extremely large amount of
-circuits") and nothing is published for minutes; ten at a time publish fifty onions in eleven seconds. Not after the first
-upload: a third of the dials that follow it ask another directory, and find nothing. Nor after the fourth: an onion has two
-descriptors, of this period and a neighbour, and uploads of both come in any order. tor announces all uploads of a descriptor
-before the first is answered, so it waits for an answer to each.
+Concurrency is limited. About twenty parallel publications make tor distrust its guards ("failing an extremely large
+amount of circuits"), and nothing is published for minutes. Ten at a time publish fifty services in eleven seconds.
+
+One upload is not enough: a third of subsequent dials query another HSDir and find nothing. Four are not enough either,
+because a service has two descriptors (for this time period and an adjacent one) whose uploads finish in any order. tor
+announces all uploads of a descriptor before the first completes, so we wait for the result of each.
 """
 
 from collections.abc import Mapping
@@ -20,25 +21,27 @@ from node.tor.onion import Onion, onion_of
 from node.tor.wire import TorEvent
 
 _COLLISION_S: Final = 0.5
-"""A connection of ours that has ended holds its onion for a moment."""
+"""Retry delay after a collision. A closed control connection keeps its onion service for a moment."""
 _COLLISIONS: Final = 20
 
 
 class NotPublishedError(LucidError):
-    """No directory took the descriptor in time; the message says what tor gave as the reason."""
+    """No HSDir accepted the descriptor in time. The message includes tor's reason."""
 
 
 async def publish(control: TorControl, service: OnionService, limits: TorLimits, *, reader: str | None) -> Onion:
-    """Has tor publish the onion, and returns when it can be found; it is gone with the connection.
+    """Publish an onion service and return once clients can find it. It lasts as long as the control connection.
 
-    `reader` is one more for a restricted onion: our own, for probing it. Raises NotPublished, TorRefusal, and what else
-    ends a control connection. What this connection published of the same seed before is ended first.
+    `reader` is our own client key, which is added to a restricted service so that we can probe it. An earlier
+    publication of the same seed on this connection is removed first.
+
+    Raises NotPublishedError, TorCommandError, or any error of the control connection.
     """
     onion = onion_of(service.seed)
     readers = (*service.readers, reader) if service.readers and reader else service.readers
     async with control.events("HS_DESC") as events:
         await _add(control, onion, service, readers)
-        uploads, pending, why = 0, 0, "no directory answered"
+        uploads, pending, why = 0, 0, "no onion service directory responded"
         with trio.move_on_after(limits.publish_s) as patience:
             async for event in events:
                 match event.words[:2]:
@@ -76,4 +79,4 @@ async def _add(control: TorControl, onion: Onion, service: OnionService, readers
 
 
 def _reason(event: TorEvent) -> str:
-    return f"a directory refused it ({event.pairs.get('REASON', 'no reason given')})"
+    return f"an onion service directory rejected it ({event.pairs.get('REASON', 'no reason given')})"

@@ -1,11 +1,12 @@
-"""Moving a node to a new onion: both answer for a while, and a crash at any moment goes on where it was.
+"""Crash-safe rotation of a node's onion address, with a period in which both addresses work.
 
-    rotate:  make and keep `next` → serve it → dial it → sign the record, keep it; next is current, current is old
-    overlap: both answer                              → after `old_until` end the old one and forget its seed
+    rotate:  create and save `next` → serve it → dial it → sign and save the record; current → old, next → current
+    overlap: both addresses work    → after `old_until`, withdraw the old one and delete its seed
 
-What is kept is written before what it allows is done, so that no onion is told to peers whose seed could be lost, and none is
-served whose seed is forgotten. Peers learn both from our entry in the directory, which lives for half of the overlap: who has an
-entry that names the old onion alone still reaches us there.
+State is saved before it is acted on, so no address is announced whose seed could be lost, and none is served whose seed
+has been deleted. Peers learn both addresses from our entry in the peer directory. An entry lives for half the overlap,
+so a peer whose entry lists only the old address can still reach us.
+
 Source: node.tor.onion (the record and its signatures); docs/architecture.md.
 """
 
@@ -31,49 +32,49 @@ from node.tor.socks import DialFailedError
 OVERLAP_MS: Final = 14 * 24 * 3_600_000
 _NEVER: Final = Millis(0)
 _LOOK_S: Final = 3600.0
-"""How often the clock is looked at, which may have been set, or have gone on while the machine slept."""
+"""How often to check the clock, which may have been set or may have advanced during a suspend."""
 _PROBES: Final = 8
 _PROBE_S: Final = 5.0
 
 
 class RotationUnderwayError(LucidError):
-    """The onion before still answers: another rotation would leave the peers who know only that one behind."""
+    """The previous address is still active. Rotating again would cut off peers that know only that address."""
 
 
 class NewOnionUnreachableError(LucidError):
-    """The new onion was published and could not be dialled, so nobody was told of it; rotating again goes on with it."""
+    """The new onion service was published but is unreachable, so it was not announced. The next rotation reuses it."""
 
 
 @dataclass(frozen=True, slots=True)
 class OnionKeys:
-    """All that has to be kept of a node's onions; seeds are 32 bytes, and secret."""
+    """The persistent state of a node's onion services. Seeds are 32 bytes and secret."""
 
     VERSION: ClassVar = 1
     current: Annotated[bytes, Size(32)] = field(repr=False)
     seq: int = 0
-    """Of the newest record about them; each is above the one before."""
+    """The sequence number of the latest rotation record. It increases with each rotation."""
     next: Bytes32 | None = field(repr=False, default=None)
-    """Made, and told to nobody yet."""
+    """A seed that has been generated but not yet announced."""
     old: Bytes32 | None = field(repr=False, default=None)
     old_until: Millis = _NEVER
     record: bytes = b""
-    """The signed rotation to `current`; empty before the first."""
+    """The signed rotation to `current`. Empty before the first rotation."""
 
     @property
     def since(self) -> Millis | None:
-        """When the node moved to `current`, Unix ms; None if it never moved."""
+        """The time of the rotation to `current` in Unix ms, or None if there has been no rotation."""
         return unpack(OnionRotation, unpack(SignedOnion, self.record).body).not_before if self.record else None
 
 
 def wall() -> Millis:
-    """Unix ms by this machine's clock."""
+    """Return the wall-clock time in Unix ms."""
     return Millis(time.time_ns() // 1_000_000)
 
 
 class RotatingOnion:
-    """The onion that a node is met under, and for a while the one before.
+    """A node's current onion service and, during the overlap, its previous one.
 
-    `save` returns when what it was given survives a crash. `now` is Unix ms.
+    `save` must make its argument durable before returning. `now` returns Unix ms.
     """
 
     def __init__(
@@ -90,22 +91,25 @@ class RotatingOnion:
         self._readers: tuple[str, ...] = ()
         self._rotating = trio.Lock()
         self.changed = trio.Event()
-        """Set, and another in its place, when what is served changes."""
+        """Set and replaced whenever the hosted services change."""
         self.keys = keys
 
     @property
     def onion(self) -> Onion:
-        """The one to tell."""
+        """The current address, which is the one to announce."""
         return onion_of(self.keys.current)
 
     @property
     def onions(self) -> tuple[Onion, ...]:
-        """Those that answer, the newest first."""
+        """All active addresses, newest first."""
         old = self.keys.old if self.now() < self.keys.old_until else None
         return (self.onion,) if old is None else (self.onion, onion_of(old))
 
     async def run(self, ports: Mapping[int, Endpoint], readers: tuple[str, ...] = ()) -> None:
-        """Serves them until cancelled, and ends the old one when its time is over; a rotation that was begun is not finished."""
+        """Host the services until cancelled, and withdraw the old one when the overlap ends.
+
+        An interrupted rotation is not resumed here.
+        """
         self._ports, self._readers = ports, readers
         async with bare_nursery() as nursery:
             nursery.start_soon(self._serve, self.keys.current)
@@ -122,27 +126,32 @@ class RotatingOnion:
                     await self._forget(self.keys.old)
 
     async def withdraw(self) -> None:
-        """Ends all of them until the next `run`."""
+        """Withdraw all services until the next `run`."""
         for seed in (self.keys.current, self.keys.old, self.keys.next):
             if seed is not None:
                 await self._tor.withdraw(onion_of(seed))
 
     def recheck(self) -> None:
-        """Looks at the clock at once: it was set."""
+        """Check the clock immediately, for example after it has been set."""
         self.changed.set()
         self.changed = trio.Event()
 
     async def rotate(
         self, identity: KeyPair, network: Network, *, overlap_ms: int = OVERLAP_MS, emergency: bool = False
     ) -> bytes:
-        """Moves to a new onion and returns the signed record of it; takes as long as publishing and dialling it.
+        """Publish and dial a new onion service, switch to it, and return the signed rotation record.
 
-        An emergency is for an old key that others have: it ends at once, and the record is of the identity alone. Raises
-        RotationUnderway while the onion before answers, unless in an emergency, and NewOnionUnreachable.
+        Use `emergency` if the old key is compromised: the old service is withdrawn immediately, and only the identity
+        signs the record.
+
+        Raises NewOnionUnreachableError, or RotationUnderwayError if the previous address is still active and this is
+        not an emergency.
         """
         async with self._rotating:
             if self.keys.old is not None and not emergency:
-                raise RotationUnderwayError("the onion before this one still answers: rotate when its time is over")
+                raise RotationUnderwayError(
+                    "the previous onion address is still active: rotate again after it has expired"
+                )
             if self.keys.old is not None:
                 await self._forget(self.keys.old)
             if self.keys.next is None:
@@ -162,7 +171,7 @@ class RotatingOnion:
         await self._tor.serve(OnionService(seed, self._ports, self._readers))
 
     async def _reach(self, onion: Onion) -> None:
-        """Dials it through our own tor, on new circuits."""
+        """Dial the service through our own tor on new circuits, with retries."""
         why = ""
         for _ in range(_PROBES):
             try:
@@ -172,14 +181,16 @@ class RotatingOnion:
             else:
                 return
             await trio.sleep(_PROBE_S)
-        raise NewOnionUnreachableError(f"{why}; nobody was told of it, and rotating again goes on with it")
+        raise NewOnionUnreachableError(
+            f"{why}; the new address was not announced: rotate again to retry with the same address"
+        )
 
     async def _forget(self, seed: bytes) -> None:
-        """Ends the old onion; streams that are open stay."""
+        """Withdraw the old service and delete its seed. Open streams are unaffected."""
         await self._tor.withdraw(onion_of(seed))
         if self.keys.old == seed:
             keys = replace(self.keys, old=None, old_until=_NEVER)
-            with suppress(OSError):  # a full disk: its time is over, and the next start forgets it
+            with suppress(OSError):  # disk full: the seed has expired, so the next start deletes it
                 self._save(keys)
             self.keys = keys
             self.recheck()
@@ -193,7 +204,7 @@ class RotatingOnion:
 def _moved(
     keys: OnionKeys, seed: bytes, identity: KeyPair, network: Network, now: Millis, overlap_ms: int, emergency: bool
 ) -> OnionKeys:
-    """What is kept from a move on."""
+    """Return the state after rotating to `seed`."""
     old, new = KeyPair.from_seed(keys.current), KeyPair.from_seed(seed)
     until = Millis(now + overlap_ms)
     body = OnionRotation(NodeId(identity.public), old.public, new.public, keys.seq + 1, now, until, emergency)

@@ -1,9 +1,9 @@
-"""The onions that shall be served, kept published while a control connection lasts and dialled to see that they are.
+"""Keeping our onion services published while a control connection lasts, and probing them.
 
-tor believes that it published when a directory said so, and can be out of reach for hours without noticing. So our own
-onions are looked for now and then as a newcomer would, who has to find a descriptor in a directory: one that is missing is
-published anew at once. Then they are dialled, from our own tor, each time on new circuits. A few failures in a row and one is
-published anew; as many again, and nothing but a new tor helps.
+tor considers a service published once an HSDir confirms it, and may then be unreachable for hours without noticing. We
+therefore periodically fetch our own descriptors, as a new client would, and immediately republish any that are missing.
+We then dial each service through our own tor on new circuits. After several consecutive failures the service is
+republished, and after as many again tor is restarted.
 """
 
 import secrets
@@ -23,24 +23,25 @@ PROBE: Final = "probe"
 
 
 class OnionUnreachableError(LucidError):
-    """An onion of ours was not reached though it was published anew: this tor does not do what it says."""
+    """One of our onion services is still unreachable after republishing, so this tor is not working."""
 
 
 class Served:
-    """An onion that shall be served, and whether it is."""
+    """An onion service that we host, and its publication state."""
 
     def __init__(self, service: OnionService) -> None:
         self.service = service
         self.published = trio.Event()
         self.again = trio.Event()
-        """Set when it has to be published anew."""
+        """Set when the service must be republished."""
         self.over = trio.CancelScope()
 
 
 class OurOnions:
-    """What is served through one tor; `judge` is told what is wrong with which, and "" when it is well again.
+    """The onion services hosted through one tor.
 
-    `find` says whether a directory has an onion's descriptor, and None when that is not known.
+    `judge` receives a subject and its problem, or "" once the problem clears. `find` returns whether an HSDir has a
+    service's descriptor, or None if that is unknown.
     """
 
     def __init__(
@@ -59,21 +60,21 @@ class OurOnions:
 
     @property
     def published(self) -> tuple[Onion, ...]:
-        """Those that can be found now, in the order of their addresses."""
+        """The addresses of the published services, sorted."""
         return tuple(sorted(onion for onion, served in self._served.items() if served.published.is_set()))
 
     @property
     def awaited(self) -> bool:
-        """Whether there are others."""
+        """Whether any service is still waiting to be published."""
         return len(self.published) < len(self._served)
 
     def add(self, service: OnionService) -> Served:
-        """Takes note of an onion; another of the same seed has to be removed before."""
+        """Add a service. Any existing service with the same seed must be removed first."""
         served = self._served[onion_of(service.seed)] = Served(service)
         return served
 
     def remove(self, onion: Onion) -> bool:
-        """Forgets an onion and lets go whoever waits for it; whether it was there."""
+        """Remove a service, wake any tasks waiting for it, and return whether it was present."""
         served = self._served.pop(onion, None)
         if served is None:
             return False
@@ -84,31 +85,31 @@ class OurOnions:
         return True
 
     def doubt(self) -> None:
-        """Has all onions dialled at once."""
+        """Probe all services immediately."""
         self._doubt.set()
 
     def renew(self) -> None:
-        """Has all onions published anew."""
+        """Republish all services."""
         for served in self._served.values():
             served.again.set()
 
     def lose(self) -> None:
-        """The control connection has ended, and every onion with it."""
+        """Mark all services as unpublished, because the control connection has closed."""
         for served in self._served.values():
             if served.published.is_set():
                 served.published = trio.Event()
 
     def keep_all(self, control: TorControl, nursery: trio.Nursery) -> None:
-        """Publishes all of them through a new control connection, and dials them from time to time."""
+        """Publish all services on a new control connection and start probing them."""
         for served in self._served.values():
             nursery.start_soon(self.keep, control, served)
         nursery.start_soon(self._probe_all, control)
 
     async def keep(self, control: TorControl, served: Served) -> None:
-        """Publishes an onion, and again whenever it has to be, until it is removed or the connection ends."""
+        """Publish a service, and republish it when needed, until it is removed or the connection closes."""
         onion, pause = onion_of(served.service.seed), self._limits.retry_first_s
         if self._served.get(onion) is not served:
-            return  # removed before this began
+            return  # removed before this task started
         served.over = trio.CancelScope()
         with served.over:
             while True:
@@ -127,7 +128,7 @@ class OurOnions:
                 await served.again.wait()
 
     async def _own(self, control: TorControl, served: Served) -> str | None:
-        """A reader's key of ours for a restricted onion, which our tor knows: a probe could not open it otherwise."""
+        """Register a client key for probing a restricted service, and return its public key."""
         if not served.service.readers:
             return None
         secret = secrets.token_bytes(32)
@@ -145,7 +146,7 @@ class OurOnions:
                 if await control.info("network-liveness") == "down":
                     continue
             except TorUnresponsiveError:
-                continue  # the heartbeat's affair: a dial would only tell the same
+                continue  # the heartbeat reports this; a dial would add nothing
             failures = {onion: failed for onion, failed in failures.items() if onion in self._served}
             for onion, served in list(self._served.items()):
                 if not served.published.is_set() or served.again.is_set():
@@ -155,25 +156,25 @@ class OurOnions:
                     served.again.set()
                 elif failed >= 2 * limits.probes_failed:
                     raise OnionUnreachableError(
-                        "our onion stayed out of reach after it was published anew: tor is begun anew"
+                        "this node's onion service is still unreachable after republishing: restarting tor"
                     )
 
     async def _probe(self, onion: Onion, served: Served, failed: int) -> int:
-        """How often in a row our own onion has not been found or reached, after one more attempt."""
+        """Probe a service once and return the updated number of consecutive failures."""
         port, why, times = next(iter(served.service.ports)), "", 0
         if await self._find(onion) is False:
             times = failed + 1
-            why = "no directory has the descriptor of our onion, so that newcomers do not find it: it is published anew"
+            why = "no onion service directory has this node's descriptor, so new peers cannot find it: republishing"
             served.again.set()
         else:
             try:
                 await trio.aclose_forcefully(await self._dial(onion, port, PROBE))
             except DialFailedError as error:
-                if error.code == BACKEND_REFUSED:  # tor did its part
-                    why = f"nothing listens behind port {port} of our onion"
+                if error.code == BACKEND_REFUSED:  # tor itself is working
+                    why = f"nothing is listening behind port {port} of this node's onion service"
                 else:
                     times = failed + 1
-                    why = f"our own onion could not be reached, {times} times in a row: {error}"
+                    why = f"this node's onion service could not be reached, {times} times in a row: {error}"
         if self._served.get(onion) is served:
             self._judge(f"{PROBE} {onion}", why)
         return times

@@ -1,10 +1,10 @@
-"""Keeps tor going: connects, waits for the network, publishes our onions, and does all of it again when tor is lost.
+"""Supervision of tor: connect, wait for bootstrap, publish our onion services, and start over if tor is lost.
 
-One session is one control connection. Our onions are tied to it, so that they are gone when we are, and a new session
-publishes them again. tor's word is not enough: a frozen tor holds its connections open, so it has to answer a heartbeat,
-and an onion can be unreachable while tor believes it published, so we dial our own from time to time.
+A session is one control connection. Our onion services are tied to it, so they disappear when we exit, and each new
+session republishes them. tor's own status is not enough. A frozen tor keeps its connections open, so it must answer a
+heartbeat. A service can be unreachable while tor considers it published, so we dial our own periodically.
 
-tor's belief in its circuits decides nothing here: it builds none until somebody dials, and who waits for it waits for ever.
+tor's circuit status is ignored. It builds no circuit until there is a dial, so waiting for one would never end.
 """
 
 from collections.abc import AsyncIterator
@@ -55,11 +55,11 @@ LOST: Final = (
     NoTorProcessError,
     OnionUnreachableError,
 )
-"""What ends a session, and is mended by another one."""
+"""Errors that end a session and that a new session may resolve."""
 
 
 class SupervisedTor:
-    """A Tor (node.tor.interface) that is a process and its control port; made by `open_tor`."""
+    """A `Tor` implementation that uses tor's control port, created by `open_tor`."""
 
     def __init__(self, mode: ManagedTor | SystemTor, limits: TorLimits, process: TorProcess | None) -> None:
         self._limits = limits
@@ -77,26 +77,26 @@ class SupervisedTor:
         self._secrets: dict[Onion, bytes] = {}
         self._heart = Heartbeat(limits, self._judge)
         self._woken = trio.Event()
-        """Set when the machine has slept, to have tor asked at once."""
+        """Set after a suspend to trigger an immediate heartbeat."""
         self._cut_off = False
         self._session: tuple[TorControl, trio.Nursery] | None = None
         self._wrong: dict[str, str] = {}
-        self._status = LatestStatus(TorStatus(TorState.DOWN, "tor was not started yet"))
+        self._status = LatestStatus(TorStatus(TorState.DOWN, "tor has not been started yet"))
         self._version = ""
         self._ended = ""
-        """What the process before this one said last, until this one answers."""
+        """The last output of the previous process, shown until the new one responds."""
         self._phase = ""
         self._progress = -1
-        """Percent of the way into the network; -1 before tor is asked, and it is not UP before our own onions are."""
+        """Bootstrap progress in percent, or -1 before tor is queried. UP also requires our services to be published."""
 
-    # --- what a Tor does
+    # --- The Tor interface
 
     async def dial(self, onion: Onion, port: int, isolation: str) -> trio.abc.Stream:
-        """See node.tor.interface."""
+        """Implement `Tor.dial`."""
         return await self._dials.dial(onion, port, isolation)
 
     async def serve(self, service: OnionService) -> Onion:
-        """See node.tor.interface."""
+        """Implement `Tor.serve`."""
         onion = onion_of(service.seed)
         await self.withdraw(onion)
         served = self._ours.add(service)
@@ -108,40 +108,40 @@ class SupervisedTor:
         return onion
 
     async def withdraw(self, onion: Onion) -> None:
-        """See node.tor.interface."""
+        """Implement `Tor.withdraw`."""
         if self._ours.remove(onion) and self._session is not None:
-            # Not published yet, or tor has ended: either way it is not served.
+            # The service is not published yet, or tor has exited. Either way there is nothing to remove.
             with suppress(TorCommandError, TorClosedError, TorUnresponsiveError):
                 await self._session[0].del_onion(onion)
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
-        """See node.tor.interface."""
+        """Implement `Tor.add_reader`."""
         if len(secret) != 32:
-            raise ValueError("a reader's secret is 32 bytes")
+            raise ValueError("a client authorisation secret must be 32 bytes")
         self._secrets[onion] = secret
         if self._session is not None:
             with suppress(*LOST):  # the next session adds it again
                 await self._session[0].add_reader(onion, secret)
 
     def status(self) -> TorStatus:
-        """See node.tor.interface."""
+        """Implement `Tor.status`."""
         return self._status.now
 
     async def changed(self, since: TorStatus) -> TorStatus:
-        """See node.tor.interface."""
+        """Implement `Tor.changed`."""
         return await self._status.other_than(since)
 
     async def _find(self, deadline_s: float, onion: Onion) -> bool | None:
-        """Renews what tor knows of an onion; whether a directory has a descriptor of it, None: not known."""
+        """Refresh a service's descriptor. Return whether an HSDir has it, or None if that is unknown."""
         if self._session is not None:
             with suppress(*LOST):
                 return await self._descriptors.fetch(self._session[0], onion, deadline_s)
         return None
 
-    # --- sessions
+    # --- Sessions
 
     async def supervise(self) -> None:
-        """Runs until cancelled; raises TorOutdated, which no new session mends."""
+        """Run sessions until cancelled. Raises TorOutdatedError, which a new session cannot resolve."""
         pause = self._limits.retry_first_s
         while True:
             self._progress = -1
@@ -151,7 +151,7 @@ class SupervisedTor:
                 if isinstance(error, OnionUnreachableError) and self._process is not None:
                     self._process.kill()
                 if isinstance(error, TorUnreachableError) and self._process is not None and self._process.pid:
-                    # It was started a moment ago, and is asked until it has made its socket.
+                    # tor has only just started. Retry until it has created its socket.
                     why = str(error) if self._process.control.exists() else "tor is starting"
                     self._become(TorState.CONNECTING, self._ended or why)
                 else:
@@ -164,8 +164,8 @@ class SupervisedTor:
 
     async def _run_session(self) -> None:
         if self._process is not None and (said := await self._process.ensure_running()):
-            self._ended = f"tor ended and was started again; it had said: {said}"
-        waiting = f"waiting for an answer at tor's control port {spelled(self._control_at)}"
+            self._ended = f"tor exited and was restarted; its last output was: {said}"
+        waiting = f"waiting for a response from tor's control port {spelled(self._control_at)}"
         self._become(TorState.CONNECTING, self._ended or waiting)
         async with open_control(self._control_at, answer_s=3 * self._limits.answer_s) as control:
             self._ended = ""
@@ -173,7 +173,7 @@ class SupervisedTor:
             ensure_version(version, private=self._private, allow_outdated=self._limits.allow_outdated)
             self._version = version
             if self._process is not None:
-                await control.command("SETCONF DisableNetwork=0")  # the session before may have ended on its way to it
+                await control.command("SETCONF DisableNetwork=0")  # the previous session may have left it disabled
             async with control.events("STATUS_CLIENT", "STATUS_GENERAL", "NETWORK_LIVENESS") as events:
                 await self._work(control, events)
 
@@ -207,32 +207,32 @@ class SupervisedTor:
         raise TorClosedError(await control.wait_closed())
 
     def _arrived(self, phase: dict[str, str]) -> bool:
-        """Whether tor is in the network, by its own word; how far it is goes into the status."""
+        """Record a bootstrap phase in the status and return whether bootstrapping is complete."""
         self._progress = int(phase.get("PROGRESS", "0"))
-        self._phase = f"{phase.get('SUMMARY', 'looking for the network')} ({phase.get('TAG', 'starting')})"
+        self._phase = f"{phase.get('SUMMARY', 'connecting to the network')} ({phase.get('TAG', 'starting')})"
         if warning := phase.get("WARNING"):
             self._phase += (
-                f": {warning}; look at this machine's connection and clock, and where Tor is blocked set tor.bridges"
+                f": {warning}; check this machine's network connection and clock, and set tor.bridges if Tor is blocked"
             )
         self._tell()
         return self._progress == 100
 
     def _note(self, event: TorEvent) -> None:
-        """What tor tells of the network and the clock, into the reasons."""
+        """Update the status from tor's network and clock events."""
         match event.name, event.words:
             case "NETWORK_LIVENESS", [liveness]:
-                self._judge(NETWORK, "" if liveness == "UP" else "tor hears nothing from the network")
+                self._judge(NETWORK, "" if liveness == "UP" else "tor reports that the network is down")
             case "STATUS_GENERAL", [_, "CLOCK_SKEW", *_]:
-                with suppress(KeyError, ValueError):  # it may be told without a number
+                with suppress(KeyError, ValueError):  # the event may omit the amount
                     self._heart.skewed(int(event.pairs["SKEW"]))
-            case "STATUS_GENERAL", [_, "CLOCK_JUMPED", *_]:  # the machine slept
+            case "STATUS_GENERAL", [_, "CLOCK_JUMPED", *_]:  # the machine was suspended
                 self._woken.set()
                 self._ours.doubt()
             case _:
                 pass
 
     async def _beat(self, control: TorControl) -> None:
-        """Asks tor whether it lives; a managed one that stays silent is killed, another may come to itself."""
+        """Send heartbeats. An unresponsive managed tor is killed, and a system tor is left to recover."""
         silences = 0
         while True:
             if await self._heart.answers(control):
@@ -246,29 +246,31 @@ class SupervisedTor:
             silences += 1
             if self._process is not None and silences >= self._limits.silences:
                 self._process.kill()
-                raise TorUnresponsiveError("tor was frozen and has been killed, to be started again")
+                raise TorUnresponsiveError("tor was frozen and has been killed: restarting it")
 
     async def _listen(self, control: TorControl) -> None:
-        """Has a tor whose relays are all silent connect anew: this machine may have moved, or slept, or have no network."""
+        """Probe the relays and reconnect if none responds, as after a network change, a suspend or an outage."""
         try:
             is_heard = await self._heart.is_heard(control)
         except TorUnresponsiveError:
-            return  # the next beat tells
+            return  # the next heartbeat reports it
         cut_off, self._cut_off = self._cut_off, not is_heard
         if not self._cut_off:
             self._judge(RELAYS, "")
             if cut_off and self._process is None:
-                self._ours.renew()  # tor found new connections, and still believes in introduction points of the old
+                self._ours.renew()  # tor has reconnected but still relies on its old introduction points
             return
-        self._judge(RELAYS, "no relay answers tor, so nobody reaches this node: look at this machine's connection")
+        self._judge(
+            RELAYS, "no relay responds to tor, so this node is unreachable: check this machine's network connection"
+        )
         if self._process is not None:
             await control.command("SETCONF DisableNetwork=1")
             await control.command("SETCONF DisableNetwork=0")
 
-    # --- how it is
+    # --- Status
 
     def _judge(self, what: str, why: str) -> None:
-        """Notes that something is wrong, or with an empty reason that it is not."""
+        """Record a problem under the subject `what`, or clear it if `why` is empty."""
         if why:
             self._wrong[what] = why
         else:
@@ -276,7 +278,7 @@ class SupervisedTor:
         self._tell()
 
     def _tell(self) -> None:
-        """The state that follows from how far tor is, what is published and what is wrong."""
+        """Recompute the status from bootstrap progress, publications and current problems."""
         if self._progress < 0:
             return
         if self._wrong:
@@ -295,7 +297,10 @@ class SupervisedTor:
 
 @asynccontextmanager
 async def open_tor(mode: ManagedTor | SystemTor | ExternalOnion, limits: TorLimits | None = None) -> AsyncIterator[Tor]:
-    """A tor that is kept going while the context lasts; it need not be up yet. Raises TorOutdated, bare, at any time."""
+    """Supervise a tor for the duration of the context. It may not be up yet when the context is entered.
+
+    May raise TorOutdatedError at any time, without an exception group.
+    """
     async with AsyncExitStack() as until:
         tor: SupervisedTor | ExternalTor
         if isinstance(mode, ExternalOnion):

@@ -1,10 +1,11 @@
-"""The transport of the daemon: /onion3 multiaddrs over a Tor, and nothing else, ever.
+"""The daemon's transport over Tor. It accepts only /onion3 multiaddrs.
 
-    dial(/onion3/…) ──→ tor.dial        our onion ──→ tor ──→ a socket of this machine ──→ accept
+    dial(/onion3/…) ──→ tor.dial        our onion service ──→ tor ──→ local socket ──→ accept
 
-    address = varint(445) ‖ the 35 bytes that an onion's name spells ‖ port, big-endian      39 bytes in all
+    address = varint(445) ‖ the 35 decoded bytes of the onion address ‖ port, big-endian      39 bytes in all
 
-A name with a wrong checksum or a key that is none is not dialled. Who comes through our onion has no address.
+An address with a bad checksum or an invalid key is never dialled. Inbound connections have no remote address.
+
 Source: multiformats/multiaddr protocols.csv; Tor rend-spec-v3 §6; docs/architecture.md.
 """
 
@@ -25,19 +26,19 @@ from node.tor.rotation import OnionKeys, RotatingOnion
 from node.tor.socks import DialFailedError
 
 PORT: Final = 4001
-"""The virtual port of every node's onion, libp2p's usual one."""
+"""The virtual port of every node's onion service. It is libp2p's customary port."""
 WITHDRAW_S: Final = 2.0
 _HEAD: Final = bytes((0xBD, 0x03))
 _NAME_BYTES: Final = 35
 
 
 def multiaddr(onion: Onion, port: int = PORT) -> bytes:
-    """The binary multiaddr of an onion's virtual port."""
+    """Return the binary multiaddr for a virtual port of an onion service."""
     return _HEAD + base64.b32decode(onion.upper()) + port.to_bytes(2, "big")
 
 
 def parse_multiaddr(address: bytes) -> tuple[Onion, int] | None:
-    """The onion and virtual port that a binary multiaddr names; None for every other address."""
+    """Return the onion address and virtual port of a binary multiaddr, or None for any other kind of address."""
     if len(address) != len(_HEAD) + _NAME_BYTES + 2 or not address.startswith(_HEAD) or not any(address[-2:]):
         return None
     name = base64.b32encode(address[len(_HEAD) : -2]).decode().lower()
@@ -48,11 +49,11 @@ def parse_multiaddr(address: bytes) -> tuple[Onion, int] | None:
 
 
 class Onions:
-    """A Transport (node.net.swarm) over a Tor.
+    """A `Transport` (node.net.swarm) over Tor.
 
-    ours: the onion that we are met under, or its seed of 32 bytes, where it stays the same; backend: where tor hands connections
-    over to us, with port 0 the system chooses one; onion: ours where somebody else holds its key, and the seed is of no use
-    (ExternalOnion).
+    `ours` is our onion service, or its 32-byte seed if it never rotates. `backend` is the local endpoint that tor
+    forwards connections to, where port 0 selects a free port. `onion` is our address if its key is held externally
+    (ExternalOnion), in which case the seed is ignored.
     """
 
     def __init__(
@@ -71,14 +72,14 @@ class Onions:
         self._onion = onion
 
     def handles(self, address: bytes) -> bool:
-        """Whether it is a valid onion's."""
+        """Return whether `address` is a valid onion multiaddr."""
         return parse_multiaddr(address) is not None
 
     async def dial(self, address: bytes, isolation: bytes) -> trio.abc.Stream:
-        """A stream to an onion on circuits of that isolation; raises Unreachable, when tor's own deadline is over."""
+        """Open a stream on circuits isolated by `isolation`. Raises PeerUnreachableError on failure or timeout."""
         found = parse_multiaddr(address)
         if found is None:
-            raise PeerUnreachableError("not the address of an onion")
+            raise PeerUnreachableError("not an onion address")
         try:
             return await self._tor.dial(*found, isolation.hex())
         except DialFailedError as failed:
@@ -90,9 +91,9 @@ class Onions:
         *,
         task_status: "trio.TaskStatus[tuple[bytes, ...]]",
     ) -> None:
-        """Serve until cancelled, each stream in a task of its own; starts with our onions' addresses, the newest first.
+        """Accept streams until cancelled, each in its own task. Pass our addresses, newest first, to `task_status`.
 
-        It starts before tor has made the onion known, which may take minutes, so that a node can dial meanwhile.
+        Startup does not wait for publication, which can take minutes, so the node can dial in the meantime.
         """
         listener, endpoint = await _listener(self._backend)
         onions = self._ours.onions if self._onion is None else (self._onion,)
@@ -111,10 +112,10 @@ async def _listener(backend: Endpoint) -> tuple[trio.SocketListener, Endpoint]:
     if isinstance(backend, Path):
         checked(backend)
         if backend.is_socket():
-            backend.unlink()  # left by a life that ended suddenly
+            backend.unlink()  # left over from a crash
         elif backend.exists():
             raise UnavailableError(
-                f"{backend} is a file that lucid-node did not make: remove it, or name another place for the socket"
+                f"{backend} exists and was not created by lucid-node: remove it, or choose another path for the socket"
             )
         socket = trio.socket.socket(trio.socket.AF_UNIX)
         await socket.bind(str(backend))

@@ -1,8 +1,9 @@
-"""The bytes of Tor's control protocol: lines to replies and events, and what may stand in a command.
+"""The wire format of Tor's control protocol: parsing replies and events, and encoding commands.
 
     reply = *(CODE "-" text CRLF / CODE "+" text CRLF *(data CRLF) "." CRLF) CODE " " text CRLF        CODE = 3 digits
 
-Input comes from tor, which may be an impostor on its port, so it is bounded and everything else is refused.
+The process on the control port may be an impostor, so input is bounded and anything malformed is rejected.
+
 Source: Tor control-spec §2.3, §4.1.
 """
 
@@ -15,7 +16,7 @@ from typing import Final
 from consensus.errors import LucidError
 
 REPLY_BYTES_MAX: Final = 16 << 20
-"""One reply, all its lines; the longest that we ask for, a descriptor or a private network's consensus, has some 100 kB."""
+"""Size limit for a whole reply. The largest we request, a descriptor or a private consensus, is about 100 kB."""
 
 _CODE: Final = re.compile(rb"[1-9][0-9]{2}[ +-]")
 _PAIR: Final = re.compile(r'([A-Za-z0-9_/.-]+)=(?:"((?:[^"\\]|\\.)*)"|(\S*))')
@@ -26,12 +27,12 @@ _ASYNCHRONOUS: Final = 650
 
 
 class ControlProtocolError(LucidError):
-    """What came over the control connection is not the control protocol: something else than tor has the port."""
+    """The control connection received invalid data, so the process on that port is not tor."""
 
 
 @dataclass(frozen=True, slots=True)
 class ControlReply:
-    """One reply: its code, the text of each line, and the data behind a line by the line's number."""
+    """A reply: its status code, the text of each line, and any data blocks by line number."""
 
     code: int
     lines: tuple[str, ...]
@@ -46,7 +47,7 @@ class ControlReply:
         return self.code == _ASYNCHRONOUS
 
     def values(self) -> dict[str, str]:
-        """`KEY=value` lines by their key; a value of several lines is the data behind its line."""
+        """Return the `KEY=value` lines as a dictionary. A multi-line value is taken from the line's data block."""
         pairs = {}
         for number, line in enumerate(self.lines):
             key, equals, value = line.partition("=")
@@ -57,7 +58,7 @@ class ControlReply:
 
 @dataclass(frozen=True, slots=True)
 class TorEvent:
-    """One asynchronous event: its name, and the rest of its first line."""
+    """An asynchronous event: its name and the rest of its first line."""
 
     name: str
     text: str
@@ -72,13 +73,13 @@ class TorEvent:
 
 
 def event_of(reply: ControlReply) -> TorEvent:
-    """The event in an asynchronous reply."""
+    """Return the event contained in an asynchronous reply."""
     name, _, text = reply.lines[0].partition(" ")
     return TorEvent(name, text)
 
 
 def pairs(text: str) -> dict[str, str]:
-    """`KEY=word` and `KEY="quoted text"` in a line, by key, unquoted."""
+    """Return the `KEY=word` and `KEY="quoted text"` pairs in a line, with the values unquoted."""
     found = {}
     for match in _PAIR.finditer(text):
         quoted = match[2]
@@ -87,7 +88,7 @@ def pairs(text: str) -> dict[str, str]:
 
 
 def _unescaped(text: str) -> str:
-    """What C's escapes spell; tor writes each byte beyond ASCII as octal digits (esc_for_log, lib/string/escape.c)."""
+    """Decode C escapes. tor writes each non-ASCII byte in octal (esc_for_log, lib/string/escape.c)."""
 
     def spelled(match: "re.Match[bytes]") -> bytes:
         return bytes([int(match[1], 8)]) if match[1] else _LETTERS.get(match[2], match[2])
@@ -96,14 +97,16 @@ def _unescaped(text: str) -> str:
 
 
 def line_of(command: str) -> bytes:
-    """The command as a line; raises ValueError for one that would be several, or that is not text."""
+    """Encode a command as one line. Raises ValueError if it contains a line break or NUL."""
     if _UNSAFE.search(command):
-        raise ValueError("a control command has no line end or NUL in it: one of its arguments was not checked")
+        raise ValueError(
+            "a control command must not contain a line break or NUL: one of its arguments was not validated"
+        )
     return command.encode() + b"\r\n"
 
 
 class ReplyParser:
-    """Bytes in as they come, replies out as they are complete."""
+    """An incremental parser for control protocol replies."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -115,7 +118,10 @@ class ReplyParser:
         self._block: list[str] | None = None
 
     def feed(self, data: bytes) -> list[ControlReply]:
-        """The replies that these bytes complete; raises NotTor for what is no reply, and is of no use afterwards."""
+        """Consume bytes and return the replies they complete.
+
+        Raises ControlProtocolError for invalid input, after which the parser must be discarded.
+        """
         self._buffer += data
         replies = []
         start = 0
@@ -128,7 +134,7 @@ class ReplyParser:
         del self._buffer[:start]
         self._searched = max(0, len(self._buffer) - 1)
         if self._size + len(self._buffer) > REPLY_BYTES_MAX:
-            raise ControlProtocolError(f"a reply of over {REPLY_BYTES_MAX} bytes came over the control connection")
+            raise ControlProtocolError(f"received a reply of over {REPLY_BYTES_MAX} bytes on the control connection")
         return replies
 
     def _line(self, raw: bytes) -> ControlReply | None:
@@ -136,10 +142,10 @@ class ReplyParser:
             self._data_line(raw.decode("utf-8", "replace"))
             return None
         if not _CODE.match(raw):
-            raise ControlProtocolError(f"{raw[:40]!r} came over the control connection, which is not a reply of tor")
+            raise ControlProtocolError(f"received {raw[:40]!r} on the control connection, which is not a tor reply")
         code, kind, text = int(raw[:3]), raw[3:4], raw[4:].decode("utf-8", "replace")
         if self._lines and code != self._code:
-            raise ControlProtocolError(f"a reply began with the code {self._code} and went on with {code}")
+            raise ControlProtocolError(f"a reply started with code {self._code} and continued with {code}")
         self._code = code
         self._lines.append(text)
         if kind == b"+":
