@@ -1,10 +1,12 @@
-"""What the process that executes payloads does: terms of the consensus become attributes of a block, verbs become answers.
+"""The request handlers of the execution worker. They turn consensus inputs into block attributes and run the EVM.
 
-    build(terms, transactions) → name, payload       judge(terms, name, payload) → a part of the tree       replay(payload)
-    follow(name) → the head                          account, call, receipts … → at a name
+    build(terms, transactions) → hash, payload       judge(terms, hash, payload) → validated block       replay(payload)
+    follow(hash) → new head                          account, call, receipts … → state at a hash
 
-A payload begins with a byte, IDLE where nothing waited for it (consensus/replicas/session_events), and with its session events, if it has any
-(consensus/replicas/session_events). Source: docs/architecture.md.
+A payload starts with a marker byte, which is IDLE if nothing was pending, followed by its session events, if any
+(consensus/replicas/session_events).
+
+Source: docs/architecture.md.
 """
 
 import json
@@ -32,13 +34,13 @@ from node.chain.session_calls import session_calls, session_state
 from node.chain.session_events import events_of
 
 _TO: Final = {0: 3, 1: 4, 2: 5}
-"""The place of the address that is called, in a transaction of each kind."""
+"""The index of the recipient field for each transaction type."""
 _TRANSACTIONS: Final = 1
-"""The place of the transactions in a block's RLP."""
+"""The index of the transaction list in a block's RLP."""
 
 
 def attributes_of(terms: PayloadTerms, law: ChainLaw) -> Attributes:
-    """What a block has to say of itself."""
+    """Return the block attributes that the consensus prescribes."""
     return Attributes(
         law.time_of(terms.slot),
         terms.seed,
@@ -49,7 +51,7 @@ def attributes_of(terms: PayloadTerms, law: ChainLaw) -> Attributes:
 
 
 def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
-    """Whom the transactions in a block's RLP call, and with what; raises InvalidPayload for bytes that spell no block."""
+    """Return the recipient and calldata of each transaction in an RLP block. Raises InvalidPayloadError."""
     found = []
     try:
         for one in decoded(block)[_TRANSACTIONS]:
@@ -58,12 +60,12 @@ def calls_of(block: bytes) -> list[tuple[bytes, bytes]]:
             to, _, data = fields[_TO[kind] : _TO[kind] + 3]
             found.append((to, data))
     except (MalformedError, IndexError, TypeError, KeyError, ValueError) as error:
-        raise InvalidPayloadError(f"a payload that spells no block: {type(error).__name__}") from error
+        raise InvalidPayloadError(f"the payload is not a valid block: {type(error).__name__}") from error
     return found
 
 
 def _split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
-    """The session events and the block of a payload; raises InvalidPayload."""
+    """Split a payload into its session events and its block. Raises InvalidPayloadError."""
     try:
         return split(payload)
     except MalformedError as error:
@@ -71,12 +73,12 @@ def _split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
 
 
 def _begins(calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bool:
-    """Whether the first call is the one that is wanted."""
+    """Return whether the first call is `wanted`."""
     return wanted is not None and calls[:1] == [(wanted.to, wanted.data)]
 
 
 class Engine:
-    """The verbs, on one tree."""
+    """The worker's request handlers (`verbs`) for one block tree."""
 
     def __init__(self, evm: Evm, law: ChainLaw) -> None:
         self._evm, self._law = evm, law
@@ -117,16 +119,16 @@ class Engine:
             transactions = transactions[: len(transactions) // 2]
 
     def _kind(self, terms: PayloadTerms, calls: Sequence[tuple[bytes, bytes]], wanted: Order | None) -> bytes:
-        """Whether something waited: grants, or a transaction beside the one that mints."""
+        """Return BUSY if the block has grants or any transaction besides the mint, and IDLE otherwise."""
         waiting = len(calls) - _begins(calls, wanted)
         return BUSY if waiting or terms.grants else IDLE
 
     def _mint(self, terms: PayloadTerms) -> Order | None:
-        """The call that a payload has to begin with; None where nothing is to be minted."""
+        """Return the mint call that the payload must start with, or None if there is nothing to mint."""
         return None if terms.payout is None else mint(terms.payout, self._law.time_of(terms.slot), terms.siblings)
 
     def _can_pay(self, terms: PayloadTerms, wanted: Order) -> bool:
-        """Whether the publisher's account has the coins to mint: without them a payload may do without, too."""
+        """Return whether the proposer can pay the gas for minting. If not, the payload may omit the mint."""
         parent = self._name(terms.parent)
         price = 2 * self._evm.header(parent).base_fee_per_gas
         coins = self._evm.at(parent).balance(terms.recipient)
@@ -136,30 +138,28 @@ class Engine:
         asked, (events, block) = terms_from(terms), _split(payload)
         calls, wanted = calls_of(block), self._mint(asked)
         if not events and payload[:1] != self._kind(asked, calls, wanted):
-            raise InvalidPayloadError(
-                "a payload that says that something waited for it, or that nothing did, and is wrong"
-            )
+            raise InvalidPayloadError("the payload's idle or busy marker does not match its contents")
         owes = wanted is not None and self._can_pay(asked, wanted)
         if owes and not _begins(calls, wanted):
-            raise InvalidPayloadError("a payload that does not begin with minting what its parent's block is worth")
+            raise InvalidPayloadError("the payload does not begin with minting the reward for its parent block")
 
         def judge(executed: Executed) -> None:
             if owes and not executed.receipts[0].ok:
-                raise InvalidPayloadError("a payload whose minting fails")
+                raise InvalidPayloadError("the payload's minting call fails")
             if events_of(executed) != events:
-                raise InvalidPayloadError("a payload that says something else of sessions than its contracts")
+                raise InvalidPayloadError("the payload's session events differ from those that its contracts emit")
 
         says = attributes_of(asked, self._law)
         self._evm.execute(self._name(asked.parent), says, block, Digest(name), judge)
 
     def _replay(self, payload: bytes) -> None:
-        """A payload that was judged before, and got lost here."""
+        """Re-execute a payload that was validated earlier but is missing from the database."""
         _, block = _split(payload)
         parent, says = self._evm.attributes_of(block)
         self._evm.execute(parent, says, block)
 
     def _rpc(self, method: str, params: str, tags: Mapping[str, bytes]) -> list[Any]:
-        """What Ethereum's JSON-RPC answers: 0 and the result as JSON, or a code, a message, and data or nothing."""
+        """Run a JSON-RPC method. Return [0, result as JSON, None], or [error code, message, data or None]."""
         self._ethereum.tags = {tag: self._name(name) for tag, name in tags.items()}
         try:
             return [0, json.dumps(self._ethereum.answer(method, json.loads(params))), None]
@@ -169,7 +169,7 @@ class Engine:
     def _follow(self, name: bytes) -> None:
         self._evm.follow(self._name(name))
 
-    # ------------------------------------------------------------------ what is so
+    # ------------------------------------------------------------------ state queries
 
     def _accounts(self, name: bytes, addresses: Sequence[bytes]) -> list[Any]:
         view = self._evm.at(self._name(name))
@@ -193,9 +193,10 @@ class Engine:
         return [found.name, header.block_number, header.timestamp, ok]
 
     def _anchored(self, first: int, last: int) -> list[Any]:
-        """Every session that was opened on the head's branch in payloads of those numbers, and what came of it in them.
+        """List the sessions opened in canonical blocks `first` to `last`, with their progress in that range.
 
-        session, owner, opened, last head or opening, closed or nothing: each of the last three number and time.
+        Each entry is [session, owner, opening, latest head or opening, close or None]. The last three are [block
+        number, time].
         """
         found: dict[bytes, list[Any]] = {}
         for number in range(first, last + 1):

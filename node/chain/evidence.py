@@ -1,9 +1,12 @@
-"""What a session's anchors show to somebody who follows no chain: made from what a node kept, checked offline.
+"""Offline verification of a session's anchors, for verifiers who do not follow the chain.
 
     receipt ── nodes ──→ execution header ──→ consensus header ── headers ──→ final checkpoint ── certificates ──→ trust
 
-One proof leads from the oldest anchor's block to a final checkpoint, and so through the blocks of all the others. Whoever
-checks needs the network's genesis, or a checkpoint that they trust, and nothing else. Source: docs/protocol.md §9.
+A node builds the evidence from its stored data. One proof links the block of the oldest anchor to a final checkpoint,
+and so passes through the blocks of all other anchors. The verifier needs only the network's genesis or a trusted
+checkpoint.
+
+Source: docs/protocol.md §9.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,7 +25,7 @@ from node.chain.execution.receipts import HEADER_BYTES_MAX, RECEIPTS_ROOT, TIMES
 from pipeline.proofs.manifest import Head, Manifest, Opening, Signed, identity
 
 ANCHORS_MAX: Final = 1 << 17
-"""More than a session has in as many blocks as a proof has headers: it anchors a head every fifth slot."""
+"""More anchors than the longest proof can cover, since a session anchors a head every fifth slot."""
 NODES_MAX: Final = 16
 NODE_BYTES_MAX: Final = 64 << 10
 EVIDENCE_BYTES_MAX: Final = 512 << 20
@@ -30,22 +33,22 @@ EVIDENCE_BYTES_MAX: Final = 512 << 20
 
 @dataclass(frozen=True, slots=True)
 class Anchor:
-    """A transaction of a session's in a block."""
+    """One of a session's transactions, with a proof of its inclusion in a block."""
 
     VERSION: ClassVar = 1
     block: Annotated[Digest, Size(32)]
-    """Of the consensus."""
+    """The ID of the consensus block."""
     header: Annotated[bytes, Most(HEADER_BYTES_MAX)]
-    """Of the block's payload, in RLP."""
+    """The RLP header of the block's payload."""
     at: int
-    """The transaction's place in the payload."""
+    """The transaction's index in the payload."""
     nodes: Annotated[tuple[Annotated[bytes, Most(NODE_BYTES_MAX)], ...], Most(NODES_MAX)]
-    """From the payload's receipts root to the transaction's receipt."""
+    """The trie nodes from the payload's receipts root to the transaction's receipt."""
 
 
 @dataclass(frozen=True, slots=True)
 class AnchorEvidence:
-    """All anchors of a session, and the proof that its blocks are final."""
+    """All anchors of a session, and the proof that their blocks are final."""
 
     VERSION: ClassVar = 1
     chain: ChainProof
@@ -53,44 +56,46 @@ class AnchorEvidence:
 
 
 class AnchoredAt(NamedTuple):
-    """A block that has an anchor."""
+    """The block that contains an anchor."""
 
     slot: int
     block: Digest
     time_s: int
-    """When the slot began: no anchor says more of its time."""
+    """The start of the slot, in Unix seconds. An anchor proves nothing more precise."""
 
 
 class AnchorVerdict(NamedTuple):
-    """What the anchors of a session show."""
+    """The result of verifying a session's anchors."""
 
     trust: str
     trust_hour: int
     opened: AnchoredAt
     heads: Mapping[int, AnchoredAt]
-    """By their numbers: the first anchor of each."""
+    """The first anchor of each head, by head number."""
     closed: AnchoredAt | None
     stretch_s: int
-    """The longest time between one anchor and the next."""
+    """The longest gap between consecutive anchors."""
     proven: tuple[str, ...]
     not_proven: tuple[str, ...]
 
 
 def read_evidence(data: bytes) -> AnchorEvidence:
-    """The evidence that data spells; raises Malformed. Nothing in it is looked at."""
+    """Decode evidence without verifying it. Raises MalformedError."""
     if len(data) > EVIDENCE_BYTES_MAX:
-        raise MalformedError("evidence that is too long")
+        raise MalformedError("the evidence is too long")
     return unpack(AnchorEvidence, data)
 
 
 def begun_at(evidence: AnchorEvidence, trust: TrustPoint) -> AnchorEvidence:
-    """The evidence from a later point of trust on than the genesis: without the hand-overs before that point.
+    """Rebase the evidence on a trusted checkpoint, dropping the voter hand-overs before it.
 
-    Raises ProofWrong where it leads to nothing later.
+    Raises InvalidProofError if the evidence does not extend beyond that checkpoint.
     """
     chain = evidence.chain
     if chain.finality is None or chain.finality.point.hour <= trust.hour:
-        raise InvalidProofError("what it shows to be final is older than the checkpoint: check it from the genesis on")
+        raise InvalidProofError(
+            "the proof's final block is older than the checkpoint: verify it from the genesis instead"
+        )
     later = [one for one in chain.hand_overs if one.finality.point.hour > trust.hour]
     from_there = replace(chain, trust_hour=trust.hour, trust_block=trust.block, hand_overs=tuple(later))
     return replace(evidence, chain=from_there)
@@ -103,9 +108,10 @@ def judge(
     law: ChainLaw,
     verify: Verify,
 ) -> AnchorVerdict:
-    """What anchors show of a session whose records hold together; raises Malformed, ProofWrong with what is wrong first.
+    """Verify a session's anchors against its records, which must already have been checked for consistency.
 
-    The session are its opening, heads and manifest. Costs the proof's signatures and a keccak of each node.
+    `session` is the opening, the heads and the manifest. The cost is the proof's signatures plus one keccak per trie
+    node. Raises MalformedError or InvalidProofError for the first problem found.
     """
     opening, heads, manifest = session
     verdict = check(evidence.chain, trust, verify)
@@ -127,23 +133,23 @@ def judge(
                     _check_closed(one, manifest, opening)
                     closed = where
                 case _:
-                    pass  # another session's, in the same transaction
+                    pass  # another session's event in the same transaction
     if opened is None:
-        raise MalformedError("the anchors do not open this session")
+        raise MalformedError("the anchors do not include this session's opening")
     return _verdict(verdict, trust, opened, dict(sorted(headed.items())), closed)
 
 
 def _told(
     anchor: Anchor, headers: Mapping[Digest, BlockHeader], law: ChainLaw
 ) -> tuple[AnchoredAt, list[Opened | Headed | Closed]]:
-    """Where an anchor is and what it says."""
+    """Verify an anchor's inclusion, and return its block and its events."""
     header = headers.get(anchor.block)
     if header is None:
-        raise MalformedError("an anchor in a block that the proof does not lead through")
+        raise MalformedError("an anchor is in a block that the proof does not cover")
     fields = header_fields(anchor.header, header.payload)
     time_s = int.from_bytes(fields[TIMESTAMP], "big")
     if time_s != law.time_of(header.slot):
-        raise MalformedError("an anchor in a payload of another time than its slot's")
+        raise MalformedError("an anchor's payload timestamp does not match its slot")
     receipt = shown(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
     told = [found for log in receipt.logs if receipt.ok and (found := said(log)) is not None]
     return AnchoredAt(header.slot, anchor.block, time_s), told
@@ -156,20 +162,20 @@ def _check_opened(one: Opened, opening: Opening) -> None:
         opening.ephemeral,
         opening.policy,
     ):
-        raise MalformedError("the chain opened this session with another owner, key or policy")
+        raise MalformedError("the chain records a different owner, key or policy for this session")
 
 
 def _check_headed(one: Headed, heads: Sequence[Signed], opening: Opening) -> None:
     if one.number >= len(heads) or identity(unpack(Head, heads[one.number].body), opening.network) != one.head:
-        raise MalformedError(f"the chain has another head {one.number} than the records")
+        raise MalformedError(f"head {one.number} on the chain differs from the session's records")
 
 
 def _check_closed(one: Closed, manifest: Manifest | None, opening: Opening) -> None:
     if manifest is None:
-        raise MalformedError("the chain closed this session, and its records do not")
+        raise MalformedError("the session is closed on the chain, but its records have no manifest")
     name = identity(manifest, opening.network)
     if (one.manifest, one.root, one.chunks, one.heads) != (name, manifest.root, manifest.chunk_count, manifest.heads):
-        raise MalformedError("the chain closed this session with another manifest")
+        raise MalformedError("the chain records a different manifest for this session")
 
 
 def _verdict(
@@ -181,20 +187,22 @@ def _verdict(
 ) -> AnchorVerdict:
     times = sorted({opened.time_s, *(one.time_s for one in headed.values()), *([closed.time_s] if closed else ())})
     stretch = max((after - before for before, after in pairwise(times)), default=0)
-    proven = [*chain.proven, f"that it was opened by its owner in slot {opened.slot}, and its key existed by then"]
+    proven = [*chain.proven, f"that the owner opened the session in slot {opened.slot}, and its key existed by then"]
     if headed:
-        proven.append(f"that what {len(headed)} of its heads name was sealed by the slots that anchored them")
-    unknown = [
-        one for one in chain.not_proven if one != HEADER_ALONE
-    ]  # what it carries for this session was looked at, too
+        proven.append(
+            f"that the chunks covered by {len(headed)} of the session's heads were sealed no later than the slots "
+            "that anchored them"
+        )
+    # The header alone is not the limit here: the payloads' events for this session were checked too.
+    unknown = [one for one in chain.not_proven if one != HEADER_ALONE]
     not_proven = [
         *unknown,
-        "that the chain has no other heads of it: who exports leaves out what he likes",
-        "anything before its opening was anchored",
-        "a time more exact than a slot",
+        "that the chain has no other heads for this session: the exporter can omit anchors",
+        "anything before the session's opening was anchored",
+        "any time more precise than a slot",
     ]
     if closed is None:
-        not_proven.append("that it ended: its close is not anchored")
+        not_proven.append("that the session ended: its close is not anchored")
     else:
-        proven.append(f"that it was closed with this manifest in slot {closed.slot}, and not changed since")
+        proven.append(f"that the session was closed with this manifest in slot {closed.slot} and has not changed since")
     return AnchorVerdict(chain.trust, trust.hour, opened, headed, closed, stretch, tuple(proven), tuple(not_proven))

@@ -1,8 +1,8 @@
-"""The execution layer as the daemon sees it: questions to a process of its own, which is started anew when it dies.
+"""The daemon's client for the execution worker, a child process that is restarted if it dies.
 
-    ask(verb, …) ── frame ──→ worker ── answer ──→ ask's caller          worker dies ──→ another one gets what is unanswered
+    request ── frame ──→ worker ── response ──→ caller          worker dies ──→ a new one gets the unanswered requests
 
-A payload that is there already is executed to the same name. So a death at any point of an import costs the time of that import.
+Executing a payload twice gives the same result, so a crash during an import costs only the time of that import.
 """
 
 from collections.abc import Callable, Sequence
@@ -24,73 +24,74 @@ from node.chain.outbox_rows import CLOSE
 from node.worker_rpc import Questions, VerbFault
 
 FULL_S: Final = 5.0
-"""How often a full disk is tried again."""
+"""The retry interval when the disk is full."""
 
 
 class PayloadRefusedError(LucidError):
-    """The payload breaks a rule, which the sentence names."""
+    """The worker rejected a payload. The message names the rule it breaks."""
 
 
 class ChainAccount(NamedTuple):
-    """How many transactions an account has sent, and what it has."""
+    """An account's nonce and balance."""
 
     nonce: int
     wei: int
 
 
 class TransactionAt(NamedTuple):
-    """Where a transaction is on the head's branch."""
+    """A transaction's block on the canonical branch."""
 
     name: Digest
     number: int
     time_s: int
     ok: bool
-    """Whether its contract took it."""
+    """Whether the transaction succeeded."""
 
 
 class PayloadAt(NamedTuple):
-    """A payload of the head's branch."""
+    """The number and timestamp of a canonical payload."""
 
     number: int
     time_s: int
 
 
 class AnchoredSession(NamedTuple):
-    """A session as the chain has it, whoever's it is."""
+    """A session of any owner, as recorded on the chain."""
 
     session: SessionId
     owner: Address
     opened: PayloadAt
     seen: PayloadAt
-    """Its last head, or its opening."""
+    """The payload with its latest head, or else its opening."""
     closed: PayloadAt | None
 
 
 class SessionCall(NamedTuple):
-    """A call for a session that its contract took."""
+    """A successful contract call for a session."""
 
     kind: str
     number: int
     transaction: Transaction
     chunks: Sequence[Digest]
-    """Those that it commits to."""
+    """The chunks that it commits to."""
 
 
 class Executor(Questions):
-    """One worker at a time, on the rows of one folder."""
+    """Runs one execution worker at a time on the chain database in `folder`."""
 
     def __init__(self, folder: Path, law: ChainLaw) -> None:
         words = [folder, law.chain_id, law.began_s, law.slot_s]
-        mend = f"see the log; if {folder} is damaged, remove it, and the node executes its blocks again"
+        mend = f"see the log; if {folder} is damaged, remove it and the node will re-execute its blocks"
         super().__init__("node.chain.worker", [*map(str, words)], "executes blocks", mend)
         self.law = law
         self.on_full: Callable[[str], None] | None = None
-        """Told when the disk takes nothing more."""
+        """Called when the disk is full."""
 
     async def ask(self, verb: str, *arguments: Any) -> Any:
-        """What the worker answers, however often it dies meanwhile. Raises PayloadRefused, KeyError, and OSError for the disk's.
+        """Send a request and return the result, resending it if the worker dies.
 
-        With `on_full` it is asked again until the disk takes what it has to write.
+        Raises PayloadRefusedError, KeyError, or OSError for a disk error. If `on_full` is set, disk errors are retried
+        instead until the write succeeds.
         """
         said = False
         while True:
@@ -116,65 +117,65 @@ class Executor(Questions):
             case _:
                 raise OSError(result)
 
-    # ------------------------------------------------------------------ verbs
+    # ------------------------------------------------------------------ requests
 
     async def build(self, terms: PayloadTerms, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
-        """A payload with those of the transactions that can be in it; raises KeyError for a parent that is not known."""
+        """Build a payload from the valid ones among `transactions`. Raises KeyError for an unknown parent."""
         name, payload = await self.ask("build", of_terms(terms), list(transactions))
         return Digest(name), payload
 
     async def judge(self, terms: PayloadTerms, name: Digest, payload: bytes) -> None:
-        """Have a payload executed; raises PayloadRefused for one that breaks a rule, KeyError for a parent that is not known."""
+        """Validate and execute a payload. Raises PayloadRefusedError, or KeyError for an unknown parent."""
         await self.ask("judge", of_terms(terms), name, payload)
 
     async def replay(self, payload: bytes) -> None:
-        """Have a payload executed that was judged before."""
+        """Re-execute a payload that was validated earlier."""
         await self.ask("replay", payload)
 
     async def knows(self, name: Digest) -> bool:
-        """Whether a payload is a part of its tree."""
+        """Return whether a payload is in the worker's block tree."""
         return bool(await self.ask("known", name))
 
     async def follow(self, name: Digest) -> None:
-        """Make a payload the head."""
+        """Make a payload the canonical head."""
         await self.ask("follow", name)
 
     async def accounts(self, name: Digest, addresses: Sequence[Address]) -> list[ChainAccount]:
-        """Accounts after a payload, in their order; one question, however many."""
+        """Return the given accounts as of a payload, in order, using a single request."""
         found = await self.ask("accounts", name, list(addresses))
         return [ChainAccount(nonce, number_of(wei)) for nonce, wei in found]
 
     async def account(self, name: Digest, address: Address) -> ChainAccount:
-        """An account after a payload."""
+        """Return an account as of a payload."""
         (found,) = await self.accounts(name, [address])
         return found
 
     async def tried(self, name: Digest, to: Address, data: bytes, sender: Address) -> Called:
-        """What would come of a call after a payload."""
+        """Simulate a call on the state after a payload and return the full result."""
         return Called(*await self.ask("call", name, sender, to, data))
 
     async def call(self, name: Digest, to: Address, data: bytes, sender: Address = Address(bytes(20))) -> bytes | None:  # noqa: B008
-        """What a contract answers after a payload; None where it reverts."""
+        """Simulate a call on the state after a payload. Return its output, or None if it reverts."""
         made = await self.tried(name, to, data, sender)
         return made.output if made.ok else None
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
-        """What a contract answers after a payload to each of some calls, of nobody's; None where it reverts."""
+        """Simulate several calls from the zero address. Return each output, or None for a call that reverts."""
         found: list[bytes | None] = await self.ask("calls", name, to, list(datas))
         return found
 
     async def lucid(self, name: Digest, address: Address) -> int:
-        """What an account has of LUCID after a payload, in base units."""
+        """Return an account's LUCID balance as of a payload, in base units."""
         found = await self.call(name, PLACES["LucidToken"], calldata("LucidToken", "balanceOf", address))
         return 0 if found is None else number_of(found)
 
     async def places(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
-        """Where each transaction is on the head's branch, if it is."""
+        """Return each transaction's block on the canonical branch, or None if it is not included."""
         found = await self.ask("places", list(transactions))
         return [None if one is None else TransactionAt(Digest(one[0]), *one[1:]) for one in found]
 
     async def anchored(self, first: int, last: int) -> list[AnchoredSession]:
-        """The sessions that were opened on the head's branch in payloads of those numbers."""
+        """Return the sessions opened in canonical blocks `first` to `last`."""
         return [
             AnchoredSession(
                 SessionId(session),
@@ -187,7 +188,7 @@ class Executor(Questions):
         ]
 
     async def calls_for(self, session: SessionId) -> tuple[list[SessionCall], bool]:
-        """A session's calls on the head's branch, as far as their payloads are here, and whether it is closed there."""
+        """Return a session's calls in the locally stored canonical blocks, and whether the session is closed."""
         first, is_closed, chunks = await self.ask("session_state", session) or (None, False, 0)
         found, has_end = list[SessionCall](), False
         while first is not None and not (has_end and chunks == 0):
@@ -195,12 +196,10 @@ class Executor(Questions):
             for kind, number, sent, files in calls:
                 found.append(SessionCall(kind, number, read(sent, self.law.chain_id), files))
                 has_end, chunks = has_end or kind == CLOSE, chunks - len(files)
-            if (
-                is_closed and not found
-            ):  # its opening is in a payload that is not here, and nothing can be shown without that
+            if is_closed and not found:  # its opening is not stored here, and nothing can be proven without it
                 break
         return found, is_closed
 
     async def receipts(self, name: Digest) -> tuple[TransactionReceipt, ...]:
-        """What came of a payload's transactions."""
+        """Return a payload's receipts."""
         return read_receipts(await self.ask("receipts", name))

@@ -1,10 +1,10 @@
-"""The execution layer beside the consensus: payloads judged and built as the participant asks, its head followed, transactions spread.
+"""The link between consensus and execution: validates and builds payloads, follows the head and gossips transactions.
 
     participant: ExecutePayload, BuildPayload ──→ executor ──→ PayloadJudged, PayloadBuilt ──→ participant
-    participant: NewBlock, votes               ──→ head    ──→ executor.follow, mempool.settle, whoever waits for a head
+    participant: NewBlock, votes               ──→ head    ──→ executor.follow, mempool.settle, waiting tasks
     gossip topic "transactions" ──→ mempool            submit ──→ mempool, gossip
 
-What the executor lacks of our own chain (a folder that was lost) it is given again from the blocks that the node kept.
+Payloads missing from the executor, for example after its directory was lost, are replayed from the node's blocks.
 """
 
 from collections.abc import Sequence
@@ -33,26 +33,26 @@ from node.secp256k1 import address_of
 
 TOPIC: Final = "transactions"
 MINT_FEE_WEI: Final = 1_000_000 * BASE_FEE
-"""The most that a publisher pays for gas to mint: without it its block is none."""
+"""The maximum fee per gas that a proposer pays for the mint call, without which its block is invalid."""
 LOOK_S: Final = 1.0
-"""How often votes may have moved the head without a block."""
+"""How often to check whether votes have moved the head without a new block."""
 AGAIN_SLOTS: Final = 32
-"""What was submitted here and still waits is spread again after 2, 4, 8 … slots, and then once in so many."""
+"""Pending local transactions are rebroadcast after 2, 4, 8 … slots, and then at this interval."""
 AGAIN_MOST: Final = 64
-"""Transactions at a time: this node's votes leave by the same queue."""
+"""The maximum transactions per rebroadcast. This node's votes share the same send queue."""
 
 
 class AccountBalance(NamedTuple):
-    """What an account has at the head."""
+    """An account's balances at the head."""
 
     address: Address
     wei: int
     lucid: int
-    """In base units, 10¹⁸ a LUCID."""
+    """In base units, 10¹⁸ per LUCID."""
 
 
 class Chain:
-    """One node's execution layer; its host runs the machine of which the participant is a part."""
+    """A node's execution layer. `host` runs the state machine that contains `participant`."""
 
     def __init__(
         self,
@@ -65,20 +65,24 @@ class Chain:
     ) -> None:
         self._host, self.participant, self.executor, self._log = host, participant, executor, log
         self._account = address_of(secret)
-        """Of the account that is looked at whenever the head moves."""
+        """The account whose balance is refreshed whenever the head moves."""
         self._keys = {address_of(one): one for one in (*former, secret)}
-        """That of the account with which this node is registered mints: a new one is not registered before the next ERA."""
+        """Current and former keys. Minting uses the registered account, and a new one is not registered until the next
+        era.
+        """
         self.mempool = Mempool()
         self._told_empty = True
         self.balance: AccountBalance | None = None
         self._began = 0
         self.head_slot = 0
         self.head: Digest = FIRST
-        """The payload of the head, once it is executed."""
+        """The head's payload, once it has been executed."""
         self.final_number, self._final = 0, FIRST
-        """The last final payload below it. The participant's can be on a branch that the executor does not follow yet."""
+        """The latest final ancestor of `head`. The participant's may be on a branch that the executor does not follow
+        yet.
+        """
         self._submitted: dict[bytes, int] = {}
-        """For how many slots transactions have waited that came in here, by their hashes."""
+        """The age in slots of each pending local transaction, by hash."""
         self._asked, self._asks = trio.open_memory_channel[ExecutePayload | BuildPayload](float("inf"))
         self._stirred = trio.Event()
         self._moved = trio.Event()
@@ -90,7 +94,7 @@ class Chain:
         host.on_fact(BeginsLater, self._tell_of_window)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled; starts when the executor has all that the node's chain has. The host runs already."""
+        """Run until cancelled, reporting startup once the executor has caught up. The host must already be running."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self.executor.run)
             self._host.tell(Subscribe(TOPIC))
@@ -104,18 +108,21 @@ class Chain:
             nursery.start_soon(self._spread_again)
 
     def _tell_of_window(self, fact: BeginsLater) -> None:
-        """No peer has the blocks that this node lacks."""
-        mend = "`lucid-node checkpoint load FILE` with a file from a node of the network, or reach one that keeps the whole chain"
+        """Log that no peer still has the blocks that this node needs."""
+        mend = (
+            "run `lucid-node checkpoint load FILE` with a checkpoint from another node, "
+            "or connect to a node that keeps the whole chain"
+        )
         self._log.error("chain.begins_later", peer=fact.peer, slot=fact.slot, mend=mend)
 
     async def moved(self) -> None:
-        """Wait for another head."""
+        """Wait until the head changes."""
         await self._moved.wait()
 
     # ------------------------------------------------------------------ payloads
 
     async def _answer(self) -> None:
-        """One question after the other: the executor has one core."""
+        """Handle the participant's requests one at a time, because the executor is single-threaded."""
         async for asked in self._asks:
             if isinstance(asked, ExecutePayload):
                 await self._judge(asked)
@@ -130,10 +137,9 @@ class Chain:
             except KeyError:
                 await self._catch_up(header.parent)
                 await self.executor.judge(asked.terms, header.payload, payload)
-        except (
-            KeyError
-        ):  # a block that nobody kept here: it is not its proposer's fault, and the next start asks peers again
-            mend = "restart the node: it asks its peers again for what it lacks"
+        except KeyError:
+            # An ancestor was not stored here. That is not the proposer's fault, and a restart fetches it again.
+            mend = "restart the node to fetch the missing blocks from its peers"
             self._log.error("payload.parent_unknown", slot=header.slot, parent=header.parent, mend=mend)
             return
         except PayloadRefusedError as error:
@@ -150,19 +156,21 @@ class Chain:
         own += await oracle_updates.orders(self.executor, terms, asked.state)
         account = terms.recipient if terms.recipient in self._keys else self._account
         signed = await self._signed(terms.parent, own, account)
-        # What else the account has waiting goes into a later block: these take its next numbers.
+        # These calls use the account's next nonces, so its other pending transactions go into a later block.
         waiting = self.mempool.best(BASE_FEE, [account] if signed else [])
         try:
             name, payload = await self.executor.build(terms, [*signed, *waiting])
         except PayloadRefusedError as error:
-            self._log.error("payload.unbuilt", slot=terms.slot, reason=str(error), mend="what waited is let go of")
+            self._log.error(
+                "payload.unbuilt", slot=terms.slot, reason=str(error), mend="the pending transactions have been dropped"
+            )
             self.mempool = Mempool()
             self._tell_of_mempool()
             return
         self._host.tell(PayloadBuilt(asked.call, name, payload))
 
     async def _signed(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:
-        """The calls with which this node's payload begins: the first of them mints what the block before is worth."""
+        """Sign the calls that start this node's payload. The first one mints the previous block's reward."""
         law, account = self.executor.law, await self.executor.account(parent, payer)
         fee = min(MINT_FEE_WEI, account.wei // max(1, sum(one.gas for one in own)))
         return [
@@ -171,12 +179,12 @@ class Chain:
         ]
 
     async def _catch_up(self, block: Digest) -> None:
-        """Give the executor the payloads of our chain up to a block that it lacks, from where it has them on."""
+        """Replay the payloads that the executor is missing, up to `block`."""
         missing: list[bytes] = []
         at = block
         while at != self.participant.finalised.past.genesis:
             data = self.participant.block(at)
-            if data is None:  # below the checkpoint at which this node began
+            if data is None:  # before the checkpoint this node started from
                 break
             kept = read_block(data)
             if await self.executor.knows(kept.header.payload):
@@ -190,8 +198,8 @@ class Chain:
                 await self.executor.replay(payload)
             except KeyError:
                 raise UnavailableError(
-                    "what the chain's accounts had is gone, and the blocks from which it would follow are not kept here: "
-                    "`lucid-node checkpoint load FILE` with a file of another node, which brings it back"
+                    "the chain's account state is missing, and this node no longer has the blocks to rebuild it: "
+                    "run `lucid-node checkpoint load FILE` with a checkpoint from another node"
                 ) from None
 
     # ------------------------------------------------------------------ the head
@@ -207,12 +215,12 @@ class Chain:
                 await self._stirred.wait()
 
     async def _settle(self) -> None:
-        """Follow the participant's head, and let go of what it has of the transactions that wait."""
+        """Move the executor to the participant's head, and drop included transactions from the mempool."""
         head, final = self.participant.head(), self._last_final()
         name = head.payload
         try:
             await self.executor.follow(name)
-        except KeyError:  # of a branch that was nobody's head when the chain was pruned
+        except KeyError:  # its branch was not canonical when the chain was pruned
             await self._catch_up(head.id)
             await self.executor.follow(name)
         whose = [*{*self.mempool.senders, self._account}]
@@ -232,7 +240,7 @@ class Chain:
     # ------------------------------------------------------------------ transactions
 
     def judge(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
-        """Gossip's rule for transactions."""
+        """Validate a gossiped transaction."""
         del topic, author
         try:
             read(data, self.executor.law.chain_id)
@@ -251,14 +259,14 @@ class Chain:
         self._tell_of_mempool()
 
     def _tell_of_mempool(self) -> None:
-        """Say when something waits, or nothing any more: so whoever may publish does."""
+        """Notify the consensus when the mempool becomes empty or non-empty, so that a proposer publishes if needed."""
         is_empty = not len(self.mempool)
         if is_empty != self._told_empty:
             self._told_empty = is_empty
             self._host.tell(MempoolChanged(is_empty))
 
     async def _learn(self) -> None:
-        """Ask what those have whose transactions have come since the last head."""
+        """Look up the accounts of senders that are new since the last head."""
         while True:
             await self._arrived.wait()
             self._arrived = trio.Event()
@@ -267,7 +275,11 @@ class Chain:
                 self.mempool.learn(sender, *known)
 
     async def _spread_again(self) -> None:
-        """Gossip says a thing once: no peer may have listened, or all let go of it for a block that did not stay."""
+        """Rebroadcast pending local transactions.
+
+        Gossip sends a message once. No peer may have received it, or all may have dropped it for a block that was later
+        orphaned.
+        """
         while True:
             await trio.sleep(self.executor.law.slot_s)
             self._submitted = {one: slots + 1 for one, slots in self._submitted.items() if one in self.mempool}
@@ -283,7 +295,7 @@ class Chain:
 
     @property
     def tags(self) -> dict[str, Digest]:
-        """The payloads of the last justified and the last final checkpoint, as Ethereum's tags."""
+        """The payloads of the latest justified and final checkpoints, as Ethereum's "safe" and "finalized" tags."""
         tree = self.participant.tree
         final, justified = tree.state(tree.root), tree.state(tree.justified.block)
         known = final if justified is None else justified
@@ -291,41 +303,41 @@ class Chain:
 
     @property
     def catching_up(self) -> tuple[int, int, int] | None:
-        """While the node is: the number of the payload where it began, of its head, and the highest that there may be."""
+        """The starting, current and highest possible block numbers while syncing, and otherwise None."""
         if not self.participant.is_behind:
             return None
         head = self.participant.head()
         return self._began, head.height, head.height + self.participant.slot_at(self._host.clock.now()) - head.slot
 
     async def rpc(self, method: str, params: str) -> list[Any]:
-        """What Ethereum's JSON-RPC answers: 0 and the result as JSON, or a code, a message, and data or nothing."""
+        """Run a JSON-RPC method. Return [0, result as JSON, None], or [error code, message, data or None]."""
         found: list[Any] = await self.executor.ask("rpc", method, params, dict(self.tags))
         return found
 
     async def final_nonce(self, address: Address) -> int:
-        """An account's number after the last final payload."""
+        """Return an account's nonce as of the latest final payload."""
         return (await self.executor.account(self._final, address)).nonce
 
     async def has_since(self, time: Millis) -> bool:
-        """Whether all payloads since a time are here: a node that began at a checkpoint lacks those before it."""
+        """Return whether all payloads since `time` are stored. A node started from a checkpoint has none before it."""
         slot_began = time // 1000 - self.executor.law.slot_s
         first, _, _, whole = await self.executor.ask("between", slot_began, slot_began)
         return bool(whole <= 1 or whole < first)
 
     async def account_of(self, address: Address) -> tuple[int, int]:
-        """An account's number and coins at the head."""
+        """Return an account's nonce and balance at the head."""
         return await self.executor.account(self.head, address)
 
     async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
-        """Where each transaction is on the head's branch, if it is."""
+        """Return each transaction's block on the canonical branch, or None if it is not included."""
         return await self.executor.places(transactions)
 
     def waits(self, transaction: bytes) -> bool:
-        """Whether a transaction waits in the mempool."""
+        """Return whether a transaction is in the mempool."""
         return transaction in self.mempool
 
     async def submit(self, data: bytes) -> Transaction:
-        """Take a transaction in and spread it; raises Malformed with what is wrong, Known for one that is here."""
+        """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
         one = read(data, self.executor.law.chain_id)
         if not self.mempool.knows(one.sender):
             self.mempool.learn(one.sender, *await self.account_of(one.sender))

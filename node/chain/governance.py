@@ -1,4 +1,4 @@
-"""What nodes vote on, as the contracts have it: parameters with their bounds, signers, proposals; and why a call is refused.
+"""Access to the governance contracts: parameters and their bounds, signers, proposals and revert reasons.
 
     ProposalMade ── `read_proposal` ──→ Proposal ── `change_of` ──→ a parameter's new value, or new signers
 
@@ -22,11 +22,11 @@ from node.exits import UnavailableError
 VOTING: Final = 2_160
 DELAY: Final = 1_440
 EXECUTION: Final = 10_080
-"""In blocks, as Governance.sol has them."""
+"""The voting, timelock and execution periods in blocks, as in Governance.sol."""
 
 
 class ProposalState(IntEnum):
-    """Where a proposal stands, as Governance.sol numbers it."""
+    """A proposal's state, numbered as in Governance.sol."""
 
     ACTIVE = 0
     DEFEATED = 1
@@ -37,7 +37,7 @@ class ProposalState(IntEnum):
 
 
 class Support(IntEnum):
-    """A vote, as Governance.sol numbers it."""
+    """A vote, numbered as in Governance.sol."""
 
     AGAINST = 0
     FOR = 1
@@ -45,20 +45,20 @@ class Support(IntEnum):
 
 
 class Proposal(NamedTuple):
-    """A call that somebody proposed."""
+    """A proposed contract call."""
 
     name: Digest
     proposer: Address
     target: Address
     data: bytes
     description: bytes
-    """As its proposer wrote it; nothing made sure that it is text."""
+    """The proposer's raw bytes, which need not be valid text."""
     snapshot: int
-    """The block whose eligible accounts have a vote."""
+    """The block whose eligible accounts may vote."""
 
 
 class BallotCount(NamedTuple):
-    """How a proposal stands."""
+    """A proposal's state and tally."""
 
     state: ProposalState
     against: int
@@ -67,39 +67,39 @@ class BallotCount(NamedTuple):
     has_voted: bool
 
     def carries(self, eligible: int) -> bool:
-        """Whether the votes that were given carry it: the rule of Governance.sol."""
+        """Return whether the votes cast so far would pass the proposal, by the rule in Governance.sol."""
         return 3 * (self.in_favour + self.abstaining) > eligible and self.in_favour > self.against
 
 
 class ContractViews(Protocol):
-    """An executor, as far as it is asked here."""
+    """The part of the executor that this module uses."""
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
-        """What a contract answers after a payload to each of some calls."""
+        """Simulate calls to a contract on the state after a payload."""
 
 
 class LogSource(Protocol):
-    """The chain, as far as it is asked here."""
+    """The part of the chain that this module uses."""
 
     async def rpc(self, method: str, params: str) -> list[Any]:
-        """What Ethereum's JSON-RPC answers."""
+        """Run an Ethereum JSON-RPC method."""
 
 
-# ------------------------------------------------------------------ what can be changed
+# ------------------------------------------------------------------ parameters and signers
 
 
 def set_parameter(name: str, value: int) -> tuple[Address, bytes]:
-    """The call that gives a parameter a value."""
+    """Return the target and calldata that set a parameter."""
     return PLACES["ParamRegistry"], calldata("ParamRegistry", "set", name.encode(), value)
 
 
 def rotate_signers(signers: Sequence[Address]) -> tuple[Address, bytes]:
-    """The call that names who signs payouts."""
+    """Return the target and calldata that replace the payout signers."""
     return PLACES["SignerRegistry"], calldata("SignerRegistry", "rotate", list(signers))
 
 
 def change_of(target: Address, data: bytes) -> Mapping[str, Any]:
-    """What a proposed call changes: a parameter and its value, or the signers."""
+    """Decode a proposed call into the parameter and value, or the signers, that it would set."""
     if target == PLACES["ParamRegistry"]:
         key, value = decode(["bytes32", "uint256"], data[4:])
         return {"parameter": _word(key), "value": value}
@@ -108,7 +108,7 @@ def change_of(target: Address, data: bytes) -> Mapping[str, Any]:
 
 
 async def parameters(views: ContractViews, head: Digest) -> list[Mapping[str, Any]]:
-    """Every parameter with its value, the usual one and its bounds."""
+    """Return every parameter with its current value, default and bounds."""
     place = PLACES["ParamRegistry"]
     (listed,) = await views.calls(head, place, [calldata("ParamRegistry", "keys")])
     (keys,) = decode(["bytes32[8]"], listed or b"")
@@ -122,14 +122,16 @@ async def parameters(views: ContractViews, head: Digest) -> list[Mapping[str, An
 
 
 async def signers_of(views: ContractViews, head: Digest) -> list[Address]:
-    """Who signs payouts; none as long as no vote has named any."""
+    """Return the payout signers. The list is empty until a vote has appointed them."""
     (found,) = await views.calls(head, PLACES["SignerRegistry"], [calldata("SignerRegistry", "signers")])
     (signers,) = decode(["address[3]"], found or b"")
     return [Address(bytes.fromhex(one[2:])) for one in signers if int(one, 16)]
 
 
 async def voters(views: ContractViews, head: Digest, snapshot: int, account: Address) -> tuple[int, bool]:
-    """How many may vote on what is proposed with a snapshot, and whether an account may; 0 and no for a block ahead."""
+    """Return the number of eligible voters at `snapshot` and whether `account` is one; (0, False) for a future
+    block.
+    """
     asked = [
         calldata("EligibilityManager", "getPastTotalSupply", snapshot),
         calldata("EligibilityManager", "getPastVotes", account, snapshot),
@@ -142,7 +144,7 @@ async def voters(views: ContractViews, head: Digest, snapshot: int, account: Add
 
 
 async def proposals(chain: LogSource, height: int) -> list[Proposal]:
-    """All that can still be voted on or executed, or could until lately, the oldest first."""
+    """Return all proposals that can still be voted on or executed, or could be until recently, oldest first."""
     first = max(0, height - VOTING - DELAY - EXECUTION)
     wanted = {
         "address": "0x" + PLACES["Governance"].hex(),
@@ -151,7 +153,7 @@ async def proposals(chain: LogSource, height: int) -> list[Proposal]:
     }
     code, found, *_ = await chain.rpc("eth_getLogs", json.dumps([wanted]))
     if code:
-        raise UnavailableError(f"the chain does not tell its proposals: {found}")
+        raise UnavailableError(f"cannot read the proposals from the chain: {found}")
     return [
         read_proposal([bytes.fromhex(word[2:]) for word in log["topics"]], bytes.fromhex(log["data"][2:]))
         for log in json.loads(found)
@@ -159,14 +161,14 @@ async def proposals(chain: LogSource, height: int) -> list[Proposal]:
 
 
 def read_proposal(topics: Sequence[bytes], data: bytes) -> Proposal:
-    """The proposal that Governance.ProposalMade tells of."""
+    """Decode a Governance.ProposalMade event."""
     target, call, description, snapshot = decode(["address", "bytes", "bytes", "uint256"], data)
     place = Address(bytes.fromhex(target[2:]))
     return Proposal(Digest(topics[1]), Address(topics[2][12:]), place, call, description, snapshot)
 
 
 async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal], account: Address) -> list[BallotCount]:
-    """How each proposal stands, and whether an account has voted."""
+    """Return each proposal's state and tally, and whether `account` has voted."""
     asked = [
         calldata("Governance", function, one.name, *said)
         for one in voted
@@ -182,26 +184,26 @@ async def tallies(views: ContractViews, head: Digest, voted: Sequence[Proposal],
 
 
 async def proposal_id(views: ContractViews, head: Digest, one: Proposal) -> Digest:
-    """What a proposal will be known by."""
+    """Return the ID that a proposal will have."""
     (found,) = await views.calls(head, PLACES["Governance"], [calldata("Governance", "idOf", *_parts(one))])
     return Digest(found or b"")
 
 
 def execution_of(one: Proposal) -> bytes:
-    """The call that does what was voted for."""
+    """Return the calldata that executes a proposal."""
     return calldata("Governance", "execute", *_parts(one))
 
 
 def _parts(one: Proposal) -> tuple[Address, bytes, Address, bytes]:
-    """All that is voted on, and who proposed it."""
+    """Return the fields that identify a proposal."""
     return one.target, one.data, one.proposer, keccak256(one.description)
 
 
-# ------------------------------------------------------------------ refusals
+# ------------------------------------------------------------------ revert reasons
 
 
 def refusal(made: Called) -> tuple[str, tuple[Any, ...]]:
-    """The error with which one of the contracts refused a call, and what it says; ("", ()) for another one."""
+    """Decode a governance contract's revert into its error name and arguments, or ("", ()) if it is unknown."""
     for contract in ("Governance", "ParamRegistry", "SignerRegistry"):
         for one in (artefact(contract) or {"abi": ()})["abi"]:
             types = [part["type"] for part in one.get("inputs", ())]

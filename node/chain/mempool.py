@@ -1,9 +1,10 @@
-"""Transactions that wait for a block: whom they are from, in which order they can go, and which are let go when there are too many.
+"""The pool of pending transactions: ordering by account and nonce, replacement and eviction.
 
-    gossip, RPC, our own outbox ── `take` ──→ by account and number ── `best` ──→ a block        head ── `settle` ──→ what it has, goes
+    gossip, RPC, outbox ──→ by account and nonce ── `best` ──→ a block        new head ── `settle` ──→ drop included
 
-What needs no state is checked before a transaction is spread (`transactions`); what an account has is asked of the execution
-layer afterwards. So who has nothing can fill no block, and spread no more than gossip lets one node write.
+Stateless checks run before a transaction is gossiped (`transactions`), and the sender's balance is looked up
+afterwards. An unfunded sender therefore cannot fill a block, and can send no more than gossip's rate limit for one
+node.
 """
 
 from collections import deque
@@ -20,30 +21,32 @@ from node.chain.execution.transactions import Transaction
 MOST: Final = 4_096
 MOST_BYTES: Final = 8 << 20
 ACCOUNT_MOST: Final = 64
-"""Of one account: sixty-four are two hours of heads."""
+"""The limit per account. Sixty-four session heads cover two hours."""
 AHEAD_MOST: Final = 64
-"""How far a number may be ahead of its account's."""
+"""How far a nonce may be ahead of its account's."""
 BUMP_PERCENT: Final = 10
-"""What more in place of another one has to give."""
+"""The fee increase required to replace a pending transaction."""
 BLOCK_BYTES: Final = 250_000
-"""Of transactions: a payload has 400,000 bytes (consensus/blocks/block), and its session events are half as long as they are at the most."""
+"""Transaction bytes per block. A payload holds 400,000 bytes (consensus/blocks/block), and its session events add at
+most half the size of the transactions.
+"""
 
 
 class DuplicateTransactionError(LucidError):
-    """A transaction that is here already."""
+    """The transaction is already in the mempool."""
 
 
 class Mempool:
-    """Those that wait, and the accounts that are known at the head."""
+    """Pending transactions, and their senders' accounts at the head."""
 
     def __init__(self) -> None:
         self._waiting: dict[Address, dict[int, tuple[Transaction, bytes]]] = {}
         self._hashes: dict[bytes, bytes] = {}
         self._accounts: dict[Address, tuple[int, int]] = {}
-        """Number and coins."""
+        """Each known sender's nonce and balance."""
         self._bytes = 0
         self.taken = 0
-        """How many ever were."""
+        """The total number of transactions ever added."""
         self._last: deque[bytes] = deque(maxlen=MOST)
 
     def __len__(self) -> int:
@@ -53,29 +56,29 @@ class Mempool:
         return transaction in self._hashes
 
     def get(self, transaction: bytes) -> bytes | None:
-        """The bytes of one that waits, by its hash."""
+        """Return a pending transaction's bytes by its hash, or None."""
         return self._hashes.get(transaction)
 
     def since(self, count: int) -> list[bytes]:
-        """The hashes of those that came after the first so many, whether they still wait or not: of the last ones alone."""
+        """Return the hashes added after the first `count`, pending or not. Only the latest MOST are remembered."""
         return [*self._last][max(0, len(self._last) - (self.taken - count)) :]
 
     @property
     def senders(self) -> tuple[Address, ...]:
-        """Whose accounts have to be known."""
+        """The senders of pending transactions."""
         return tuple(self._waiting)
 
     def knows(self, sender: Address) -> bool:
-        """Whether what an account has at the head is known."""
+        """Return whether an account's state at the head is known."""
         return sender in self._accounts
 
     @property
     def unknown(self) -> tuple[Address, ...]:
-        """Those of them that are not."""
+        """The senders whose accounts have not been looked up yet."""
         return tuple(sender for sender in self._waiting if sender not in self._accounts)
 
     def take(self, one: Transaction, data: bytes) -> None:
-        """One more. Raises Known for one that is here, Malformed for one that cannot be kept, with the reason."""
+        """Add a transaction. Raises DuplicateTransactionError, or MalformedError with the reason for rejecting it."""
         if one.hash in self._hashes:
             raise DuplicateTransactionError
         nonce, wei = self._accounts.get(one.sender, (0, 0))
@@ -91,11 +94,13 @@ class Mempool:
         mine = self._waiting.setdefault(one.sender, {})
         before = mine.get(one.nonce)
         if before is not None and not _is_better(one, before[0]):
-            raise MalformedError(f"replacement transaction underpriced: to replace it give {BUMP_PERCENT} % more")
+            raise MalformedError(f"replacement transaction underpriced: raise both fees by at least {BUMP_PERCENT} %")
         if before is None and len(mine) >= ACCOUNT_MOST:
             last = max(mine)
             if one.nonce > last:
-                raise MalformedError(f"account limit exceeded: {ACCOUNT_MOST} transactions of it wait already")
+                raise MalformedError(
+                    f"account limit exceeded: this account already has {ACCOUNT_MOST} pending transactions"
+                )
             self._drop(one.sender, last)
         if before is not None:
             self._drop(one.sender, one.nonce)
@@ -107,7 +112,7 @@ class Mempool:
         self._make_room()
 
     def _make_room(self) -> None:
-        """Let go of the last number of the account that gives the least, while there are too many."""
+        """While the pool is over its limits, evict the highest nonce of the account that pays least."""
         while len(self._hashes) > MOST or self._bytes > MOST_BYTES:
             last = {sender: mine[max(mine)][0] for sender, mine in self._waiting.items()}
             worst = min(last.values(), key=lambda one: (one.sender in self._accounts, one.tip, one.hash))
@@ -121,13 +126,13 @@ class Mempool:
             del self._waiting[sender]
 
     def settle(self, accounts: Mapping[Address, tuple[int, int]]) -> None:
-        """What accounts have at a new head: number and coins. Transactions that are in it, or that nobody can pay, go."""
+        """Set each account's nonce and balance at a new head, and drop included or unaffordable transactions."""
         self._accounts = dict(accounts)
         for sender in self.senders:
             self._let_go(sender)
 
     def _let_go(self, sender: Address) -> None:
-        """What a known account has sent already, or cannot pay, goes."""
+        """Drop a known account's transactions that have a used nonce or that it cannot afford."""
         if sender in self._accounts:
             nonce, wei = self._accounts[sender]
             for at, (one, _) in [*self._waiting.get(sender, {}).items()]:
@@ -135,12 +140,12 @@ class Mempool:
                     self._drop(sender, at)
 
     def learn(self, sender: Address, nonce: int, wei: int) -> None:
-        """An account that was not known, at the present head."""
+        """Record a new sender's account at the current head."""
         self._accounts[sender] = nonce, wei
         self._let_go(sender)
 
     def split(self) -> tuple[list[bytes], list[bytes]]:
-        """Those whose turn comes by their numbers, and those that wait for a lower one."""
+        """Return the executable transactions, and those queued behind a nonce gap."""
         ready, queued = list[bytes](), list[bytes]()
         for sender, mine in self._waiting.items():
             following = self.next_nonce(sender, self._accounts.get(sender, (0, 0))[0])
@@ -149,14 +154,14 @@ class Mempool:
         return ready, queued
 
     def next_nonce(self, sender: Address, nonce: int) -> int:
-        """The first number of an account's, from that at the head on, for which nothing waits."""
+        """Return the first nonce from `nonce` onwards that has no pending transaction."""
         mine = self._waiting.get(sender, {})
         while nonce in mine:
             nonce += 1
         return nonce
 
     def best(self, base_fee: int, without: Iterable[Address] = ()) -> list[bytes]:
-        """Transactions for the next block, the numbers of each account in order, who gives most first; none of some accounts."""
+        """Select transactions for the next block, highest tip first and in nonce order, excluding senders `without`."""
         found: list[bytes] = []
         room, gas = BLOCK_BYTES, GAS_LIMIT
         skipped = set(without)
@@ -170,7 +175,7 @@ class Mempool:
             _, sender, nonce = heappop(ready)
             one, data = self._waiting[sender][nonce]
             if one.fee < base_fee or len(data) > room or one.gas > gas:
-                continue  # what follows of this account has to wait, too
+                continue  # this account's later nonces must wait too
             found.append(data)
             room, gas = room - len(data), gas - one.gas
             following = self._waiting[sender].get(nonce + 1)
@@ -180,7 +185,7 @@ class Mempool:
 
 
 def _gives(one: Transaction, base_fee: int) -> int:
-    """What its publisher gets for a unit of gas."""
+    """Return the effective tip per gas."""
     return min(one.tip, one.fee - base_fee)
 
 

@@ -1,10 +1,12 @@
-"""What a publisher shows the contracts of the consensus, in its own payload: an HOUR's credits, and who may vote.
+"""The calls by which a proposer passes consensus results to the contracts: an epoch's credits and voter eligibility.
 
-    facts of the parent's block ──┬─ credits that nobody committed yet ──→ WorkCreditsOracle.commit
-                                  └─ some voters that the contracts know otherwise ──→ WorkCreditsOracle.enrol
+    parent block's facts ──┬─ credits not yet committed ──→ WorkCreditsOracle.commit
+                           └─ voters whose contract state is outdated ──→ WorkCreditsOracle.enrol
 
-Anybody may show them; whoever publishes does, so that one call does where all would send one. A block that is left out of
-the chain takes its calls with it, and the next publisher shows what is missing then. Source: docs/protocol.md §8.
+Any account may make these calls. The proposer includes them in its own payload, so that one call is made instead of one
+per node. If its block is orphaned, the next proposer makes the calls that are still missing.
+
+Source: docs/protocol.md §8.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,24 +21,24 @@ from node.chain.execution.genesis import PLACES, ChainLaw
 from node.chain.execution.worker_protocol import number_of
 
 LOOKED_AT: Final = 64
-"""Voters that a publisher looks at; the next slot's at the next ones."""
+"""The number of voters checked per slot. The next slot checks the next ones."""
 ENROLLED_MOST: Final = 20
-"""Voters in a call: 82,000 gas each, of a block's 15 M."""
+"""The maximum voters per call. Each costs 82,000 of a block's 15 M gas."""
 
 
 class Views(Protocol):
-    """An executor, as far as it is asked here."""
+    """The part of the executor that this module uses."""
 
     @property
     def law(self) -> ChainLaw:
-        """The chain's."""
+        """The chain's parameters."""
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
-        """What a contract answers after a payload to each of some calls."""
+        """Simulate calls to a contract on the state after a payload."""
 
 
 async def orders(executor: Views, terms: PayloadTerms, state: State) -> list[Order]:
-    """The calls that show what is missing after a payload's parent; state is that at the beginning of the payload's slot."""
+    """Return the calls still missing after the payload's parent. `state` is the consensus state at the slot's start."""
     told, time_s = facts_of(state), executor.law.time_of(terms.slot)
     made = []
     if told.credits.size:
@@ -62,7 +64,7 @@ async def orders(executor: Views, terms: PayloadTerms, state: State) -> list[Ord
 async def _unknown(
     executor: Views, terms: PayloadTerms, told: Facts, voters: Mapping[Address, bool]
 ) -> list[VoterEntry]:
-    """Of some voters, those whose entry of this ERA the contracts have not had, and would change something."""
+    """Return those of this slot's voters whose entry for this era is unapplied and would change the contract."""
     accounts = sorted(voters)
     first = terms.slot * LOOKED_AT % len(accounts)
     places = sorted({(first + at) % len(accounts) for at in range(min(LOOKED_AT, len(accounts)))})
@@ -79,6 +81,6 @@ async def _unknown(
 async def _asked(
     executor: Views, terms: PayloadTerms, contract: str, function: str, arguments: Sequence[int | Address]
 ) -> list[int]:
-    """What a contract answers after a payload's parent, for each argument."""
+    """Call a contract function once per argument, on the state after the payload's parent."""
     calls = [calldata(contract, function, one) for one in arguments]
     return [number_of(found or b"") for found in await executor.calls(terms.parent, PLACES[contract], calls)]

@@ -1,12 +1,12 @@
-"""Calls of this node that have to reach the chain: written down before they are sent, signed by the one owner of the numbers.
+"""The durable queue for this node's transactions. It alone assigns the account's nonces.
 
-    want(key, order) ── durable ──→ signed with the account's next number, durable ──→ mempool, gossip ──→ included ──→ final
+    call ── stored ──→ signed with the next nonce, stored ──→ mempool, gossip ──→ included ──→ final
 
-Whatever happens meanwhile is looked at whenever the head moves: a call that another branch had, or whose number something
-else used, is signed anew, and all that follow it, so that they stay in their order. A call that is wanted twice is one.
+The queue is rechecked whenever the head moves. If a call was orphaned, or its nonce was used by something else, it is
+signed again together with all later calls, which preserves their order. Calls are deduplicated by key.
 
-Contracts refuse a call that comes twice, but nothing refuses a transfer, and a branch may take all that was ever signed. So a
-transfer keeps its number until final blocks show that something else has used it.
+Contracts reject a repeated call, but nothing rejects a repeated transfer, and any branch may include any transaction
+that was ever signed. A transfer therefore keeps its nonce until final blocks show that something else has used it.
 
 Source: docs/architecture.md.
 """
@@ -33,94 +33,94 @@ from node.secp256k1 import address_of
 from node.store import ABSENT, Delete, Key, Put, Store
 
 TRIES: Final = 8
-"""How often a call is made that its contract refuses: a block may have had it before what it builds upon."""
+"""Attempts for a call that reverts. It may have been included before a call that it depends on."""
 
 
 class CallState(Enum):
-    """How far a call is."""
+    """The progress of a call."""
 
     WAITING = "waiting"
-    """For coins."""
+    """Waiting for funds."""
     SENT = "sent"
     INCLUDED = "included"
     FINAL = "final"
     FAILED = "failed"
-    """Its contract refuses it."""
+    """The call reverted."""
 
 
 IN_BLOCK: Final = (CallState.INCLUDED, CallState.FINAL, CallState.FAILED)
 
 
 class CallStatus(NamedTuple):
-    """How far a call is, and the number of its payload, if it is in one."""
+    """A call's state, and its block number if it has been included."""
 
     state: CallState
     block: int | None = None
     time: int | None = None
-    """Of that payload, in seconds."""
+    """That block's timestamp, in seconds."""
 
 
 class ChainPort(Protocol):
-    """What the outbox needs of the chain."""
+    """The part of the chain that the outbox uses."""
 
     head: Digest
 
     @property
     def final_number(self) -> int:
-        """The number of the last final payload that the head is known to descend from."""
+        """The number of the latest final payload that is known to be an ancestor of the head."""
 
     async def final_nonce(self, address: Address) -> int:
-        """An account's number after that payload."""
+        """Return an account's nonce as of the latest final payload."""
 
     async def has_since(self, time: Millis) -> bool:
-        """Whether all payloads since a time are here."""
+        """Return whether all payloads since `time` are stored."""
 
     async def account_of(self, address: Address) -> tuple[int, int]:
-        """An account's number and coins at the head."""
+        """Return an account's nonce and balance at the head."""
 
     async def places_of(self, transactions: Sequence[bytes]) -> list[TransactionAt | None]:
-        """Where each transaction is on the head's branch, if it is."""
+        """Return each transaction's block on the canonical branch, or None if it is not included."""
 
     def waits(self, transaction: bytes) -> bool:
-        """Whether a transaction waits in the mempool."""
+        """Return whether a transaction is in the mempool."""
 
     async def submit(self, data: bytes) -> Transaction:
-        """Take a transaction in and spread it; raises Malformed, Known."""
+        """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
 
     async def moved(self) -> None:
-        """Wait for another head."""
+        """Wait until the head changes."""
 
 
 class Outbox:
-    """The calls of one account."""
+    """The outgoing calls of one account."""
 
     def __init__(self, store: Store, chain: ChainPort, secret: bytes, chain_id: int, log: EventLog) -> None:
         self._store, self._chain, self._secret, self._chain_id, self._log = store, chain, secret, chain_id, log
         self.address = address_of(secret)
         self._calls: dict[Key, WantedCall] = {}
-        """Those that are not final yet."""
+        """The calls that are not final yet."""
         self._statuses: dict[object, dict[Key, CallStatus]] = {}
-        """Of all that were ever wanted and are not in `_final`, by what their keys begin with."""
+        """The status of every call that is not in `_final`, grouped by the first element of its key."""
         self._final = FinalCalls()
         self._last = 0
         self._next: int | None = None
-        """The account's number for what is wanted next; None until it was looked at, and while something cannot be sent."""
+        """The nonce for the next call. None before the first check, and while an earlier call cannot be sent."""
         self._looked: Digest | None = None
-        """The head at which it was."""
+        """The head at the last check."""
         self._nonce = 0
-        """The account's number at that head."""
+        """The account's nonce at that head."""
         self._transfers: dict[Key, int] = {}
-        """The numbers with which transfers are signed that are not final."""
+        """The nonces of signed transfers that are not final."""
         self._adopted: dict[Key, bytes] = {}
-        """The hashes of transactions that were found to have made calls, until their rows have them."""
+        """The hashes of transactions recovered from the chain, until they are written to their calls' rows."""
         self.on_refused: Callable[[Key], None] = lambda _key: None
-        """Told when a contract has refused a call: it may have been made already."""
+        """Called when a call reverts, which may mean that it had already been made."""
         self._lock = trio.Lock()
         self.wei = 0
-        """What the account had when it was looked at last."""
+        """The account's balance at the last check."""
 
     async def load(self) -> None:
-        """Take up what was wanted in earlier lives; before all else."""
+        """Load the calls stored by earlier runs. Call this first."""
         async for key, row in self._store.scan(OUTBOX):
             call = read_wanted(row)
             if call.account != self.address:
@@ -133,18 +133,18 @@ class Outbox:
                 self._note(key, call)
 
     def wants(self, key: Key) -> bool:
-        """Whether a call is wanted, or was."""
+        """Return whether a call with this key has been queued, even if it is already final."""
         return self.status(key) is not None
 
     def status(self, key: Key) -> CallStatus | None:
-        """How far a call is; None for one that nobody wanted."""
+        """Return a call's status, or None if it was never queued."""
         if (status := self._statuses.get(key[0], {}).get(key)) is not None:
             return status
         final = self._final.get(key)
         return None if final is None else _final_status(final)
 
     async def reach(self, key: Key, states: Collection[CallState]) -> CallStatus:
-        """How far a wanted call is, once it is in one of these states."""
+        """Wait until a call is in one of `states` and return its status."""
         while True:
             head, status = self._chain.head, self.status(key)
             if status is not None and status.state in states:
@@ -153,7 +153,7 @@ class Outbox:
                 await self._chain.moved()
 
     def subjects(self) -> tuple[object, ...]:
-        """What the keys of calls begin with, each once, except sessions whose own calls are all final."""
+        """Return the distinct first elements of all keys, except for sessions whose own calls are all final."""
         return tuple(self._statuses)
 
     def all_subjects(self) -> tuple[object, ...]:
@@ -161,7 +161,7 @@ class Outbox:
         return tuple(dict.fromkeys([*self._final.sessions(), *self._statuses]))
 
     def beginning(self, prefix: Key) -> list[CallStatus]:
-        """How far those calls are whose keys begin so."""
+        """Return the status of every call whose key starts with `prefix`."""
         known, rest = self._statuses.get(prefix[0], {}), prefix[1:]
         final = [
             _final_status(call)
@@ -171,9 +171,9 @@ class Outbox:
         return final + [one for key, one in known.items() if key[: len(prefix)] == prefix]
 
     async def let_go(self, prefix: Key) -> None:
-        """Forget the calls whose keys begin so and that are final, or were refused for good: nobody will ask for them again.
+        """Delete the finished calls whose keys start with `prefix`, once they are no longer needed.
 
-        The calls that anchor a session stay: its evidence is gathered from them.
+        The calls that anchor a session are kept, because its evidence is built from them.
         """
         known = self._statuses.get(prefix[0], {})
         gone = [key for key in known if key[: len(prefix)] == prefix and key not in self._calls]
@@ -199,7 +199,7 @@ class Outbox:
             self._statuses.pop(key[0], None)
 
     async def want(self, key: Key, order: Order, now: Millis, value: int = 0) -> None:
-        """Have a call made, with so much wei; when this returns it is on the disk, and it is sent as soon as it can be."""
+        """Queue a call that carries `value` wei. It is durable on return and is sent as soon as possible."""
         if self.wants(key):
             return
         self._last += 1
@@ -210,14 +210,14 @@ class Outbox:
         async with self._lock:
             written = self._calls.get(key)
             if written is None or written.signed:
-                return  # `settle` came by while it was written down, and has sent it
+                return  # `settle` sent it while it was being stored
             if self._next is not None and self._looked == self._chain.head:
                 await self._send_next(key)
                 return
         await self.settle()
 
     def adopt(self, key: Key, made: Transaction, now: Millis) -> None:
-        """Take a transaction that the chain has for a call of ours, whose row was lost; the next `settle` writes it down."""
+        """Adopt an on-chain transaction for a call whose row was lost. The next `settle` stores it."""
         status, call = self.status(key), self._calls.get(key)
         if (status is not None and status.state is CallState.FINAL) or (call is not None and made.hash in call.hashes):
             return
@@ -230,24 +230,24 @@ class Outbox:
             self._set(key, CallStatus(CallState.SENT))
 
     async def run(self) -> None:
-        """Keep at it until cancelled."""
+        """Process the queue after every head change, until cancelled."""
         while True:
             await self.settle()
             if self._chain.head == self._looked:
                 await self._chain.moved()
 
     async def settle(self) -> None:
-        """Look where each call is, and sign and send what is nowhere."""
-        # What is final comes first: the branch in which calls are looked for afterwards has all of it.
+        """Update the status of every call, and sign and send those that are neither included nor pending."""
+        # Read finality first, so that the branch searched afterwards contains all final blocks.
         head, final = self._chain.head, self._chain.final_number
         passed = await self._passed()
         nonce, wei = await self._chain.account_of(self.address)
         asked = [one for call in self._calls.values() for one in call.hashes] + [*self._adopted.values()]
         found = dict(zip(asked, await self._chain.places_of(asked), strict=True))
-        async with self._lock:  # from here on nobody is asked: who wants a call waits for the disk alone
+        async with self._lock:  # no executor requests under the lock, so callers wait only for the disk
             self.wei, self._nonce, self._next, self._looked = wei, nonce, nonce, head
             for key, call in sorted(self._calls.items(), key=lambda one: one[1].number):
-                # One that is on its way keeps its number until a block has it, or those behind it would be sent twice.
+                # A pending call keeps its nonce until it is included. Otherwise later calls would be sent twice.
                 if key in self._adopted and not (call.signed and self._chain.waits(hash_of(call.signed))):
                     earlier = (self._adopted.pop(key), *call.hashes)[:EARLIER_MAX]
                     await self._keep(key, replace(call, signed=b"", earlier=earlier))
@@ -255,7 +255,9 @@ class Outbox:
                     continue
                 if call.signed in passed:
                     if not passed[call.signed]:
-                        reason = "it may have been made in blocks that this node does not have, so it is not sent again"
+                        reason = (
+                            "the transfer may be in blocks that this node does not have, so it will not be sent again"
+                        )
                         self._log.warning(
                             "transfer.unknown", reason=reason, mend="check the balance with `lucid-node status`"
                         )
@@ -265,42 +267,44 @@ class Outbox:
                 await self._send_next(key)
 
     async def _passed(self) -> dict[bytes, bool]:
-        """The transfers whose numbers are used in final blocks, and whether all blocks are here that could have them."""
+        """Map each transfer whose nonce is used in a final block to whether all blocks that could hold it are
+        stored.
+        """
         used = await self._chain.final_nonce(self.address) if self._transfers else 0
         calls = [self._calls[key] for key, nonce in self._transfers.items() if nonce < used]
         return {call.signed: await self._chain.has_since(call.wanted) for call in calls}
 
     async def _send_next(self, key: Key) -> None:
-        """Send a call with the account's next number; after one that cannot be sent none is, so that they stay in their order."""
+        """Send a call with the next nonce. If it cannot be sent, later calls are held back to preserve the order."""
         if self._next is None:
             return
         nonce = self._number_for(key, self._next)
         if nonce < self._nonce:
-            self._set(key, CallStatus(CallState.SENT))  # a transfer that another branch may have
+            self._set(key, CallStatus(CallState.SENT))  # this transfer may be included on another branch
             return
         for free in sorted({*range(self._next, nonce)} - {*self._transfers.values()}):
             await self._spread(key, sign(self._secret, self._chain_id, free, *pay(self.address)))
         self._next = max(self._next, nonce + 1) if await self._send(key, nonce) else None
 
     def _number_for(self, key: Key, least: int) -> int:
-        """The number to send a call with; those that it leaves out are used by transactions that do nothing."""
+        """Choose a call's nonce. Any nonces that it skips are filled with no-op transactions."""
         if key in self._transfers:
             return self._transfers[key]
         call = self._calls[key]
         if _is_transfer(call) and call.value + 2 * call.gas * FEE_WEI <= self.wei:
-            least = max(least, self._nonce + 1)  # the next block may be ours, and mint with the next number
+            least = max(least, self._nonce + 1)  # we may propose the next block and mint with the next nonce
         while least in self._transfers.values():
             least += 1
         return least
 
     async def _is_in(self, key: Key, call: WantedCall, found: Mapping[bytes, TransactionAt | None], final: int) -> bool:
-        """Whether a call is on the head's branch, and need not be sent."""
+        """Return whether a call is on the canonical branch and need not be sent."""
         if not call.signed and not all(one in found for one in call.earlier):
-            return True  # it was adopted after the chain was asked: the next look tells
+            return True  # adopted after the chain was queried; the next check decides
         places = [at for one in call.hashes if (at := found.get(one)) is not None]
         if not places:
             return False
-        name, number, time, ok = max(places, key=lambda one: (one.ok, -one.number))  # the first that its contract took
+        name, number, time, ok = max(places, key=lambda one: (one.ok, -one.number))  # the first successful one
         if not ok and len(places) < TRIES and not _is_transfer(call):
             if call.signed and found.get(hash_of(call.signed)) is not None:
                 self._log.warning("call.refused", key="/".join(map(_word, key)), block=number)
@@ -315,7 +319,7 @@ class Outbox:
         return True
 
     async def _send(self, key: Key, nonce: int) -> bool:
-        """Sign a call with a number, unless it is already, and have it spread if it is not on its way; whether it is."""
+        """Sign a call with `nonce` and submit it, skipping steps already done. Return whether it is pending."""
         call = self._calls[key]
         before = read(call.signed, self._chain_id) if call.signed else None
         if before is None or before.nonce != nonce:
@@ -362,7 +366,7 @@ def _is_transfer(call: WantedCall) -> bool:
 
 
 def _unsigned(call: WantedCall) -> WantedCall:
-    """The call as it is before it is signed again."""
+    """Return the call without its signature, remembering the earlier transaction's hash."""
     return replace(call, signed=b"", earlier=call.hashes[:EARLIER_MAX])
 
 
@@ -371,7 +375,7 @@ def _final_status(call: FinalCall) -> CallStatus:
 
 
 def _raised(wei: int) -> int:
-    """So much that it replaces what waits, in every mempool."""
+    """Return a fee high enough to replace a pending transaction in any mempool."""
     return wei + wei // 8 + 1
 
 

@@ -1,6 +1,6 @@
-"""A call that this node wants on the chain, as it is kept: the outbox writes these rows, and whoever shows anchors reads them.
+"""The stored form of an outgoing call. The outbox writes these rows, and the anchor evidence is built from them.
 
-outbox     what the call is for: session, kind, number     ──→ the call, and what was signed for it
+outbox     purpose (session, kind, number)     ──→ the call and its signed transactions
 """
 
 from dataclasses import dataclass
@@ -12,47 +12,47 @@ from consensus.records import Most, Size, from_value
 
 OUTBOX: Final = "outbox"
 OPEN, HEAD, COMMIT, CLOSE = "open", "head", "commit", "close"
-"""The kinds of a session's calls."""
+"""The kinds of call that a session makes."""
 EARLIER_MAX: Final = 32
 BYTES_MAX: Final = 120_000
-"""Of a transaction: below what other clients take (128 KiB)."""
+"""The transaction size limit, which is below the 128 KiB that other clients accept."""
 
 
 @dataclass(frozen=True, slots=True)
 class WantedCall:
-    """A call as it is kept."""
+    """A stored outgoing call."""
 
     VERSION: ClassVar = 2
     number: int
-    """Calls are made in the order of their numbers."""
+    """The sequence number. Calls are sent in this order."""
     account: Annotated[Address, Size(20)]
-    """Whose call it is."""
+    """The sending account."""
     to: Annotated[Address, Size(20)]
     data: Annotated[bytes, Most(BYTES_MAX)]
     gas: int
     wanted: Millis
     signed: Annotated[bytes, Most(2 * BYTES_MAX)]
-    """The transaction; empty until it is signed."""
+    """The signed transaction. Empty until it has been signed."""
     earlier: Annotated[tuple[Annotated[bytes, Size(32)], ...], Most(EARLIER_MAX)]
-    """The hashes of what was signed before: another branch may have it."""
+    """The hashes of earlier signed versions, which another branch may include."""
     name: Annotated[bytes, Most(32)]
-    """The payload that it is final in; empty until it is."""
+    """The hash of the final payload that includes it. Empty until then."""
     block: int
     """That payload's number."""
     ok: bool
-    """Of a final one: whether its contract took it."""
+    """Whether the call succeeded. Only meaningful once it is final."""
 
     value: int = 0
-    """Coins that go with it, in wei."""
+    """The value transferred, in wei."""
 
     @property
     def hashes(self) -> tuple[bytes, ...]:
-        """Of all transactions that were signed for it, the last one first."""
+        """The hashes of all transactions signed for this call, newest first."""
         return (*([keccak256(self.signed)] if self.signed else ()), *self.earlier)
 
 
 def read_wanted(row: bytes) -> WantedCall:
-    """A call of a row, in which version 1 had no value yet; raises Malformed."""
+    """Decode a stored call, upgrading version 1, which had no `value`. Raises MalformedError."""
     kept = decode(row)
     return from_value(
         WantedCall, {**kept, "v": 2, "value": 0} if isinstance(kept, dict) and kept.get("v") == 1 else kept

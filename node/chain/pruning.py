@@ -1,9 +1,9 @@
-"""The chain's history is cut to a window: of payloads what came of them, of accounts what they are since the last snapshot.
+"""Pruning the chain database to a window of recent payloads, and to the state since the last snapshot.
 
-    older payloads, older accounts ── left out of a copy, made a slice at a time between two questions ──→ the copy is the chain
+    retained rows ── copied in slices between requests ──→ new database ──→ replaces the old one
 
-What a trie shares with an older one cannot be told from what only the older one had, without looking at all of it. So what stays is
-copied, which gives the room back to the disk as well. It is done whenever the rows have grown by a quarter.
+Finding the trie nodes that only old states use would require a full scan. The retained rows are therefore copied
+instead, which also returns the space to the file system. Pruning runs whenever the database has grown by a quarter.
 """
 
 import time
@@ -23,31 +23,31 @@ from node.chain.token_holders import GIVEN, named_in
 from node.store.chainrows import LmdbRows
 
 SLICE_S: Final = 0.02
-"""So long a question waits for a slice at the most, but for its commit."""
+"""The longest that a slice delays a request, excluding its commit."""
 SLICE_ROWS: Final = 512
 GIVEN_BLOCKS: Final = 100
-"""Looked through for who was given LUCID, in one step."""
+"""The number of blocks scanned per step for LUCID recipients."""
 READERS_S: Final = 1.0
-"""How often it is seen whether others still read the chain, when all is ready."""
+"""How often a finished copy checks whether other processes are still reading the old database."""
 GROWN: Final = 4
-"""By such a part of them the rows have grown when they are copied again."""
+"""Prune again once the database has grown by its size divided by this."""
 LEAST_BYTES: Final = 4 << 20
-"""Of rows, before the first time."""
+"""The minimum database size for pruning."""
 SIZE: Final = b"size"
-"""The row that tells how large the rows were after the last time."""
+"""The key that stores the database size after the last pruning."""
 
 
 class _StaysFrom(NamedTuple):
-    """What stays."""
+    """The start of the retained window."""
 
     first: int
-    """The first payload."""
+    """The first payload to keep."""
     accounts: int
-    """The first payload after which accounts are known."""
+    """The first payload whose state is kept."""
 
 
 class Pruning:
-    """Of one tree, by the process that executes its payloads."""
+    """Incremental pruning of one chain database, run inside the execution worker."""
 
     def __init__(self, evm: Evm, rows: LmdbRows) -> None:
         self._evm, self._rows = evm, rows
@@ -58,11 +58,13 @@ class Pruning:
 
     @property
     def pause_s(self) -> float | None:
-        """How long to wait for a question before the next slice; None where there is nothing to do."""
+        """How long to wait for a request before the next slice, or None if no pruning is in progress."""
         return None if self._left is None else self._pause_s
 
     def wanted(self, first: int, accounts: int) -> int:
-        """Leave out what is older than two payloads, by their numbers, if that is worth it; the bytes of all rows."""
+        """Start pruning payloads before `first` and state before `accounts`, if worthwhile. Return the database
+        size.
+        """
         size, before = self._rows.size(), int.from_bytes(self._rows.get(SIZE) or b"", "big")
         expected = before + (size - before) // 2 if before else size
         if (
@@ -75,7 +77,7 @@ class Pruning:
         return size
 
     def work(self) -> None:
-        """Copy for the length of a slice; the last one has the copy take the place of the chain."""
+        """Copy one slice. After the last slice, the copy replaces the database."""
         assert self._left is not None
         ends, slice_ = time.monotonic() + SLICE_S, dict[bytes, bytes]()
         self._slice = slice_
@@ -91,7 +93,7 @@ class Pruning:
             OSError,
             MalformedError,
             KeyError,
-        ):  # a full disk, or damage: everything stays, and the next HOUR tries again
+        ):  # full disk or damage: keep everything and retry in the next epoch
             self._rows.drop_successor()
             self._left = None
 
@@ -103,7 +105,7 @@ class Pruning:
         return key in self._slice or self._rows.has_succeeded(key)
 
     def _staying(self) -> Iterator[tuple[bytes, bytes]]:
-        """The rows that stay, of the head's branch: what others had is executed again if it is asked for."""
+        """Yield the retained rows of the canonical branch. Other branches are re-executed if they are needed."""
         if (head := self._rows.get(index.HEAD)) is not None:
             yield index.HEAD, head
         yield index.ACCOUNTS, self._window.accounts.to_bytes(8, "big")
@@ -114,7 +116,7 @@ class Pruning:
             yield from self._accounts(number)
 
     def _finish(self) -> None:
-        """What came meanwhile; a branch that became the head's was not among what stays."""
+        """Copy the rows added in the meantime, including any branch that has become canonical, and switch over."""
         self._rows.catch_up()
         for number in range(self._window.accounts, self._height + 1):
             name = self._evm.numbered(number)
@@ -128,7 +130,9 @@ class Pruning:
             self._left, self._pause_s = iter(()), READERS_S
 
     def _given(self) -> Iterator[tuple[bytes, bytes]]:
-        """Whoever was given LUCID before the window, since he may hold some still: the last word on that row counts."""
+        """Yield the row of accounts that received LUCID before the window and may still hold some. The last one
+        wins.
+        """
         found = set[bytes]()
         for number in range(0, self._window.first, GIVEN_BLOCKS):
             given, _ = named_in(self._evm, number, min(number + GIVEN_BLOCKS, self._window.first) - 1)
@@ -136,7 +140,7 @@ class Pruning:
             yield GIVEN, b"".join(sorted(found))
 
     def _payload(self, number: int) -> Iterator[tuple[bytes, bytes]]:
-        """A payload of the head's branch, with what came of it and where its transactions are."""
+        """Yield the rows of a canonical payload, its receipts and its transactions' positions."""
         name = self._evm.numbered(number)
         if name is None:
             return

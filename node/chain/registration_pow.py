@@ -1,6 +1,7 @@
-"""The proof of work of a registration, searched for beside everything else: Argon2id, some 60 ms and 64 MiB a try.
+"""The background search for a registration's proof of work: Argon2id, about 60 ms and 64 MiB per attempt.
 
-One search at a time, in a thread of the lowest priority; a later question ends the one before, whose checkpoint is too old.
+One search runs at a time, in a thread with the lowest priority. A new request cancels the previous one, whose
+checkpoint is then too old.
 
 Source: docs/protocol.md §3.
 """
@@ -21,11 +22,11 @@ from node.overlay.consensus.agreement import ProofFound
 
 NONCE_BYTES: Final = 16
 LOWEST: Final = 19
-"""Of the scheduler's nice values."""
+"""The nice value for the lowest scheduling priority."""
 
 
 class Admitting:
-    """Answers the `Prove` of one node's consensus."""
+    """Handles the `Prove` requests of a node's consensus."""
 
     def __init__(self, host: Host, network: Network, me: NodeId, log: EventLog) -> None:
         self._host, self._network, self._me, self._log = host, network, me, log
@@ -38,7 +39,7 @@ class Admitting:
         self._asked.set()
 
     async def run(self) -> None:
-        """Search for what is asked, until cancelled."""
+        """Process requests until cancelled."""
         try:
             while True:
                 await self._asked.wait()
@@ -53,12 +54,12 @@ class Admitting:
                     self._log.info("chain.proof", seconds=round(trio.current_time() - start, 1))
                     self._host.tell(ProofFound(wanted.call, nonce))
         finally:
-            self._wanted = None  # the thread sees it after its try
+            self._wanted = None  # the thread stops after its current attempt
 
     async def _searched(self, wanted: Prove) -> bytes | None:
-        """A nonce that proves enough work; None once something else is wanted.
+        """Find a nonce with enough work. Return None if the request is superseded.
 
-        In a thread of its own, since one of the pool could not be given its priority back without being root.
+        This uses a dedicated thread, because restoring a pool thread's priority would require root.
         """
         token, over = trio.lowlevel.current_trio_token(), trio.Event()
         found: list[bytes] = []

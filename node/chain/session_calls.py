@@ -1,7 +1,7 @@
-"""The calls that the chain has of one session, as the process that executes payloads finds them: for a home that has lost its own.
+"""Finding a session's calls on the chain, for a node that has lost its own records. Runs in the execution worker.
 
-The contracts say when it was opened, whether it is closed, and of how many chunks they know. So the search begins at its opening, and
-ends with its last call.
+The contracts record when a session was opened, whether it is closed and how many chunks are committed. The search
+therefore starts at the opening and stops at the last call.
 """
 
 from collections.abc import Iterator
@@ -21,11 +21,11 @@ from node.chain.outbox_rows import CLOSE, COMMIT, HEAD, OPEN
 from node.chain.token_holders import between
 
 PAGE_BLOCKS: Final = 2_000
-"""Looked through at once, so that blocks that come meanwhile wait for a moment alone."""
+"""The number of blocks scanned per request, so that new blocks are delayed only briefly."""
 
 
 def session_state(evm: Evm, session: bytes) -> list[Any] | None:
-    """The payload to search from, whether the session is closed, and its chunks that are committed to; None if nobody opened it."""
+    """Return [first block to search, whether the session is closed, committed chunks], or None if never opened."""
     view = evm.at(evm.head)
     found = view.call(NOBODY, PLACES["LucidAnchors"], calldata("LucidAnchors", "sessionOf", session))
     if not found.ok:
@@ -36,7 +36,7 @@ def session_state(evm: Evm, session: bytes) -> list[Any] | None:
 
 
 def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
-    """Its calls in the next payload of the head's branch that has any, and where to go on; nowhere after the head."""
+    """Return the session's calls in the next canonical block that has any, and the number to resume at, or None."""
     for number in range(first, first + PAGE_BLOCKS):
         name = evm.numbered(number)
         if name is None:
@@ -47,7 +47,7 @@ def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
 
 
 def _calls_in(evm: Evm, name: Digest, session: bytes) -> Iterator[list[Any]]:
-    """What each one is, its number, its transaction, and the chunks that it commits to."""
+    """Yield each call's kind, number, transaction and committed chunks."""
     row = evm.node(receipts_key(name)) or b""
     if session not in row:
         return

@@ -1,9 +1,9 @@
-"""What a payload's events say of sessions and their storage, as the consensus spells it (consensus/replicas/session_events).
+"""Converting contract logs into the consensus's session events (consensus/replicas/session_events).
 
-    logs of LucidAnchors.close, LucidChunkStore.commit, hold and probe, in their order ──→ SessionEvent
+    logs of LucidAnchors.close and LucidChunkStore.commit, hold and probe, in order ──→ SessionEvent
 
-Closings and commitments do not name the owner: that is who sent the call, since nobody else can, and no contract calls for
-others.
+Close and commit logs do not name the owner. It is the transaction's sender, because only the owner may make these calls
+and no contract makes them on another's behalf.
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ _STORE: Final = "LucidChunkStore"
 
 
 def events_of(executed: Executed) -> tuple[SessionEvent, ...]:
-    """The session events of a payload; chunks that one call commits to are one item."""
+    """Return a payload's session events, merging consecutive chunk commitments into one event."""
     events: list[SessionEvent] = []
     for receipt, sender in zip(executed.receipts, executed.senders, strict=True):
         for one in _of(receipt.logs, sender):
@@ -53,7 +53,7 @@ def _of(logs: tuple[EmittedLog, ...], sender: Address) -> Iterator[SessionEvent]
 
 
 def _stored(log: EmittedLog, sender: Address) -> SessionEvent | None:
-    """What an event of LucidChunkStore says; nothing of a challenge that was not passed."""
+    """Convert a LucidChunkStore log to an event. A failed challenge gives None."""
     name, session, *topics = log.topics
     words = [log.data[at : at + 32] for at in range(0, len(log.data), 32)]
     numbers = [int.from_bytes(word, "big") for word in words]

@@ -1,8 +1,9 @@
-"""Who holds LUCID and who registered, as the process that executes payloads finds it in its rows.
+"""Finding LUCID holders and registered accounts in the chain database. Runs in the execution worker.
 
-    times ── `between` ──→ numbers of payloads ── `named_in` ──→ accounts ── `balances` ──→ base units at the last of them
+    times ──→ block numbers ──→ accounts ── `balances` ──→ base units at the last block
 
-Nothing lists the holders of a token: they are among those who were ever given some, and are all if what they have adds up.
+A token keeps no list of its holders. They are among the accounts that ever received some, and the list is complete if
+the balances add up to the supply.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,34 +22,34 @@ from node.chain.execution.rlp_limits import decoded
 from node.chain.execution.worker_protocol import number_of, wide
 
 GIVEN: Final = b"given"
-"""The row with the accounts that were given LUCID before the payloads that are here; of one that began at a checkpoint there is none."""
+"""The key for accounts that received LUCID in pruned payloads. A node that started from a checkpoint has none."""
 _GRANTS: Final = 3
-"""Their place in a payload."""
+"""The index of the grants in a payload's RLP."""
 _TO: Final = 2
-"""The place of the account in a grant."""
+"""The index of the account in a grant."""
 _TRACES: Final = 5
-"""LucidToken's slot of the balances of past blocks."""
+"""LucidToken's storage slot for historical balances."""
 _BLOCK: Final = (1 << 48) - 1
-"""Of an entry there, the bits with the number of its block; those above are the balance."""
+"""The mask for the block number in a historical balance entry. The higher bits hold the balance."""
 _FEW: Final = 8
 _ACCOUNT: Final = 20
 _STORAGE: Final = 2
-"""The place of the storage's root in an account."""
+"""The index of the storage root in an account."""
 _BRANCH: Final = 17
 _NOTHING: Final = b"\x80"
 _NONE: Final = b"\xc0"
-"""An empty list in RLP: how a payload without grants ends."""
+"""An empty RLP list, which ends every payload without grants."""
 
 
 def between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
-    """The first and the last payload of the head's branch within times, the last one's name, and the first that is here whole.
+    """Return [first number, last number, last hash, first fully stored number] for the blocks in a time range.
 
-    The last one is before the first if there is none; its name is nothing if it is not here.
+    If the range is empty, the last number is below the first. The hash is None if that block is not stored.
     """
     height = int(evm.header(evm.head).block_number)
 
     def first(holds: Callable[[Digest], bool]) -> int:
-        """The first payload of which something holds that holds of all later ones; one that is not here is an early one."""
+        """Find the first block that satisfies a monotonic predicate. Missing blocks count as too early."""
         low, high = 0, height + 1
         while low < high:
             middle = (low + high) // 2
@@ -65,7 +66,7 @@ def between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
 
 
 def named_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
-    """Accounts that were given LUCID in payloads of those numbers, and accounts that registrations before them named."""
+    """Return the accounts that received LUCID in blocks `first` to `last`, and those given registration grants."""
     token, transfer = PLACES["LucidToken"], topic("LucidToken", "Transfer")
     given, registered = set[bytes](), set[bytes]()
     if first <= 1 or evm.numbered(first - 1) is None:
@@ -83,7 +84,7 @@ def named_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
 
 
 def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> list[bytes]:
-    """What accounts had after a block, read where LucidToken keeps it after a payload: twenty times as fast as its balanceOfAt."""
+    """Return balances as of `block` by reading LucidToken's storage, which is twenty times faster than balanceOfAt."""
     token = _found(evm, evm.header(name).state_root, PLACES["LucidToken"])
     storage = bytes(rlp.decode(token)[_STORAGE])
 
@@ -94,7 +95,7 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
         place = keccak256(account.rjust(32, b"\0") + wide(_TRACES))
         first = number_of(keccak256(place))
         low, high, found = 0, word(number_of(place)), 0
-        while low < high:  # the last entry of that block or an earlier one; most often that is the last
+        while low < high:  # find the last entry at or before that block, usually the newest
             middle = high - 1 if high - low < _FEW else (low + high) // 2
             entry = word(first + middle)
             if entry & _BLOCK > block:
@@ -104,12 +105,12 @@ def balances(evm: Evm, name: Digest, block: int, accounts: Sequence[bytes]) -> l
         return found
 
     found = [wide(had(one)) for one in accounts]
-    _node.cache_clear()  # some MB, of use again in a MONTH
+    _node.cache_clear()  # several MB that are not needed until the next payout period
     return found
 
 
 def _found(evm: Evm, root: bytes, key: bytes) -> bytes:
-    """What lies under a key in a trie of the chain, nothing where nothing does (the yellow paper, appendix D)."""
+    """Return the value under a key in a state trie, or b"" if it is absent (yellow paper, appendix D)."""
     way, at, node = keccak256(key).hex(), 0, _node(evm.node(root) or _NOTHING)
     while node:
         if len(node) == _BRANCH:
@@ -128,5 +129,5 @@ def _found(evm: Evm, root: bytes, key: bytes) -> bytes:
 
 @lru_cache(maxsize=16_384)
 def _node(spelled: bytes) -> Any:
-    """A node taken apart; all ways through a trie begin with the same ones."""
+    """Decode a trie node. It is cached because all paths share their first nodes."""
     return rlp.decode(spelled)

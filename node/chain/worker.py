@@ -1,7 +1,9 @@
-"""The process that executes payloads: python -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S
+"""The execution worker process: python -m node.chain.worker FD FOLDER CHAIN_ID BEGAN_S SLOT_S
 
-It reads questions from a socket that it was given and answers each in turn, and prunes between two of them; it ends when the other
-end does, and the kernel ends it with its parent. What it answered that it did is on the disk. Source: docs/architecture.md.
+It answers requests from an inherited socket one at a time, and prunes between them. It exits when the socket closes,
+and the kernel kills it if its parent dies. Every write is durable before its response is sent.
+
+Source: docs/architecture.md.
 """
 
 import signal
@@ -20,7 +22,7 @@ from node.worker_rpc import LENGTH_BYTES, READY, VerbFault, frame, length_of, re
 
 
 def answer(engine: Engine, question: list[Any]) -> list[Any]:
-    """The answer to a question of ours."""
+    """Handle a request from the daemon and return the response."""
     number, verb, *arguments = question
     try:
         return [number, VerbFault.NONE, engine.verbs[verb](*arguments)]
@@ -33,7 +35,7 @@ def answer(engine: Engine, question: list[Any]) -> list[Any]:
 
 
 def serve(connection: socket.socket, engine: Engine, pruning: Pruning) -> None:
-    """Answer until the other end is closed; prune meanwhile, while nobody asks."""
+    """Serve requests until the socket closes, pruning while idle."""
     connection.sendall(frame([READY, VerbFault.NONE]))
     while True:
         while (pause_s := pruning.pause_s) is not None and not select([connection], [], [], pause_s)[0]:
@@ -46,7 +48,7 @@ def serve(connection: socket.socket, engine: Engine, pruning: Pruning) -> None:
 
 
 def _received(connection: socket.socket, size: int) -> bytes:
-    """So many bytes, none of them read ahead; nothing where the other end is closed."""
+    """Read exactly `size` bytes without reading ahead. Return b"" if the socket closes."""
     data = bytearray()
     while len(data) < size and (part := connection.recv(size - len(data))):
         data += part
@@ -54,8 +56,8 @@ def _received(connection: socket.socket, size: int) -> bytes:
 
 
 def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str) -> None:
-    """Serve on an open socket."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal's ctrl-C is the daemon's to translate
+    """Serve requests on the socket with descriptor `fd`."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the daemon handles Ctrl-C
     law = ChainLaw(int(chain_id), int(began_s), (), int(slot_s))
     with socket.socket(fileno=int(fd)) as connection, open_rows(Path(folder)) as rows:
         evm = Evm(rows, law)

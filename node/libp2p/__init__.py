@@ -1,1 +1,1 @@
-"""A swarm on libp2p's wire: Noise, yamux and multistream-select over whatever transport brings the bytes."""
+"""A swarm that uses libp2p's wire protocols (Noise, yamux and multistream-select) over any transport."""

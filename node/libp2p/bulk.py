@@ -1,7 +1,7 @@
-"""Byte streams to a peer under protocols of our own, beside the channels: PeerStream over one yamux stream.
+"""`PeerStream` on a yamux stream, for bulk protocols outside the channels.
 
-Reading makes room: what was not read fills the window of 256 KiB, and then the peer waits. Writing waits once as much is
-queued. A caller that is cancelled while it writes has sent a part, and nobody else is harmed.
+Reading provides backpressure: unread data fills the 256 KiB window, and then the peer waits. A write waits once the
+same amount is queued. A cancelled write may have been sent in part, but affects no other stream.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -21,7 +21,7 @@ PIECE_BYTES: Final = 64 * 1024
 
 
 class BulkStream:
-    """One stream, ours or a peer's."""
+    """A bulk stream, opened by either side."""
 
     def __init__(self, peer: NodeId, linger_s: float) -> None:
         self._peer, self._linger_s = peer, linger_s
@@ -32,11 +32,11 @@ class BulkStream:
         self._ended = self._broken = self._closing = False
         self._closing_since: float | None = None
         self.refusal: str | None = None
-        """Why the peer does not speak the protocol, once it has said so."""
+        """The reason why the peer rejected the protocol, if it did."""
 
     @classmethod
     def ours(cls, mux: "Yamux", peer: NodeId, protocol: str, linger_s: float) -> "BulkStream":
-        """A new stream; `agreed` tells whether the peer takes it."""
+        """Open an outbound stream. The peer has not accepted its protocol yet."""
         bulk = cls(peer, linger_s)
         bulk._proposed = Proposed(protocol)
         bulk._stream = mux.open(proposal(protocol), bulk)
@@ -45,35 +45,35 @@ class BulkStream:
 
     @classmethod
     def theirs(cls, stream: "YamuxStream", peer: NodeId, linger_s: float) -> "BulkStream":
-        """A peer's stream, its protocol settled."""
+        """Wrap an inbound stream whose protocol has been negotiated."""
         bulk = cls(peer, linger_s)
         bulk._stream = stream
         return bulk
 
     @property
     def peer(self) -> NodeId:
-        """Who is at the other end; proven."""
+        """The authenticated ID of the remote peer."""
         return self._peer
 
     async def agreed(self) -> None:
-        """Wait for the peer's word; raises Unwilling and Unreachable."""
+        """Wait until the peer accepts the protocol. Raises PeerRejectedError or PeerUnreachableError."""
         while self._proposed is not None and not self._broken:
             await self._change()
         if self.refusal is not None:
             raise PeerRejectedError(self.refusal)
         if self._broken:
-            raise PeerUnreachableError("the stream broke before the peer took it")
+            raise PeerUnreachableError("the stream was reset before the peer accepted it")
 
     async def read(self, most: int) -> bytes:
-        """1 to most bytes; b"" at the end. Raises Unreachable when the stream is gone."""
+        """Read 1 to `most` bytes, or b"" at end of stream. Raises PeerUnreachableError if the stream was reset."""
         if most < 1:
-            raise ValueError("a read of less than a byte")
+            raise ValueError("a read must request at least one byte")
         await trio.lowlevel.checkpoint_if_cancelled()
         while not self._held:
             if self._ended:
                 return b""
             if self._broken:
-                raise PeerUnreachableError("the stream was broken off")
+                raise PeerUnreachableError("the stream was reset")
             await self._change()
         data = bytes(self._held[:most])
         del self._held[:most]
@@ -82,7 +82,7 @@ class BulkStream:
         return data
 
     async def write(self, data: bytes) -> None:
-        """Queue all of it, slowly when the reader is slow; raises Unreachable when the stream is gone."""
+        """Queue all of `data`, with backpressure. Raises PeerUnreachableError if the stream was reset."""
         await trio.lowlevel.checkpoint()
         for at in range(0, len(data), PIECE_BYTES):
             while self._stream.queued >= QUEUE_BYTES and self._stream.writable:
@@ -93,20 +93,20 @@ class BulkStream:
 
     def _ensure_writable(self) -> None:
         if not self._stream.writable:
-            raise PeerUnreachableError("the stream was broken off, or nothing more may be written to it")
+            raise PeerUnreachableError("the stream was reset or closed for writing")
 
     async def close_writing(self) -> None:
-        """Say that no more comes; reading goes on."""
+        """Close the sending side. Reading remains possible."""
         self._stream.finish()
         await trio.lowlevel.checkpoint()
 
     async def aclose(self) -> None:
-        """End it, both ways: what was written still goes out, what comes is not read."""
+        """Close both directions. Queued data is still sent, and incoming data is discarded."""
         self.end()
         await trio.lowlevel.checkpoint()
 
     def end(self) -> None:
-        """`aclose` without the checkpoint."""
+        """Close the stream like `aclose`, without a trio checkpoint."""
         self._stream.finish()
         self._closing = True
         self._held.clear()
@@ -120,24 +120,24 @@ class BulkStream:
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
-    # ---- as the stream's listener ----
+    # ---- Listener interface ----
 
     def data(self, data: bytes) -> None:
-        """Keep it until it is read."""
+        """Buffer incoming data until it is read."""
         if self._proposed is not None:
             try:
                 rest = self._proposed.feed(data)
             except UnsupportedProtocolError as refused:
-                self._refused(f"the peer does not speak {refused}")
+                self._refused(f"the peer does not support {refused}")
                 return
             except MalformedError:
-                self._refused("the peer speaks no multistream-select")
+                self._refused("the peer does not support multistream-select")
                 return
             self._stream.consumed(len(data) - len(rest or b""))
             if rest is None:
                 return
             self._proposed, data = None, rest
-        if not self._closing:  # else the window fills, and the peer waits for its end
+        if not self._closing:  # otherwise the window fills and the peer stops sending
             self._held += data
             self._note()
 
@@ -147,23 +147,23 @@ class BulkStream:
         self.broken()
 
     def ended(self) -> None:
-        """Nothing more will come."""
+        """Handle the end of the peer's data."""
         self._ended = True
         if self._proposed is not None:
-            self._refused("the peer ended the stream without a word")
+            self._refused("the peer closed the stream without responding")
         self._note()
 
     def broken(self) -> None:
-        """Gone, both ways."""
+        """Handle a reset of the stream."""
         self._broken = True
         self._note()
 
     def writable(self) -> None:
-        """Room for more."""
+        """Wake any waiting writer."""
         self._note()
 
     def late(self, now: float) -> None:
-        """Bulk has no deadline of its own; a peer that does not end a stream that we have ended loses it."""
+        """Reset a stream that we have closed if the peer does not close it in time. There is no other timeout."""
         if self._closing:
             if self._closing_since is None:
                 self._closing_since = now
@@ -171,6 +171,6 @@ class BulkStream:
                 self._stream.reset()
 
     def stuck(self) -> None:
-        """The reader is gone."""
+        """Reset the stream, because the peer has stopped reading."""
         self._stream.reset()
         self.broken()

@@ -1,13 +1,15 @@
-"""The peer's channels over one connection: frames on a long-lived stream each way, a question and its answer on a stream of their own.
+"""The overlay's channels on one connection: one-way frames on long-lived streams, and request-response exchanges.
 
-    post(frame)    ──→ our stream of the channel, opened by its first frame ──→ the peer hears, in order
-    post(request)  ──→ an idle stream of the pool, or a new one ──→ answer ──→ back into the pool
-    their request  ──→ Received(… −n) ──→ post(answer, −n) ──→ their stream; the next request of that stream waits until then
+    post(frame)    ──→ our stream for the channel, opened by its first frame ──→ delivered to the peer in order
+    post(request)  ──→ an idle stream from the pool, or a new one ──→ response ──→ stream returns to the pool
+    their request  ──→ Received(… −n) ──→ post(response, −n) ──→ their stream, whose next request waits until then
 
-The DHT speaks as stock libp2p does: each request has a stream, and what wants no answer has one that is finished behind it.
-Where both ends are ours, frames and exchanges go by two protocol names, so that a stream says at once which it carries.
-A request on an idle stream costs one round trip and no negotiation; a new stream costs no more, since the name of the
-protocol is not waited for. Everything a peer can make this hold is bounded by SwarmLimits.
+The DHT behaves as in stock libp2p: each request has its own stream, and a message without a response gets a stream that
+is closed straight after it. Lucid's own channels use separate protocol names for frames and for exchanges, so a
+stream's purpose is known from the start.
+
+A request on an idle stream costs one round trip. A new stream costs no more, because the request does not wait for
+protocol negotiation. SwarmLimits bounds all state that a peer can cause.
 """
 
 from collections import deque
@@ -26,16 +28,16 @@ from node.overlay.machine import Channel, Event, Failed, Received, Send
 
 ASKING: Final = "/ask"
 CONCURRENT: Final = 24
-"""Exchanges of ours at once on one channel to one peer: below js-libp2p's 32 and below `SwarmLimits.asked`."""
+"""Concurrent outbound exchanges per peer and channel. It is below js-libp2p's 32 and `SwarmLimits.asked`."""
 
 
 def frames_protocol(channel: Channel) -> str | None:
-    """The protocol of a channel's frames outside exchanges on one stream; None for the DHT, which has no such stream."""
+    """Return the protocol for a channel's one-way frames, or None for the DHT, which has no such stream."""
     return None if channel is Channel.DHT else channel.value
 
 
 def asking_protocol(channel: Channel) -> str | None:
-    """The protocol of a channel's exchanges; None for gossip, which has none."""
+    """Return the protocol for a channel's exchanges, or None for gossip, which has none."""
     if channel is Channel.GOSSIP:
         return None
     return channel.value if channel is Channel.DHT else channel.value + ASKING
@@ -45,18 +47,19 @@ HEARD: Final = {
     "/meshsub/1.2.0": Channel.GOSSIP,
     **{name: channel for channel in Channel if (name := frames_protocol(channel)) is not None},
 }
-"""Gossipsub 1.2 is 1.1 with IDONTWANT. We name the older one, which all take, and send it all the same: who does not know
-it skips it."""
+"""The protocols accepted for one-way frames. Gossipsub 1.2 is 1.1 plus IDONTWANT. We propose 1.1, which every peer
+accepts, and send IDONTWANT anyway, since peers that do not know it skip it.
+"""
 ASKED: Final = {name: channel for channel in Channel if (name := asking_protocol(channel)) is not None}
 
 
 class Switchboard(NamedTuple):
-    """What the channels of all connections share."""
+    """The state shared by the channels of all connections."""
 
     limits: SwarmLimits
     tell: Callable[[Event], None]
     number: Callable[[], int]
-    """Numbers for exchanges that peers open, from 1 on."""
+    """Allocates numbers for inbound exchanges, starting at 1."""
 
 
 class Channels:
@@ -65,7 +68,7 @@ class Channels:
     def __init__(self, mux: Yamux, peer: NodeId, board: Switchboard, lost: Callable[[], None]) -> None:
         self.mux, self.peer, self.board = mux, peer, board
         self.lost = lost
-        """Ends the connection."""
+        """Closes the connection."""
         self._hearing: dict[Channel, YamuxStream] = {}
         self._telling: dict[Channel, YamuxStream] = {}
         self._notices: dict[YamuxStream, None] = {}
@@ -76,11 +79,11 @@ class Channels:
 
     @property
     def busy(self) -> bool:
-        """Whether exchanges are under way, either way."""
+        """Whether any exchange is in progress, in either direction."""
         return any(self.asked.values()) or any(self._asking.values())
 
     def post(self, send: Send) -> None:
-        """Send a frame, open an exchange or answer one."""
+        """Send a one-way frame, a request or a response."""
         _, channel, frame, exchange = send
         if exchange < 0:
             if (asked := self.asked[channel].get(exchange)) is not None:
@@ -117,14 +120,14 @@ class Channels:
         self._notices[_Noticing(self, frame).stream] = None
 
     def hear(self, stream: YamuxStream, channel: Channel) -> "Hearing":
-        """Take a peer's stream of frames; the newest replaces the one before."""
+        """Accept the peer's frame stream for a channel, replacing any previous one."""
         before = self._hearing.get(channel)
         if before is not None:
             before.reset()
         self._hearing[channel] = stream
         return Hearing(self, stream, channel)
 
-    # ------------------------------------------------------------------ our exchanges
+    # ------------------------------------------------------------------ outbound exchanges
 
     def _ask(self, channel: Channel, exchange: int, frame: bytes) -> None:
         queue, limits = self._queue[channel], self.board.limits
@@ -142,7 +145,7 @@ class Channels:
             asker.ask(exchange, frame)
 
     def settled(self, asker: "_Asking", exchange: int, answer: bytes | None) -> None:
-        """An exchange of ours is over; None: without an answer. The asker is idle, or gone."""
+        """Finish an outbound exchange, which failed if `answer` is None. A stream that is still open is pooled."""
         channel = asker.channel
         del self._asking[channel][exchange]
         idle = self._idle[channel]
@@ -157,20 +160,20 @@ class Channels:
         self._next_question(channel)
 
     def unpool(self, asker: "_Asking") -> None:
-        """An idle stream is gone."""
+        """Remove a stream from the idle pool."""
         idle = self._idle[asker.channel]
         if asker in idle:
             idle.remove(asker)
 
     def close(self) -> None:
-        """The connection is gone and every stream broken: what still waits in queues fails."""
+        """Fail all queued requests, because the connection has closed."""
         for channel, queue in self._queue.items():
             while queue:
                 self.board.tell(Failed(self.peer, channel, queue.popleft()[0]))
 
 
 class Mute:
-    """A stream on which nothing more is expected; the beginning of all listeners here."""
+    """A listener that discards all data. It is the base class of the other listeners."""
 
     def __init__(self, stream: YamuxStream) -> None:
         self.stream = stream
@@ -195,7 +198,7 @@ class Mute:
 
 
 class _Telling(Mute):
-    """Our stream of frames; what comes back on it is of no interest."""
+    """Our outbound frame stream. Anything received after protocol negotiation is ignored."""
 
     def __init__(self, channels: Channels, protocol: str) -> None:
         super().__init__(channels.mux.open(proposal(protocol), self))
@@ -212,14 +215,14 @@ class _Telling(Mute):
                 self.stream.reset()
 
     def ended(self) -> None:
-        """js-libp2p closes its side of a stream on which it only reads."""
+        """Do nothing: js-libp2p closes its side of a stream that it only reads."""
 
     def stuck(self) -> None:
         self._channels.lost()
 
 
 class Hearing(Mute):
-    """A peer's stream of frames."""
+    """An inbound frame stream."""
 
     def __init__(self, channels: Channels, stream: YamuxStream, channel: Channel) -> None:
         super().__init__(stream)
@@ -227,21 +230,21 @@ class Hearing(Mute):
         self._frames = Frames(FRAME_BYTES_MAX[channel])
 
     def data(self, data: bytes) -> None:
-        """Deliver each frame that is whole."""
+        """Deliver each complete frame."""
         self.stream.consumed(len(data))
         self._frames.feed(data)
         peer, channel, tell = self._channels.peer, self._channel, self._channels.board.tell
         try:
             for frame in self._frames:
                 if not self.stream.open:
-                    break  # dropped by who took the frame before
+                    break  # the previous frame's handler dropped the peer
                 tell(Received(peer, channel, frame))
         except MalformedError:
             self.stream.reset()
 
 
 class _Noticing(Mute):
-    """A frame that wants no answer on a stream of its own."""
+    """A stream that carries a single frame and expects no response."""
 
     def __init__(self, channels: Channels, frame: bytes) -> None:
         protocol = asking_protocol(Channel.DHT)
@@ -257,7 +260,7 @@ class _Noticing(Mute):
 
 
 class _Asking(Mute):
-    """A stream for exchanges of ours, one after the other."""
+    """A stream for outbound exchanges, one at a time."""
 
     def __init__(self, channels: Channels, channel: Channel) -> None:
         protocol = asking_protocol(channel)
@@ -289,7 +292,7 @@ class _Asking(Mute):
             return
         if answer is not None:
             if not self._exchange or len(self._frames):
-                self._give_up(answer)  # an answer that nobody asked for, or more than one
+                self._give_up(answer)  # an unsolicited response, or more than one
             else:
                 self._settle(answer)
 
@@ -316,7 +319,7 @@ class _Asking(Mute):
             self._channels.unpool(self)
 
     def retire(self) -> None:
-        """Close an idle stream in order; one whose peer does not close its side is reset later."""
+        """Close an idle stream gracefully. It is reset later if the peer does not close its side."""
         self.stream.finish()
 
     def late(self, now: float) -> None:
@@ -336,9 +339,9 @@ class _Asking(Mute):
 
 
 class Asked(Mute):
-    """A peer's stream of exchanges: one request at a time, the next one when the answer has left.
+    """A stream of inbound exchanges. The next request is read only after the previous response has been sent.
 
-    What comes behind it counts against the window until then: else small questions would pile up large answers.
+    Until then, further data counts against the window. Otherwise small requests could pile up large responses.
     """
 
     def __init__(self, channels: Channels, stream: YamuxStream, channel: Channel) -> None:
@@ -350,7 +353,7 @@ class Asked(Mute):
         self._since = trio.current_time()
 
     def data(self, data: bytes) -> None:
-        """Deliver a request once it is whole."""
+        """Deliver a request once it is complete."""
         self._frames.feed(data)
         self._held += len(data)
         self._next_request()
@@ -378,36 +381,36 @@ class Asked(Mute):
             self.stream.finish()
 
     def answer(self, frame: bytes) -> None:
-        """Answer the request that is open."""
+        """Send the response to the current request."""
         del self._channels.asked[self._channel][self._exchange]
         self._exchange = 0
         self._since = trio.current_time()
         self.stream.write(prefixed(frame))
 
     def writable(self) -> None:
-        """The answer has left."""
+        """Continue with the next request, now that the response has been sent."""
         self._next_request()
 
     def drop(self) -> None:
-        """End the stream without an answer."""
+        """Reset the stream without responding."""
         self.broken()
         self.stream.reset()
 
     def ended(self) -> None:
-        """Finish too, once the last answer has left."""
+        """Close our side too, once the last response has been sent."""
         self._next_request()
 
     def broken(self) -> None:
-        """Forget the request; an answer to it will go nowhere."""
+        """Forget the current request. A later response to it is discarded."""
         if self._exchange:
             del self._channels.asked[self._channel][self._exchange]
             self._exchange = 0
 
     def late(self, now: float) -> None:
-        """End what neither asks nor is answered; the peer's own pool forgets its streams sooner."""
+        """Reset a stream that has been idle or unanswered for too long. The peer's pool expires its streams sooner."""
         if now - self._since >= self._channels.board.limits.exchange_ms / 1000:
             self.drop()
 
     def stuck(self) -> None:
-        """Whoever does not take answers is not there."""
+        """Close the connection, because the peer is not reading responses."""
         self._channels.lost()

@@ -1,9 +1,9 @@
-"""One connection to a proven peer: Noise messages below, yamux streams above, two tasks that carry.
+"""One connection to an authenticated peer: yamux streams over Noise messages, with a reader and a writer task.
 
-    reader: socket → open → yamux.receive → listeners, all within one step        writer: yamux.take → seal → socket
+    reader: socket → decrypt → yamux.receive → listeners, in one step        writer: yamux.take → encrypt → socket
 
-Nobody but the writer touches the socket, so that no cancelled caller leaves half a message behind. What is written by many
-in one step leaves as one Noise message. A write that does not get on for `dead_after_ms` ends the connection.
+Only the writer task writes to the socket, so a cancelled caller never leaves a partial message. Data queued in one step
+is sent as one Noise message. A write that stalls for `dead_after_ms` closes the connection.
 """
 
 from collections.abc import Callable
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 MUXER: Final = "/yamux/1.0.0"
 READ_BYTES: Final = 64 * 1024
 PLAIN_BYTES_MAX: Final = 65_535 - 16
-"""Of one Noise message: its length in 16 bits, less the tag."""
+"""The maximum plaintext per Noise message: the 16-bit length limit minus the authentication tag."""
 
 
 class SealedStream:
-    """A stream that carries Noise messages: each behind its length, 16 bits big-endian."""
+    """A stream of Noise messages, each prefixed with its 16-bit big-endian length."""
 
     def __init__(self, stream: trio.abc.Stream, secured: "Secured") -> None:
         self._stream = stream
@@ -51,7 +51,7 @@ class SealedStream:
         return plain[0] if len(plain) == 1 else b"".join(plain)
 
     async def receive(self) -> bytes:
-        """What came, opened; b"" at the end. Raises Malformed, and trio's errors of the stream below."""
+        """Return decrypted data, or b"" at end of stream. Raises MalformedError or the underlying stream's errors."""
         while not (plain := self._opened()):
             data = await self._stream.receive_some(READ_BYTES)
             if not data:
@@ -61,7 +61,7 @@ class SealedStream:
         return plain
 
     async def send(self, plain: bytes) -> None:
-        """Seal and send; a cancelled call leaves the stream unusable."""
+        """Encrypt and send data. Cancelling this leaves the stream unusable."""
         parts = []
         for at in range(0, len(plain), PLAIN_BYTES_MAX):
             message = self._seal(plain[at : at + PLAIN_BYTES_MAX])
@@ -71,12 +71,12 @@ class SealedStream:
         self.sent += len(data)
 
     async def aclose(self) -> None:
-        """Close it without waiting."""
+        """Close the stream immediately."""
         await trio.aclose_forcefully(self._stream)
 
 
 async def agree_on_yamux(stream: SealedStream, *, dialled: bool) -> bytes:
-    """Settle the muxer, the same as all nodes speak; what came behind it. Raises Unreachable and Unwilling."""
+    """Negotiate yamux and return any data that followed. Raises PeerUnreachableError or PeerRejectedError."""
     try:
         if dialled:
             await stream.send(proposal(MUXER))
@@ -91,21 +91,21 @@ async def agree_on_yamux(stream: SealedStream, *, dialled: bool) -> bytes:
             if answer:
                 await stream.send(answer)
     except (UnsupportedProtocolError, MalformedError) as error:
-        raise PeerRejectedError(f"no node of ours: {error}") from error
+        raise PeerRejectedError(f"the peer is not a compatible node: {error}") from error
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-        raise PeerUnreachableError("the connection broke within its handshake") from error
+        raise PeerUnreachableError("the connection failed during the handshake") from error
     return rest
 
 
 async def _some(stream: SealedStream) -> bytes:
     data = await stream.receive()
     if not data:
-        raise PeerUnreachableError("the connection ended within its handshake")
+        raise PeerUnreachableError("the connection was closed during the handshake")
     return data
 
 
 class Connection:
-    """One connection, from the end of its handshake on."""
+    """A connection whose handshake has completed."""
 
     def __init__(
         self,
@@ -149,7 +149,7 @@ class Connection:
         self._wakened.set()
 
     async def run(self) -> None:
-        """Carry until the connection ends, whoever ends it; then all its streams are broken."""
+        """Run until either side closes the connection, then reset all its streams."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
@@ -161,7 +161,7 @@ class Connection:
                 await self._stream.aclose()
 
     def close(self) -> None:
-        """End it at once, without another byte: all its streams are broken when this returns."""
+        """Close the connection without sending anything more. All its streams are reset on return."""
         if not self.closed:
             self.closed = True
             self.mux.close()
@@ -180,7 +180,7 @@ class Connection:
                 if not self.closed:
                     mux.receive(data)
         except (MalformedError, trio.BrokenResourceError, trio.ClosedResourceError):
-            pass  # whatever it was, this connection is over
+            pass  # any of these ends the connection
         both.cancel()
 
     async def _write(self, both: trio.CancelScope) -> None:
@@ -199,7 +199,7 @@ class Connection:
         both.cancel()
 
     def look(self, now: float) -> None:
-        """Keep the connection alive, or end it because the peer is silent; give up streams whose peer takes nothing."""
+        """Send keepalives, close the connection if the peer is silent, and give up on stalled streams."""
         limits = self._limits
         if now - self.heard >= limits.dead_after_ms / 1000:
             self.close()

@@ -1,7 +1,7 @@
-"""Whom to dial and when: addresses that the transport handles and no others, and patience with peers that do not answer.
+"""Outbound connections: address filtering, and backoff for peers that do not respond.
 
-The gate stands before everything that could look an address up: a peer that advertises a name on the clear net causes no
-query for it, since no module of ours knows how to make one.
+Addresses that the transport does not handle are filtered out before anything could resolve them. A peer that advertises
+a DNS name therefore causes no lookup, and Lucid has no code to make one.
 """
 
 from collections import deque
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
 
 
 class Backoff:
-    """After each failure in a row a peer is left alone for twice as long, give or take a quarter; bounded."""
+    """Exponential backoff per peer, with 25 % jitter and an upper limit."""
 
     def __init__(self, limits: SwarmLimits, rng: Random) -> None:
         self._limits, self._rng = limits, rng
         self._failed: dict[NodeId, tuple[int, float, frozenset[bytes]]] = {}
 
     def blocks(self, peer: NodeId, now: float, known: Iterable[bytes] = ()) -> bool:
-        """Whether the peer is to be left alone still, unless one of these addresses was not tried; now in trio's seconds."""
+        """Return whether a peer is still in backoff at trio time `now`. An untried address in `known` overrides it."""
         entry = self._failed.get(peer)
         return entry is not None and now < entry[1] and entry[2].issuperset(known)
 
     def failed(self, peer: NodeId, now: float, tried: Iterable[bytes]) -> None:
-        """Count a failure."""
+        """Record a failed dial."""
         count, _, _ = self._failed.pop(peer, (0, 0.0, frozenset()))
         limits = self._limits
         wait = min(limits.backoff_most_ms, limits.backoff_ms << min(count, 30)) / 1000
@@ -43,12 +43,12 @@ class Backoff:
             del self._failed[next(iter(self._failed))]
 
     def succeeded(self, peer: NodeId) -> None:
-        """Forget the failures."""
+        """Reset a peer's backoff."""
         self._failed.pop(peer, None)
 
 
 class Waiting:
-    """What waits for the dial to one peer: frames, and whoever wants to know how it ended."""
+    """A dial in progress, with the frames and tasks that are waiting for it."""
 
     def __init__(self, limits: SwarmLimits) -> None:
         self.scope = trio.CancelScope()
@@ -59,7 +59,7 @@ class Waiting:
         self._limits = limits
 
     def add(self, send: Send) -> list[Send]:
-        """Have a frame wait; those that have to give way, the oldest first."""
+        """Queue a frame, and return the frames evicted to make room, oldest first."""
         self.frames.append(send)
         self._bytes += len(send.frame)
         gone = []
@@ -70,21 +70,21 @@ class Waiting:
 
 
 class Dialler:
-    """Turns a node into a proven stream to it."""
+    """Opens authenticated streams to peers."""
 
     def __init__(self, identity: "Identity", transport: Transport, locate: Locate, limits: SwarmLimits) -> None:
         self._identity, self._transport, self._locate, self._limits = identity, transport, locate, limits
         self._turns = trio.CapacityLimiter(limits.dials)
 
     def addresses(self, peer: NodeId) -> Sequence[bytes]:
-        """Those of the peer's addresses that may be dialled, the most promising first."""
+        """Return the peer's dialable addresses, most promising first."""
         handles = self._transport.handles
         return [address for address in self._locate(peer) if handles(address)][: self._limits.addresses]
 
     async def dial(self, peer: NodeId) -> tuple[SealedStream, bytes]:
-        """A stream to the peer and what came on it already; raises Unreachable and Unwilling, each with its reason."""
+        """Return a stream to the peer and any early data. Raises PeerUnreachableError or PeerRejectedError."""
         failure: PeerUnreachableError | PeerRejectedError = PeerUnreachableError(
-            "no address of the peer is known that can be dialled"
+            "no usable address is known for the peer"
         )
         async with self._turns:
             for address in self.addresses(peer):
@@ -94,7 +94,7 @@ class Dialler:
                 except (PeerUnreachableError, PeerRejectedError) as error:
                     failure = error
                 except trio.TooSlowError:
-                    failure = PeerUnreachableError("the peer did not answer in time")
+                    failure = PeerUnreachableError("the peer did not respond in time")
         raise failure
 
     async def _reach(self, address: bytes, peer: NodeId) -> tuple[SealedStream, bytes]:

@@ -1,4 +1,4 @@
-"""Frames in a byte stream: each behind its length as an unsigned varint, as gossipsub and kad-dht write them.
+"""Frames prefixed with their length as an unsigned varint, as used by gossipsub and kad-dht.
 
 Source: multiformats/unsigned-varint; libp2p/specs: pubsub/README.md ("The RPC"), kad-dht/README.md ("RPC messages").
 """
@@ -9,7 +9,7 @@ from consensus.encoding import MalformedError
 
 
 def prefixed(frame: bytes) -> bytes:
-    """The frame behind its length."""
+    """Return the frame with its length prefix."""
     length = len(frame)
     if length < 0x80:
         return bytes((length,)) + frame
@@ -22,27 +22,27 @@ def prefixed(frame: bytes) -> bytes:
 
 
 class Frames:
-    """Bytes in, whole frames out; it holds one unfinished frame of at most `most` bytes and what follows it."""
+    """An incremental decoder for frames of at most `most` bytes."""
 
     def __init__(self, most: int) -> None:
         self._most = most
         self._held = bytearray()
 
     def __len__(self) -> int:
-        """Bytes held."""
+        """Return the number of buffered bytes."""
         return len(self._held)
 
     def feed(self, data: bytes) -> None:
-        """Take bytes as they come."""
+        """Append bytes to the buffer."""
         self._held += data
 
     def __iter__(self) -> Iterator[bytes]:
-        """Take out the frames that are whole, one at a time; raises Malformed for a frame over the limit."""
+        """Remove and yield the complete frames. Raises MalformedError for a frame over the limit."""
         while (frame := self.pop()) is not None:
             yield frame
 
     def pop(self) -> bytes | None:
-        """Take out one frame; None when none is whole."""
+        """Remove and return one frame, or None if none is complete."""
         held = self._held
         length = start = 0
         for byte in held:
@@ -51,11 +51,11 @@ class Frames:
             if byte < 0x80:
                 break
             if start == 5:
-                raise MalformedError("a frame's length of over 32 bits")
+                raise MalformedError("a frame's length is over 32 bits")
         else:
             return None
         if length > self._most:
-            raise MalformedError(f"a frame of {length} bytes, {self._most} at most")
+            raise MalformedError(f"a frame of {length} bytes exceeds the limit of {self._most}")
         if len(held) < start + length:
             return None
         frame = bytes(held[start : start + length])
@@ -63,7 +63,7 @@ class Frames:
         return frame
 
     def rest(self) -> bytes:
-        """Take out all that is held, whole frames or not."""
+        """Remove and return all buffered bytes."""
         rest = bytes(self._held)
         self._held.clear()
         return rest

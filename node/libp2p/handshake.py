@@ -1,15 +1,17 @@
-"""libp2p's Noise handshake, XX over 25519, ChaChaPoly and SHA-256, as messages in and out.
+"""libp2p's Noise handshake (XX with 25519, ChaChaPoly and SHA-256), without I/O.
 
-    who dialled ── e ──────────────────→ who was dialled
-                ←─ e, ee, s, es, proof ──
-                ── s, se, proof ───────→ then each has a cipher for either way
+    initiator ── e ──────────────────→ responder
+              ←─ e, ee, s, es, proof ──
+              ── s, se, proof ───────→ each side now has a cipher for each direction
 
-A proof is protobuf: the node's Ed25519 key, and its signature over the Noise key `s` of this run. So whoever holds `s`
-speaks for the node, and nobody else has its proof. The state machine of Noise is the package noiseprotocol's, the
-primitives are those of `cryptography`; what is ours here is the proof. Nothing of it outlives the process.
+A proof is a protobuf message with the node's Ed25519 key and its signature over this run's Noise key `s`. Holding `s`
+therefore authenticates the node, and the proof is useless to anyone else. The Noise state machine comes from the
+noiseprotocol package and the primitives from `cryptography`, so only the proof is implemented here. No state outlives
+the process.
 
-Everything comes from a stranger, and whatever is no handshake is Malformed. Source: noiseprotocol.org, revision 34 §5, §7.5;
-libp2p/specs noise/README.md ("The Libp2p Handshake Payload").
+All input is untrusted, and anything invalid raises MalformedError.
+
+Source: noiseprotocol.org, revision 34 §5, §7.5; libp2p/specs noise/README.md ("The Libp2p Handshake Payload").
 """
 
 from collections.abc import Callable
@@ -35,44 +37,47 @@ Cipher = Callable[[bytes], bytes]
 
 
 class Handshake:
-    """One side of one handshake: `write` and `read` in turn, who dialled begins; `peer` is set by the peer's proof."""
+    """One side of a handshake. Alternate `write` and `read`, the initiator writing first. The proof sets `peer`."""
 
     def __init__(self, keys: KeyPair, noise_secret: bytes, *, dialled: bool) -> None:
-        """noise_secret: the X25519 key of this run, 32 bytes."""
+        """Start a handshake with `noise_secret`, this run's 32-byte X25519 key."""
         self.peer: NodeId | None = None
         self._keys = keys
         self._state = state = NoiseConnection.from_name(NAME)
         state.set_keypair_from_private_bytes(Keypair.STATIC, noise_secret)
         (state.set_as_initiator if dialled else state.set_as_responder)()
         state.start_handshake()
-        # kept here because noiseprotocol lets go of it with the last message
+        # Keep a reference, because noiseprotocol discards this state after the last message.
         self._messages = state.noise_protocol.handshake_state
         self._is_first = True
 
     @property
     def finished(self) -> bool:
-        """Whether all three messages are through, and so who the peer is."""
+        """Whether all three messages have been exchanged and the peer is authenticated."""
         return self.peer is not None and bool(self._state.handshake_finished)
 
     def write(self) -> bytes:
-        """Our next message; raises Malformed when the peer's key is one of the few that agree on nothing secret."""
+        """Return our next message. Raises MalformedError if the peer's key is of low order."""
         proof = b"" if self._next_is_first() else self._proof()
         try:
             return bytes(self._state.write_message(proof))
         except ValueError as error:
-            raise MalformedError("a Noise key of low order") from error
+            raise MalformedError("the peer's Noise key is of low order") from error
 
     def read(self, message: bytes) -> None:
-        """Take the peer's next message; raises Malformed for one that proves nobody, after which nothing more is of use."""
+        """Process the peer's next message. Raises MalformedError, after which the handshake must be discarded."""
         try:
             payload = bytes(self._state.read_message(message))
         except (InvalidTag, NoiseValueError, ValueError) as error:
-            raise MalformedError("no message of a Noise handshake") from error
+            raise MalformedError("invalid Noise handshake message") from error
         if not self._next_is_first():
             self.peer = _proven(payload, self._messages.rs.public_bytes)
 
     def ciphers(self) -> tuple[Cipher, Cipher]:
-        """How to seal what we send, 65,519 bytes at most, and to open what comes, which raises Malformed; once finished."""
+        """Return the encrypt and decrypt functions of a finished handshake.
+
+        Encryption takes at most 65,519 bytes, and decryption raises MalformedError.
+        """
         protocol = self._state.noise_protocol
         encrypt, decrypt = protocol.cipher_state_encrypt.encrypt_with_ad, protocol.cipher_state_decrypt.decrypt_with_ad
 
@@ -80,7 +85,7 @@ class Handshake:
             try:
                 return cast("bytes", decrypt(None, message))
             except InvalidTag:
-                raise MalformedError("a Noise message that was tampered with") from None
+                raise MalformedError("a Noise message was tampered with") from None
 
         return lambda plain: cast("bytes", encrypt(None, plain)), unseal
 
@@ -101,5 +106,5 @@ def _proven(payload: bytes, noise_public: bytes) -> NodeId:
         raise MalformedError("not protobuf") from error
     head, node = proof.key[: len(_KEY_HEAD)], NodeId(proof.key[len(_KEY_HEAD) :])
     if head != _KEY_HEAD or not verify_as_is(node, proof.signature, _SIGNED_PREFIX + noise_public):
-        raise MalformedError("a Noise key that no Ed25519 key has signed")
+        raise MalformedError("the Noise key is not signed by an Ed25519 key")
     return node

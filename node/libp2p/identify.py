@@ -1,4 +1,4 @@
-"""What a node says of itself in libp2p's identify: its key, addresses and protocols, and a signed record of the addresses.
+"""The response to libp2p's identify protocol: a node's key, addresses, protocols and signed peer record.
 
 Source: libp2p/specs: identify/README.md ("The Identify Message"), RFC 0002 (signed envelopes), RFC 0003 (peer records).
 """
@@ -20,7 +20,9 @@ _RECORD_TYPE: Final = b"\x03\x01"  # multicodec libp2p-peer-record, not as a var
 _class: Final = message_classes(
     "lucid.identify",
     {
-        "Identify": "1 bytes key, 2* bytes addresses, 3* bytes protocols, 5 bytes version, 6 bytes agent, 8 bytes record",
+        "Identify": (
+            "1 bytes key, 2* bytes addresses, 3* bytes protocols, 5 bytes version, 6 bytes agent, 8 bytes record"
+        ),
         "Envelope": "1 bytes key, 2 bytes type, 3 bytes payload, 5 bytes signature",
         "Record": "1 bytes id, 2 u64 sequence, 3* Place places",
         "Place": "1 bytes address",
@@ -30,7 +32,10 @@ _IDENTIFY, _ENVELOPE, _RECORD = map(_class, ("Identify", "Envelope", "Record"))
 
 
 def identify(keys: KeyPair, addresses: Sequence[bytes], protocols: Sequence[str], sequence: int) -> bytes:
-    """What /ipfs/id/1.0.0 answers, without length; addresses: binary multiaddrs; sequence: higher with each record, 64 bits."""
+    """Return the /ipfs/id/1.0.0 response, without its length prefix.
+
+    `addresses` are binary multiaddrs. `sequence` is a 64-bit number that must increase with each record.
+    """
     node = NodeId(keys.public)
     key = public_key_pb(node)
     record = _RECORD(id=peer_id(node), sequence=sequence, places=[{"address": address} for address in addresses])

@@ -1,9 +1,8 @@
-"""A swarm in memory: a Swarm's promises without sockets, keys and bytes, for tests and for hosts under virtual time.
+"""An in-memory `Swarm` without sockets, keys or encoding, for tests and for hosts on virtual time.
 
-    post ──→ what waits at the other swarm's end of the link ──→ that swarm's task ──→ deliver
+    post ──→ queue at the other swarm's end of the link ──→ that swarm's task ──→ deliver
 
-Nothing is lost on the way and nothing takes time but a turn of the scheduler; `Meeting.cut` and `Meeting.silence` break
-links as the world would.
+Nothing is lost in transit, and delivery takes one scheduler turn. `cut` and `silence` simulate link failures.
 """
 
 from collections import deque
@@ -25,33 +24,33 @@ from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Se
 
 Handler = Callable[[PeerStream], Awaitable[None]]
 _ADDRESS: Final = bytes((0x89, 0x06))
-"""/memory of the multiaddr table; eight bytes follow."""
+"""The multiaddr code for /memory, which is followed by eight bytes."""
 
 
 class Meeting:
-    """Where the swarms of one process meet; each runs under an address of its own."""
+    """The in-memory network that connects the swarms of one process, each under its own address."""
 
     def __init__(self) -> None:
         self._swarms: dict[bytes, MemorySwarm] = {}
         self._numbers = 0
 
     def swarm(self, me: NodeId, locate: Locate, rng: Random, limits: SwarmLimits | None = None) -> "MemorySwarm":
-        """One more node's swarm."""
+        """Create the swarm for one more node."""
         return MemorySwarm(self, me, locate, rng, limits or SwarmLimits())
 
     def enter(self, swarm: "MemorySwarm") -> bytes:
-        """Make a swarm one that can be dialled; its address."""
+        """Register a swarm so that it can be dialled, and return its address."""
         self._numbers += 1
         address = _ADDRESS + self._numbers.to_bytes(8, "big")
         self._swarms[address] = swarm
         return address
 
     def leave(self, address: bytes) -> None:
-        """Undo `enter`."""
+        """Unregister an address."""
         del self._swarms[address]
 
     def at(self, address: bytes) -> "MemorySwarm | None":
-        """The swarm that runs under an address."""
+        """Return the swarm at an address, or None."""
         return self._swarms.get(address)
 
     def _ends(self, one: NodeId, other: NodeId) -> Iterator["_End"]:
@@ -61,12 +60,12 @@ class Meeting:
                     yield end
 
     def cut(self, one: NodeId, other: NodeId) -> None:
-        """Break the link between two nodes; both notice."""
+        """Break the link between two nodes so that both notice."""
         for end in list(self._ends(one, other)):
             end.swarm.hang_up(end)
 
     def silence(self, one: NodeId, other: NodeId) -> None:
-        """Let nothing more pass on the link between two nodes, and neither end be told."""
+        """Drop all further traffic between two nodes without notifying either."""
         for end in self._ends(one, other):
             end.silent = True
 
@@ -83,30 +82,30 @@ class _End:
     incoming: dict[Channel, deque[tuple[bytes | None, int]]] = field(
         default_factory=lambda: {channel: deque() for channel in Channel}
     )
-    """Frames and exchanges: above 0 the peer's question, below 0 its answer to ours, None for one that was refused."""
+    """Queued frames and exchange numbers: positive for a request, negative for a response. A refusal has no frame."""
     asking: dict[tuple[Channel, int], float] = field(default_factory=dict)
-    """Our exchanges, and since when."""
+    """Our open exchanges and their start times."""
     asked: dict[Channel, dict[int, tuple[int, float]]] = field(
         default_factory=lambda: {channel: {} for channel in Channel}
     )
-    """The peer's exchanges, by our numbers, and since when."""
+    """The peer's open exchanges and their start times, by the numbers we gave them."""
     streams: list[MemoryStream] = field(default_factory=list)
     serving: dict[str, int] = field(default_factory=dict)
     silent: bool = False
     gone: bool = False
-    """The peer has hung up; what came before is still to be taken."""
+    """Whether the peer has disconnected. Frames already queued are still delivered."""
     up: bool = False
-    """Whether the host knows, or will."""
+    """Whether PeerUp has been delivered or queued."""
     received: int = 0
     sent: int = 0
 
     def count(self, sent: int) -> None:
-        """Note bytes of a stream that we have sent."""
+        """Count bytes that we have sent on a stream."""
         self.sent += sent
         self.other.received += sent
 
     def send(self, channel: Channel, frame: bytes | None, exchange: int) -> None:
-        """Put something at the other end; there the oldest gives way when too much waits."""
+        """Queue a frame at the other end, evicting the oldest if that queue is full."""
         other = self.other
         self.sent += len(frame or b"")
         if self.silent or other.swarm.links.get(other.peer) is not other:
@@ -120,12 +119,12 @@ class _End:
         other.swarm.notice(other)
 
     def refuse(self, channel: Channel, exchange: int) -> None:
-        """Leave a question of the peer's unanswered, and say so."""
+        """Notify the peer that its request will not be answered."""
         self.send(channel, None, -exchange)
 
 
 class MemorySwarm:
-    """A Swarm (node.net.swarm); made by `Meeting.swarm`."""
+    """An in-memory `Swarm` (node.net.swarm)."""
 
     def __init__(self, meeting: Meeting, me: NodeId, locate: Locate, rng: Random, limits: SwarmLimits) -> None:
         self.me, self.limits = me, limits
@@ -140,10 +139,10 @@ class MemorySwarm:
         self._numbers = 0
         self._nursery: trio.Nursery | None = None
 
-    # What the host calls
+    # The Swarm interface
 
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
-        """Listen and carry until cancelled, then close everything; starts with the addresses that we are met under."""
+        """Implement `Swarm.run`."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._teller.run, deliver)
             self._nursery = nursery
@@ -159,7 +158,7 @@ class MemorySwarm:
                     self.hang_up(end)
 
     def post(self, send: Send) -> None:
-        """Have a frame sent, or what `machine.Send` promises instead; without effect before `run` and after it."""
+        """Implement `Swarm.post`."""
         if self._nursery is None:
             return
         with self._teller:
@@ -171,7 +170,7 @@ class MemorySwarm:
                     self._fail(refused)
 
     def drop(self, peer: NodeId, reason: str) -> None:
-        """Close the connection to a peer; none is no error."""
+        """Implement `Swarm.drop`."""
         del reason
         with self._teller:
             unheard = self._teller.unsay(peer)
@@ -180,28 +179,28 @@ class MemorySwarm:
                 self.hang_up(end)
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
-        """A stream to a peer, dialled if need be; raises Unreachable and Unwilling."""
+        """Implement `Swarm.open_stream`."""
         await trio.lowlevel.checkpoint()
         if self._nursery is None:
-            raise PeerUnreachableError("the swarm does not run")
+            raise PeerUnreachableError("the swarm is not running")
         if peer not in self.links:
             dial = self._dial(peer, self._locate(peer))
             if dial is None:
-                raise PeerUnreachableError("the peer could not be reached a moment ago, or too many are being dialled")
+                raise PeerUnreachableError("a recent dial to the peer failed, or too many dials are in progress")
             await dial.decided.wait()
             if peer not in self.links:
-                raise dial.failure or PeerUnreachableError("the connection was lost at once")
+                raise dial.failure or PeerUnreachableError("the connection was lost immediately")
         end = self.links[peer]
         return end.other.swarm.serve(end.other, protocol)
 
     def serve_streams(self, protocol: str, handler: Handler, most_a_peer: int) -> None:
-        """Handle what peers open under a protocol; to be called before `run`. More than that at once are reset."""
+        """Implement `Swarm.serve_streams`."""
         if self._nursery is not None:
-            raise RuntimeError(f"{protocol} has to be served before the swarm runs")
+            raise RuntimeError(f"{protocol} must be registered before the swarm runs")
         self._handlers[protocol] = handler, most_a_peer
 
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
-        """Of each connected peer, bytes received and sent on its connection so far."""
+        """Implement `Swarm.traffic`."""
         return {peer: (end.received, end.sent) for peer, end in self.links.items()}
 
     # Links
@@ -229,16 +228,16 @@ class MemorySwarm:
 
     def _find(self, peer: NodeId) -> "MemorySwarm":
         failure: PeerUnreachableError | PeerRejectedError = PeerUnreachableError(
-            "no address of the peer is known that can be dialled"
+            "no usable address is known for the peer"
         )
         for address in list(self._locate(peer))[: self.limits.addresses]:
             found = self._meeting.at(address)
             if found is None:
-                failure = PeerUnreachableError("nobody answers there")
+                failure = PeerUnreachableError("nothing is listening at that address")
             elif found.me != peer:
-                failure = PeerRejectedError("another node than the one that was looked for")
+                failure = PeerRejectedError("a different node answered at the peer's address")
             elif len(found.links) >= found.limits.connections:
-                failure = PeerUnreachableError("the connection ended within its handshake")
+                failure = PeerUnreachableError("the connection was closed during the handshake")
             else:
                 return found
         raise failure
@@ -248,7 +247,7 @@ class MemorySwarm:
         ours, theirs = _End(self, peer, True, now), _End(found, self.me, False, now)
         ours.other, theirs.other = theirs, ours
         for end in (ours, theirs):
-            if (before := end.swarm.links.get(end.peer)) is not None:  # lost unnoticed
+            if (before := end.swarm.links.get(end.peer)) is not None:  # a stale link
                 end.swarm.hang_up(before)
             end.swarm.links[end.peer] = end
             end.swarm._backoff.succeeded(end.peer)
@@ -267,7 +266,7 @@ class MemorySwarm:
                     self._post(end, send)
 
     def hang_up(self, end: _End) -> None:
-        """Close our end; the other one learns of it, unless nothing passes any more."""
+        """Close our end of a link, and notify the other end unless the link is silenced."""
         if self.links.get(end.peer) is not end:
             return
         del self.links[end.peer]
@@ -326,7 +325,7 @@ class MemorySwarm:
         end.send(channel, frame, exchange)
 
     def notice(self, end: _End) -> None:
-        """Have what waits at an end taken soon."""
+        """Schedule the processing of a link's queued frames."""
         self._noticed[end] = None
         self._woken.set()
 
@@ -376,12 +375,15 @@ class MemorySwarm:
     # Streams
 
     def serve(self, end: _End, protocol: str) -> MemoryStream:
-        """Have a stream of the peer's handled; the peer's end of it. Raises Unwilling and Unreachable."""
+        """Start the handler for an inbound stream and return the opener's end.
+
+        Raises PeerRejectedError or PeerUnreachableError.
+        """
         if protocol not in self._handlers:
-            raise PeerRejectedError(f"the peer does not speak {protocol}")
+            raise PeerRejectedError(f"the peer does not support {protocol}")
         handler, most = self._handlers[protocol]
         if self._nursery is None or end.silent or end.serving.get(protocol, 0) >= most:
-            raise PeerUnreachableError("the stream broke before the peer took it")
+            raise PeerUnreachableError("the stream was reset before the peer accepted it")
         theirs, ours = stream_pair(self.me, end.peer, (end.other.count, end.count))
         for of, stream in ((end, ours), (end.other, theirs)):
             of.streams = [stream, *(other for other in of.streams if not other.over)]
@@ -393,7 +395,7 @@ class MemorySwarm:
         try:
             await handler(stream)
         except PeerUnreachableError:
-            pass  # the stream is gone, and with it whatever the handler was about
+            pass  # the stream is gone, so the handler has nothing left to do
         finally:
             end.serving[protocol] -= 1
             stream.end()

@@ -1,8 +1,10 @@
-"""Which protocol a stream speaks: multistream-select 1.0, both sides, as bytes in and bytes out.
+"""Protocol negotiation with multistream-select 1.0, for both sides and without I/O.
 
-Who opens a stream names the protocol and goes on at once, without a round trip: both lines and its first data leave
-together, and the answer is checked when it comes. Who accepts reads proposals until one is known.
-Lines and proposals are bounded. Source: multiformats/multistream-select; libp2p/specs connections/README.md.
+The initiator does not wait for a round trip: it sends the header, the protocol name and its first data together, and
+checks the response when it arrives. The responder reads proposals until it supports one. Line length and the number of
+proposals are bounded.
+
+Source: multiformats/multistream-select; libp2p/specs connections/README.md.
 """
 
 from collections.abc import Container
@@ -14,30 +16,33 @@ from node.libp2p.framing import Frames, prefixed
 
 LINE_BYTES_MAX: Final = 256
 PROPOSALS_MAX: Final = 16
-"""js offers three gossipsubs at once; nobody has more than a few."""
+"""js-libp2p proposes three gossipsub versions at once, and no implementation proposes many more."""
 
 HEAD: Final = prefixed(b"/multistream/1.0.0\n")
 REFUSED: Final = prefixed(b"na\n")
 
 
 class UnsupportedProtocolError(LucidError):
-    """The other end does not speak the protocol that was named."""
+    """The other end does not support the proposed protocol."""
 
 
 def proposal(protocol: str) -> bytes:
-    """What who opens a stream writes first."""
+    """Return the bytes that the initiator sends first."""
     return HEAD + prefixed(protocol.encode() + b"\n")
 
 
 class Proposed:
-    """The side that named a protocol, waiting for the answer."""
+    """The initiator's side of a negotiation, waiting for the response."""
 
     def __init__(self, protocol: str) -> None:
         self._expected = [b"/multistream/1.0.0\n", protocol.encode() + b"\n"]
         self._lines = Frames(LINE_BYTES_MAX)
 
     def feed(self, data: bytes) -> bytes | None:
-        """Take bytes; what follows the answer once it is whole, else None. Raises NotSpoken and Malformed."""
+        """Consume bytes. Return the data after the response once that is complete, and None until then.
+
+        Raises UnsupportedProtocolError or MalformedError.
+        """
         self._lines.feed(data)
         while self._expected:
             line = self._lines.pop()
@@ -46,12 +51,12 @@ class Proposed:
             if line == b"na\n":
                 raise UnsupportedProtocolError(self._expected[-1].decode().rstrip())
             if line != self._expected.pop(0):
-                raise MalformedError("another protocol than the one that was named")
+                raise MalformedError("the peer confirmed a protocol that was not proposed")
         return self._lines.rest()
 
 
 class Accepting:
-    """The side that is told which protocol; `chosen` is set once one of the offered was named."""
+    """The responder's side of a negotiation. `chosen` is set once a supported protocol has been proposed."""
 
     def __init__(self, offered: Container[str]) -> None:
         self.chosen: str | None = None
@@ -61,13 +66,13 @@ class Accepting:
         self._proposals = 0
 
     def feed(self, data: bytes) -> tuple[bytes, bytes]:
-        """Take bytes; what to answer, and what follows the choice. Raises Malformed."""
+        """Consume bytes. Return the response to send and any data after the negotiation. Raises MalformedError."""
         self._lines.feed(data)
         answer = b""
         while self.chosen is None and (line := self._lines.pop()) is not None:
             if not self._greeted:
                 if line != b"/multistream/1.0.0\n":
-                    raise MalformedError("a stream that does not begin with multistream-select")
+                    raise MalformedError("the stream does not begin with multistream-select")
                 self._greeted = True
                 answer += HEAD
                 continue

@@ -1,4 +1,4 @@
-"""Byte streams between two nodes of one process: a PeerStream (node.net.swarm) each, bounded both ways."""
+"""In-memory `PeerStream` pairs (node.net.swarm), with a bounded buffer in each direction."""
 
 from collections.abc import Callable
 from typing import Final
@@ -9,16 +9,16 @@ from consensus.ids import NodeId
 from node.net.swarm import PeerUnreachableError
 
 HELD_BYTES: Final = 256 * 1024
-"""That a reader may be behind before the writer waits."""
+"""The unread bytes that may be buffered before the writer waits."""
 
 
 class _Pipe:
-    """Bytes one way."""
+    """One direction of a stream."""
 
     def __init__(self) -> None:
         self.held = bytearray()
         self.finished = self.broken = self.unread = False
-        """Finished: no more comes. Unread: nobody reads any more."""
+        """`finished` means that the writer has closed, and `unread` that the reader has."""
         self._changed = trio.Event()
 
     async def change(self) -> None:
@@ -30,30 +30,30 @@ class _Pipe:
 
 
 class MemoryStream:
-    """One end of a stream; made by `stream_pair`."""
+    """One end of an in-memory stream, created by `stream_pair`."""
 
     def __init__(self, peer: NodeId, incoming: _Pipe, outgoing: _Pipe, wrote: Callable[[int], None]) -> None:
         self._peer, self._in, self._out, self._wrote = peer, incoming, outgoing, wrote
 
     @property
     def peer(self) -> NodeId:
-        """Who is at the other end."""
+        """The ID of the remote peer."""
         return self._peer
 
     @property
     def over(self) -> bool:
-        """Whether nothing more can happen on it."""
+        """Whether the stream is broken or closed at both ends."""
         return self._in.broken or (self._in.unread and self._out.unread)
 
     async def read(self, most: int) -> bytes:
-        """1 to most bytes; b"" at the end. Raises Unreachable when the connection is gone."""
+        """Implement `PeerStream.read`."""
         if most < 1:
-            raise ValueError("a read of less than a byte")
+            raise ValueError("a read must request at least one byte")
         await trio.lowlevel.checkpoint()
         pipe = self._in
         while not pipe.held:
             if pipe.broken or pipe.unread:
-                raise PeerUnreachableError("the stream was broken off")
+                raise PeerUnreachableError("the stream was reset")
             if pipe.finished:
                 return b""
             await pipe.change()
@@ -63,12 +63,12 @@ class MemoryStream:
         return data
 
     async def write(self, data: bytes) -> None:
-        """Send all of it, slowly when the reader is slow; raises Unreachable when the connection is gone."""
+        """Implement `PeerStream.write`."""
         await trio.lowlevel.checkpoint()
         pipe, at = self._out, 0
         while at < len(data) or not data:
             if pipe.broken or pipe.finished or pipe.unread:
-                raise PeerUnreachableError("the stream was broken off")
+                raise PeerUnreachableError("the stream was reset")
             if not data:
                 return
             if room := HELD_BYTES - len(pipe.held):
@@ -81,24 +81,24 @@ class MemoryStream:
                 await pipe.change()
 
     async def close_writing(self) -> None:
-        """Say that no more comes; reading goes on."""
+        """Close the sending side. Reading remains possible."""
         self._finish()
         await trio.lowlevel.checkpoint()
 
     async def aclose(self) -> None:
-        """End it, both ways: what was written can still be read, what comes is not read."""
+        """Close both directions. The peer can still read buffered data, and incoming data is discarded."""
         self.end()
         await trio.lowlevel.checkpoint()
 
     def end(self) -> None:
-        """`aclose` without the checkpoint."""
+        """Close the stream like `aclose`, without a trio checkpoint."""
         self._finish()
         self._in.unread = True
         self._in.held.clear()
         self._in.note()
 
     def break_off(self) -> None:
-        """The connection is gone."""
+        """Reset the stream, because the connection is lost."""
         for pipe in (self._in, self._out):
             pipe.broken = True
             pipe.note()
@@ -111,6 +111,6 @@ class MemoryStream:
 def stream_pair(
     one: NodeId, other: NodeId, wrote: tuple[Callable[[int], None], Callable[[int], None]]
 ) -> tuple[MemoryStream, MemoryStream]:
-    """The end whose peer is `one` and the end whose peer is `other`; `wrote` is told what each of them writes."""
+    """Return the ends whose peers are `one` and `other`. The `wrote` callbacks count the bytes that each writes."""
     there, back = _Pipe(), _Pipe()
     return MemoryStream(one, there, back, wrote[0]), MemoryStream(other, back, there, wrote[1])

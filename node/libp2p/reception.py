@@ -1,7 +1,9 @@
-"""What becomes of a stream that a peer opens: it names a protocol, and whoever serves that takes it over.
+"""Inbound streams: protocol negotiation, then hand-over to the protocol's listener.
 
-libp2p's ping echoes 32 bytes as often as they come; identify answers once and ends. A stream that does not say in time what
-it is for is reset. Source: libp2p/specs: ping/ping.md, identify/README.md.
+libp2p's ping echoes each 32 bytes it receives, and identify responds once and closes. A stream that does not negotiate
+a protocol in time is reset.
+
+Source: libp2p/specs: ping/ping.md, identify/README.md.
 """
 
 from collections.abc import Callable, Container
@@ -17,11 +19,11 @@ from node.libp2p.yamux import Listener, YamuxStream
 PING: Final = "/ipfs/ping/1.0.0"
 IDENTIFY: Final = "/ipfs/id/1.0.0"
 ECHO_BYTES_MAX: Final = 4096
-"""Of a peer's pings that it does not take back."""
+"""The limit for echoed ping data that the peer has not read."""
 
 
 class Reception(Mute):
-    """A stream of a peer's that has not said yet what it is for."""
+    """An inbound stream whose protocol has not been negotiated yet."""
 
     def __init__(
         self,
@@ -36,7 +38,7 @@ class Reception(Mute):
         self._until = trio.current_time() + negotiation_ms / 1000
 
     def data(self, data: bytes) -> None:
-        """Answer proposals; hand over when one is taken."""
+        """Respond to proposals, and hand the stream over once one is accepted."""
         stream = self.stream
         try:
             answer, rest = self._accepting.feed(data)
@@ -57,16 +59,16 @@ class Reception(Mute):
             listener.data(rest)
 
     def late(self, now: float) -> None:
-        """Reset it when its time is up."""
+        """Reset the stream if negotiation has timed out."""
         if now >= self._until:
             self.stream.reset()
 
 
 class Echo(Mute):
-    """libp2p's ping."""
+    """The listener for libp2p's ping protocol."""
 
     def data(self, data: bytes) -> None:
-        """Send it back; a peer that does not take it back loses the stream."""
+        """Echo the data. Reset the stream if the peer does not read it."""
         stream = self.stream
         stream.consumed(len(data))
         stream.write(data)

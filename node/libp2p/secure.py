@@ -1,6 +1,7 @@
-"""Who is at the other end, and that nobody listens: libp2p's Noise handshake over a stream, both sides.
+"""Authenticating and encrypting a stream with libp2p's Noise handshake, for both sides.
 
-It is given a stream of bytes and hands back who the peer is and two functions that seal and open what travels from then on.
+The result is the peer's identity and a pair of functions that encrypt and decrypt all further traffic.
+
 Source: libp2p/specs: noise/README.md ("Wire Format"), connections/README.md.
 """
 
@@ -18,31 +19,35 @@ from node.net.swarm import PeerRejectedError, PeerUnreachableError
 
 NOISE: Final = "/noise"
 READ_BYTES: Final = 4096
-"""A handshake's messages are some hundred bytes."""
+"""Handshake messages are a few hundred bytes long."""
 
 
 class Secured(NamedTuple):
-    """A connection whose peer is proven."""
+    """The result of a successful handshake."""
 
     peer: NodeId
     seal: Cipher
-    """Plaintext of 65,519 bytes at most to one Noise message."""
+    """Encrypts up to 65,519 bytes into one Noise message."""
     unseal: Cipher
-    """One Noise message to its plaintext; raises Malformed."""
+    """Decrypts one Noise message. Raises MalformedError."""
     early: bytes
-    """What came behind the handshake already."""
+    """Data that was received after the handshake's last message."""
 
 
 class Identity:
-    """Our node, to whoever connects."""
+    """This node's keys for handshakes."""
 
     def __init__(self, keys: KeyPair, noise_secret: bytes | None = None) -> None:
-        """noise_secret: the X25519 key of this run, 32 bytes; a new one if none is given."""
+        """Use `noise_secret` as this run's 32-byte X25519 key, or generate one."""
         self._keys = keys
         self._noise_secret = noise_secret or secrets.token_bytes(32)
 
     async def secure_outbound(self, stream: trio.abc.Stream, expected: NodeId) -> Secured:
-        """Prove each other as who dialled; raises Unwilling when it is somebody else, Unreachable for all that fails."""
+        """Run the handshake as the initiator.
+
+        Raises PeerRejectedError if the peer is not `expected` or is incompatible, and PeerUnreachableError if the
+        connection fails.
+        """
         handshake = Handshake(self._keys, self._noise_secret, dialled=True)
         try:
             await stream.send_all(proposal(NOISE) + _sized(handshake.write()))
@@ -50,16 +55,16 @@ class Identity:
             message, held = await _message(stream, held)
             handshake.read(message)
             if handshake.peer != expected:
-                raise PeerRejectedError("another node than the one that was looked for")
+                raise PeerRejectedError("a different node answered at the peer's address")
             await stream.send_all(_sized(handshake.write()))
         except (UnsupportedProtocolError, MalformedError) as error:
-            raise PeerRejectedError(f"no node of ours: {error}") from error
+            raise PeerRejectedError(f"the peer is not a compatible node: {error}") from error
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise PeerUnreachableError("the connection broke within its handshake") from error
+            raise PeerUnreachableError("the connection failed during the handshake") from error
         return Secured(expected, *handshake.ciphers(), held)
 
     async def secure_inbound(self, stream: trio.abc.Stream) -> Secured:
-        """Prove each other as who was dialled; raises Unreachable for all that fails."""
+        """Run the handshake as the responder. Raises PeerUnreachableError for any failure."""
         handshake = Handshake(self._keys, self._noise_secret, dialled=False)
         try:
             held = await _accepted(stream)
@@ -69,9 +74,9 @@ class Identity:
             message, held = await _message(stream, held)
             handshake.read(message)
         except MalformedError as error:
-            raise PeerUnreachableError(f"no handshake: {error}") from error
+            raise PeerUnreachableError(f"invalid handshake: {error}") from error
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise PeerUnreachableError("the connection broke within its handshake") from error
+            raise PeerUnreachableError("the connection failed during the handshake") from error
         assert handshake.peer is not None
         return Secured(handshake.peer, *handshake.ciphers(), held)
 
@@ -83,12 +88,12 @@ def _sized(message: bytes) -> bytes:
 async def _more(stream: trio.abc.Stream) -> bytes:
     data = bytes(await stream.receive_some(READ_BYTES))
     if not data:
-        raise PeerUnreachableError("the connection ended within its handshake")
+        raise PeerUnreachableError("the connection was closed during the handshake")
     return data
 
 
 async def _message(stream: trio.abc.Stream, held: bytes) -> tuple[bytes, bytes]:
-    """The next message, and what came behind it."""
+    """Read the next message, and return it with any data that followed."""
     while len(held) < 2 or len(held) < 2 + int.from_bytes(held[:2], "big"):
         held += await _more(stream)
     end = 2 + int.from_bytes(held[:2], "big")
@@ -96,7 +101,7 @@ async def _message(stream: trio.abc.Stream, held: bytes) -> tuple[bytes, bytes]:
 
 
 async def _agreed(stream: trio.abc.Stream) -> bytes:
-    """What came behind the answer to our proposal."""
+    """Wait until our proposal is accepted, and return any data that followed."""
     proposed = Proposed(NOISE)
     while (held := proposed.feed(await _more(stream))) is None:
         pass
@@ -104,7 +109,7 @@ async def _agreed(stream: trio.abc.Stream) -> bytes:
 
 
 async def _accepted(stream: trio.abc.Stream) -> bytes:
-    """What came behind the proposal that we took."""
+    """Accept the peer's proposal, and return any data that followed."""
     accepting, held = Accepting((NOISE,)), b""
     while accepting.chosen is None:
         answer, held = accepting.feed(await _more(stream))

@@ -1,12 +1,13 @@
-"""The swarm of the daemon: libp2p's protocols over any transport, one connection to a peer, whoever dialled.
+"""The daemon's swarm: libp2p protocols over any transport, with one connection per peer regardless of direction.
 
-    post ──→ connected? ── channels of the connection ──→ yamux ──→ noise ──→ transport
-                 └ no ──→ waits for a dial, or for the peer's own                        Dialler, Backoff
-    transport ──→ proven who it is ──→ up ──→ streams: a channel, bulk, ping, identify ──→ deliver
+    post ──→ connected? ── the connection's channels ──→ yamux ──→ noise ──→ transport
+                 └ no ──→ queued until our dial, or the peer's, completes                Dialler, Backoff
+    transport ──→ authenticated ──→ up ──→ streams: a channel, bulk, ping, identify ──→ deliver
 
-Two nodes that dial each other at once must settle on one connection: the dial of the lower NodeId counts. So the lower one
-lets the other's dial wait until its own is decided, and the higher one takes the other's and gives its own up. Apart from
-that nobody dials a peer that is connected; whoever does has lost the connection unnoticed, and the new one replaces it.
+If two nodes dial each other at once, the dial from the lower NodeId wins. The lower node holds the inbound connection
+until its own dial has finished, and the higher node accepts the inbound one and abandons its own. Otherwise a node
+never dials a connected peer, so a second connection means that the first was silently lost, and replaces it.
+
 Source: docs/architecture.md.
 """
 
@@ -41,13 +42,13 @@ class _Link:
     connection: Connection
     channels: Channels
     serving: dict[str, int] = field(default_factory=dict)
-    """Of each bulk protocol, how many of the peer's streams are being handled."""
+    """The number of inbound streams being handled, per bulk protocol."""
     said: bool = True
-    """Whether the host knows, or will, that the peer is up."""
+    """Whether PeerUp has been delivered or queued."""
 
 
 class Libp2pSwarm:
-    """A Swarm (node.net.swarm). `rng` spreads the back-off."""
+    """A `Swarm` (node.net.swarm) on libp2p. `rng` provides the backoff jitter."""
 
     def __init__(
         self, keys: KeyPair, transport: Transport, locate: Locate, rng: Random, limits: SwarmLimits | None = None
@@ -67,10 +68,10 @@ class Libp2pSwarm:
         self._nursery: trio.Nursery | None = None
         self._identified = b""
 
-    # ------------------------------------------------------------------ what the host calls
+    # ------------------------------------------------------------------ the Swarm interface
 
     async def run(self, deliver: Deliver, *, task_status: "trio.TaskStatus[tuple[bytes, ...]]") -> None:
-        """Listen and carry until cancelled, then close everything; starts with the addresses that we are met under."""
+        """Implement `Swarm.run`."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._teller.run, deliver)
             self._nursery = nursery
@@ -85,7 +86,7 @@ class Libp2pSwarm:
                 self._nursery = None
 
     def post(self, send: Send) -> None:
-        """Have a frame sent, or what `machine.Send` promises instead; without effect before `run` and after it."""
+        """Implement `Swarm.post`."""
         if self._nursery is None:
             return
         with self._teller:
@@ -98,7 +99,7 @@ class Libp2pSwarm:
                     self._fail(refused)
 
     def drop(self, peer: NodeId, reason: str) -> None:
-        """Close the connection to a peer; none is no error."""
+        """Implement `Swarm.drop`."""
         del reason
         with self._teller:
             unheard = self._teller.unsay(peer)
@@ -107,7 +108,7 @@ class Libp2pSwarm:
                 link.connection.close()
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
-        """A stream to a peer, dialled if need be; raises Unreachable and Unwilling."""
+        """Implement `Swarm.open_stream`."""
         link = await self._linked(peer)
         bulk = BulkStream.ours(link.connection.mux, peer, protocol, self.limits.linger_ms / 1000)
         try:
@@ -115,20 +116,20 @@ class Libp2pSwarm:
                 await bulk.agreed()
         except trio.TooSlowError:
             bulk.stuck()
-            raise PeerUnreachableError("the peer did not say in time whether it takes the stream") from None
+            raise PeerUnreachableError("the peer did not accept the stream in time") from None
         except BaseException:
             bulk.stuck()
             raise
         return bulk
 
     def serve_streams(self, protocol: str, handler: Handler, most_a_peer: int) -> None:
-        """Handle what peers open under a protocol; to be called before `run`. More than that at once are reset."""
+        """Implement `Swarm.serve_streams`."""
         if self._nursery is not None:
-            raise RuntimeError(f"{protocol} has to be served before the swarm runs")
+            raise RuntimeError(f"{protocol} must be registered before the swarm runs")
         self._handlers[protocol] = handler, most_a_peer
 
     def traffic(self) -> dict[NodeId, tuple[int, int]]:
-        """Of each connected peer, bytes received and sent on its connection so far."""
+        """Implement `Swarm.traffic`."""
         return {peer: link.connection.traffic for peer, link in self._links.items()}
 
     # ------------------------------------------------------------------ connections
@@ -143,22 +144,22 @@ class Libp2pSwarm:
 
     async def _linked(self, peer: NodeId) -> _Link:
         if self._nursery is None:
-            raise PeerUnreachableError("the swarm does not run")
+            raise PeerUnreachableError("the swarm is not running")
         await trio.lowlevel.checkpoint()
         if peer not in self._links:
             with self._teller:
                 dial = self._dial(peer, self._dialler.addresses(peer))
             if dial is None:
-                raise PeerUnreachableError("the peer could not be reached a moment ago, or too many are being dialled")
+                raise PeerUnreachableError("a recent dial to the peer failed, or too many dials are in progress")
             await dial.decided.wait()
             if peer not in self._links:
-                raise dial.failure or PeerUnreachableError("the connection was lost at once")
+                raise dial.failure or PeerUnreachableError("the connection was lost immediately")
         return self._links[peer]
 
     def _dial(self, peer: NodeId, known: Sequence[bytes] = ()) -> Waiting | None:
-        """The dial to a peer that is under way, begun if need be; None: not now.
+        """Return the dial in progress to a peer, starting one if necessary, or None if dialling is not allowed now.
 
-        Whoever waits for a stream names the addresses that are known, and is not kept waiting before a new one is tried.
+        A caller that needs a stream passes the `known` addresses, so that a new address is tried despite any backoff.
         """
         dial = self._dials.get(peer)
         if dial is None:
@@ -183,11 +184,11 @@ class Libp2pSwarm:
             await self._carry(*reached, dialled=True)
         elif reached is not None:
             await reached[0].aclose()
-        if self._dials.get(peer) is dial:  # else the peer's own dial was quicker
+        if self._dials.get(peer) is dial:  # otherwise the peer's dial finished first
             self._decide(peer)
 
     def _decide(self, peer: NodeId) -> None:
-        """The dial to a peer is over: what waited for it is sent, or fails."""
+        """Finish a dial, and send or fail the frames that were waiting for it."""
         dial = self._dials.pop(peer, None)
         if dial is not None:
             dial.scope.cancel()
@@ -225,7 +226,7 @@ class Libp2pSwarm:
             await self._carry(*proven, dialled=False)
 
     async def _prove(self, stream: trio.abc.Stream) -> tuple[SealedStream, bytes] | None:
-        """Who dialled us; None if it is not to become a connection."""
+        """Authenticate an inbound connection. Return None if it should be rejected."""
         sealed = SealedStream(stream, await self._identity.secure_inbound(stream))
         peer = sealed.peer
         if peer == self.me:
@@ -238,7 +239,7 @@ class Libp2pSwarm:
             return (sealed, early) if len(self._links) < self.limits.connections else None
         age = trio.current_time() - link.connection.born
         if self.me < peer and link.connection.dialled and age < self.limits.handshake_ms / 1000:
-            return None  # both dialled at once, and ours counts
+            return None  # simultaneous dials: ours wins
         link.connection.close()
         return sealed, early
 
@@ -268,7 +269,7 @@ class Libp2pSwarm:
             for link in list(self._links.values()):
                 link.connection.look(now)
 
-    # ------------------------------------------------------------------ streams that peers open
+    # ------------------------------------------------------------------ inbound streams
 
     def _opened(self, connection: Connection, stream: YamuxStream) -> None:
         link = self._links[connection.peer]
@@ -279,11 +280,11 @@ class Libp2pSwarm:
         stream.listener = Reception(stream, self, settle, self.limits.negotiation_ms)
 
     def __contains__(self, protocol: object) -> bool:
-        """Whether a protocol is spoken here."""
+        """Return whether a protocol is supported."""
         return protocol in HEARD or protocol in ASKED or protocol in self._handlers or protocol in {PING, IDENTIFY}
 
     def _settle(self, link: _Link, stream: YamuxStream, name: str) -> Listener | None:
-        """Who takes a stream over, by its protocol; None: nobody can now."""
+        """Return the listener for a negotiated stream, or None if it cannot be handled now."""
         if name in HEARD:
             return link.channels.hear(stream, HEARD[name])
         if name in ASKED:
@@ -306,7 +307,7 @@ class Libp2pSwarm:
         try:
             await handler(bulk)
         except PeerUnreachableError:
-            pass  # the stream is gone, and with it whatever the handler was about
+            pass  # the stream is gone, so the handler has nothing left to do
         finally:
             link.serving[name] -= 1
             bulk.end()

@@ -1,15 +1,16 @@
-"""Many streams over one connection: yamux, as bytes in and bytes out, without a task.
+"""The yamux stream multiplexer, without I/O or tasks.
 
     bytes ──→ receive ──→ the stream's listener: data, ended, broken        write, finish, reset ──→ take ──→ bytes
 
-Whoever is at the other end is not trusted. A stream holds at most its window of unread bytes: 256 KiB at first, and twice as
-many whenever its reader took half of them within two round trips, since a line that is long and fast carries one window a
-round trip. What all streams hold beyond their first window comes out of one Allowance. There are at most
-`streams_max` of the peer's streams, and answers that pile up because the peer does not read end the session. What we send waits in
-the streams' queues until the connection can take it, so that it can still be given up, and streams take turns.
+The peer is untrusted. A stream buffers at most its window of unread bytes. The window starts at 256 KiB and doubles
+whenever the reader consumes half of it within two round trips, because a fast, high-latency link carries one window per
+round trip. All growth comes out of one shared Allowance. The peer may open at most `streams_max` streams, and the
+session ends if control frames pile up because the peer is not reading. Outgoing data stays in the stream queues until
+the connection can take it, so it can still be dropped, and streams are served round-robin.
 
-py-libp2p's muxer was measured against this and does not serve: it holds whatever a peer sends beyond its window, gives up a
-write after 5 s without window, waits by polling, and stops reading while ten streams wait to be accepted.
+py-libp2p's muxer was evaluated and is unsuitable: it buffers data beyond the window, abandons a write after 5 s without
+window, waits by polling, and stops reading while ten streams are waiting to be accepted.
+
 Source: hashicorp/yamux spec.md; libp2p/specs yamux/README.md.
 """
 
@@ -24,47 +25,47 @@ DATA, WINDOW, PING, GO_AWAY = range(4)
 SYN, ACK, FIN, RST = 1, 2, 4, 8
 HEAD_BYTES: Final = 12
 WINDOW_BYTES: Final = 256 * 1024
-"""What a stream may send before the first update, by the specification."""
+"""The initial window, as set by the specification."""
 WINDOW_BYTES_MAX: Final = 4 << 20
-"""Carries 6.7 MB/s over a round trip of 600 ms."""
+"""The maximum window, which carries 6.7 MB/s at a round trip of 600 ms."""
 TURN_BYTES: Final = 16 * 1024
-"""What a stream sends before the next one's turn."""
+"""The bytes that a stream may send before the next stream's turn."""
 CONTROL_BYTES_MAX: Final = 64 * 1024
-"""Answers to pings and openings that wait to be sent: over 5,000."""
+"""The limit for unsent control frames, such as replies to pings and opens. It holds over 5,000."""
 _HEAD: Final = struct.Struct("!BBHII")
 
 
 class Listener(Protocol):
-    """Takes what happens to one stream, at once; it may write, finish and reset, this stream or others."""
+    """Synchronous callbacks for one stream. They may write to, finish or reset this stream or others."""
 
     def data(self, data: bytes) -> None:
-        """Bytes came. They count against the stream's window until `YamuxStream.consumed` says otherwise."""
+        """Handle incoming data. It counts against the window until `YamuxStream.consumed` is called."""
 
     def ended(self) -> None:
-        """The peer writes no more."""
+        """Handle the end of the peer's data."""
 
     def broken(self) -> None:
-        """The stream is gone, both ways: by the peer or with the connection. Never called after our own reset."""
+        """Handle a reset by the peer or the loss of the connection. Never called after our own reset."""
 
     def writable(self) -> None:
-        """The queue ran empty."""
+        """Handle the send queue becoming empty."""
 
     def late(self, now: float) -> None:
-        """A look at the clock (trio's), now and then."""
+        """Check timeouts. Called periodically with the trio time."""
 
     def stuck(self) -> None:
-        """The peer has taken nothing for so long that the stream is given up; it is open still."""
+        """Handle a peer that has accepted no data for too long. The stream is still open."""
 
 
 class Allowance:
-    """Bytes by which the windows of a node's streams may grow, all together; one connection gets half of what is left at most."""
+    """A node's total budget for window growth, in bytes. Each increase takes at most half of what is left."""
 
     def __init__(self, most: int = 0) -> None:
         self.left = most
 
 
 class YamuxStream:
-    """One stream; `listener` has to be set by whoever gets it, before anything else is received."""
+    """One stream. Its owner must set `listener` before any further data is received."""
 
     __slots__ = (
         "_begun",
@@ -93,41 +94,41 @@ class YamuxStream:
         self.ended = False
         self.queued = 0
         self.grants = 0
-        """How often the peer has made room."""
+        """The number of window updates from the peer."""
         self._queue: deque[bytes] = deque()
-        self._begun = 0  # bytes of the first in the queue that have gone
+        self._begun = 0  # bytes already sent from the first queue entry
         self._window = WINDOW_BYTES
-        self._received = WINDOW_BYTES  # what the peer may still send
-        self._owed = 0  # consumed and not yet granted anew
-        self._room = WINDOW_BYTES  # what the peer may send when all is consumed
+        self._received = WINDOW_BYTES  # remaining receive window
+        self._owed = 0  # bytes consumed but not yet granted back
+        self._room = WINDOW_BYTES  # full size of the receive window
         self.granted_at = session.clock()
         self._finished = False
         self._fin_sent = False
 
     @property
     def waiting(self) -> int:
-        """Writes that wait in the queue, the first perhaps in part."""
+        """The number of queued writes. The first may be partly sent."""
         return len(self._queue)
 
     @property
     def stalled(self) -> bool:
-        """Whether something waits because the peer grants no window."""
+        """Whether data is queued but the send window is exhausted."""
         return self.queued > 0 and self._window == 0
 
     @property
     def writable(self) -> bool:
-        """Whether what is written may still arrive."""
+        """Whether the stream is still open for writing."""
         return self.open and not self._finished
 
     def write(self, data: bytes) -> None:
-        """Queue bytes; without effect on a stream that is gone or finished."""
+        """Queue data. Does nothing if the stream is closed or finished."""
         if data and self.writable:
             self._queue.append(data)
             self.queued += len(data)
             self._session.ready(self)
 
     def give_up_oldest(self) -> bool:
-        """Drop the oldest write that has not been begun; False when there is none."""
+        """Drop the oldest write that has not started. Return False if there is none."""
         place = 1 if self._begun else 0
         if place >= len(self._queue):
             return False
@@ -136,19 +137,19 @@ class YamuxStream:
         return True
 
     def finish(self) -> None:
-        """Say that no more comes, once the queue has gone."""
+        """Close the sending side once the queue has drained."""
         if self.writable:
             self._finished = True
             self._session.ready(self)
 
     def reset(self) -> None:
-        """End the stream, both ways, at once."""
+        """Abort the stream in both directions."""
         if self.open:
             self._session.forget(self)
             self._session.control(WINDOW, RST, self.number, 0)
 
     def consumed(self, count: int) -> None:
-        """Bytes that came need no room any more; the peer may send as many again."""
+        """Return `count` consumed bytes to the receive window."""
         self._owed += count
         if self._owed >= self._room // 2 and self.open and not self.ended:
             more = self._session.widened(self, self._room)
@@ -157,35 +158,35 @@ class YamuxStream:
             self._session.control(WINDOW, 0, self.number, self._owed + more)
             self._owed = 0
 
-    # ---- for the session alone ----
+    # ---- used only by the session ----
 
     @property
     def widened(self) -> int:
-        """By how much its window has grown."""
+        """The number of bytes by which the window has grown."""
         return self._room - WINDOW_BYTES
 
     def accept(self, count: int) -> None:
-        """Count bytes that came; raises Malformed for more than the window."""
+        """Charge received bytes to the window. Raises MalformedError if they exceed it."""
         self._received -= count
         if self._received < 0:
-            raise MalformedError("a stream that sends more than its window")
+            raise MalformedError("the peer sent more than the stream's window")
 
     def granted(self, count: int) -> None:
-        """The peer can take more; raises Malformed for a window that yamux cannot have."""
+        """Apply a window update from the peer. Raises MalformedError if the window overflows."""
         self._window += count
         self.grants += 1
         if self._window >= 1 << 32:
-            raise MalformedError("a window of over 32 bits")
+            raise MalformedError("the window is over 32 bits")
         if self.queued:
             self._session.ready(self)
 
     @property
     def sendable(self) -> bool:
-        """Whether it has something to send that it may send now."""
+        """Whether the stream has data or a FIN that it may send now."""
         return (self._window > 0) if self._queue else self._finished and not self._fin_sent
 
     def turn(self) -> bytes:
-        """The next frames of this stream, TURN_BYTES at most."""
+        """Return the stream's next frames, with at most TURN_BYTES of data."""
         room = min(self._window, TURN_BYTES)
         parts: list[bytes] = []
         queue = self._queue
@@ -215,17 +216,17 @@ class YamuxStream:
 
     @property
     def done(self) -> bool:
-        """Whether both ends have said that no more comes, and the peer has been sent our word of it."""
+        """Whether both sides have finished and our FIN has been sent."""
         return self.ended and self._fin_sent
 
     @property
     def theirs(self) -> bool:
-        """Whether the peer opened it."""
+        """Whether the peer opened the stream."""
         return self._theirs
 
 
 class Yamux:
-    """One connection's streams. `wake` is called whenever there is something to `take`."""
+    """The streams of one connection. `wake` is called whenever there is output to `take`."""
 
     def __init__(
         self,
@@ -245,7 +246,7 @@ class Yamux:
         self._allowance = allowance or Allowance()
         self._pinged: float | None = None
         self.round_trip = 0.0
-        """The shortest that a ping took, in seconds; 0 while none was answered."""
+        """The shortest ping time in seconds, or 0 before the first reply."""
         self._control = bytearray()
         self._ready: dict[YamuxStream, None] = {}
         self._head = bytearray()
@@ -257,16 +258,16 @@ class Yamux:
 
     @property
     def streams(self) -> tuple[YamuxStream, ...]:
-        """Those that are open."""
+        """The open streams."""
         return tuple(self._streams.values())
 
     @property
     def pending(self) -> bool:
-        """Whether there is something to take."""
+        """Whether there is output to take."""
         return bool(self._control or self._ready)
 
     def open(self, first: bytes, listener: Listener) -> YamuxStream:
-        """A new stream of ours and its first bytes, some hundred at most, which leave before all data."""
+        """Open a stream. `first` is at most a few hundred bytes and is sent ahead of all queued data."""
         stream = YamuxStream(self, self._next, theirs=False)
         stream.listener = listener
         self._next += 2
@@ -280,13 +281,13 @@ class Yamux:
         return stream
 
     def ping(self) -> None:
-        """Ask the peer for a sign of life."""
+        """Send a ping."""
         if self._pinged is None:
             self._pinged = self.clock()
         self.control(PING, SYN, 0, 0)
 
     def widened(self, stream: YamuxStream, room: int) -> int:
-        """By how much a stream's window grows, now that half of it was read."""
+        """Decide how much to grow a stream's window, now that half of it has been consumed."""
         now, before = self.clock(), stream.granted_at
         stream.granted_at = now
         if not self.round_trip:
@@ -299,12 +300,8 @@ class Yamux:
         self._allowance.left -= more
         return more
 
-    def go_away(self) -> None:
-        """Say that the session ends, in order."""
-        self.control(GO_AWAY, 0, 0, 0)
-
     def close(self) -> None:
-        """End all streams: the connection is gone."""
+        """Reset all streams, because the connection has closed."""
         self.closed = True
         self._ready.clear()
         while self._streams:
@@ -316,19 +313,19 @@ class Yamux:
     # ------------------------------------------------------------------ out
 
     def control(self, kind: int, flags: int, number: int, value: int) -> None:
-        """Queue a frame that carries no data; it goes before all data."""
+        """Queue a control frame, which is sent ahead of all data."""
         if not self.closed:
             self._control += _HEAD.pack(0, kind, flags, number, value)
             self._wake()
 
     def ready(self, stream: YamuxStream) -> None:
-        """Note that a stream has something to send."""
+        """Schedule a stream that has something to send."""
         if not self.closed and stream.sendable and stream not in self._ready:
             self._ready[stream] = None
             self._wake()
 
     def forget(self, stream: YamuxStream) -> None:
-        """Take a stream out: it is reset, or finished both ways."""
+        """Remove a stream that has been reset or has finished in both directions."""
         stream.open = False
         self._ready.pop(stream, None)
         if self._streams.pop(stream.number, None) is not None:
@@ -336,7 +333,7 @@ class Yamux:
             self._theirs -= stream.theirs
 
     def take(self, most: int) -> bytes:
-        """Bytes to send, about `most` of them, at least one frame if any is ready."""
+        """Return about `most` bytes of output, and at least one frame if any is ready."""
         parts = [bytes(self._control)]
         size = len(self._control)
         self._control.clear()
@@ -357,9 +354,9 @@ class Yamux:
     # ------------------------------------------------------------------ in
 
     def receive(self, data: bytes) -> None:
-        """Take bytes as they come; raises Malformed, after which the session is over and has to be closed."""
+        """Process incoming bytes. Raises MalformedError, after which the session must be closed."""
         at, end = 0, len(data)
-        while at < end and not self.closed:  # whoever takes data may close the session
+        while at < end and not self.closed:  # a listener may close the session
             if self._body_left:
                 piece = data[at : at + self._body_left] if at or end > self._body_left else data
                 at += len(piece)
@@ -384,11 +381,11 @@ class Yamux:
                 at += HEAD_BYTES
             self._frame(*head)
             if len(self._control) > CONTROL_BYTES_MAX:
-                raise MalformedError("a peer that asks and does not read")
+                raise MalformedError("the peer sends requests but does not read the replies")
 
     def _frame(self, version: int, kind: int, flags: int, number: int, value: int) -> None:
         if version:
-            raise MalformedError(f"yamux of version {version}")
+            raise MalformedError(f"unsupported yamux version {version}")
         if kind == PING:
             if flags & SYN:
                 self.control(PING, ACK, 0, value)
@@ -400,7 +397,7 @@ class Yamux:
             self.gone_away = True
             return
         if kind > GO_AWAY:
-            raise MalformedError(f"no yamux frame has type {kind}")
+            raise MalformedError(f"unknown yamux frame type {kind}")
         if flags & SYN:
             self._syn(number)
         stream = self._streams.get(number)
@@ -414,7 +411,7 @@ class Yamux:
 
     def _syn(self, number: int) -> None:
         if not number or number % 2 == self._next % 2 or number in self._streams:
-            raise MalformedError("a stream opened under a number that is not the peer's to take")
+            raise MalformedError("the peer opened a stream with an invalid ID")
         if self._theirs >= self._streams_max:
             self.control(WINDOW, RST, number, 0)
             return

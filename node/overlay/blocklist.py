@@ -1,12 +1,11 @@
-"""Who is refused a connection, and until when: the peers whose gossip score fell below the graylist threshold.
+"""Temporary bans for peers whose gossip score has fallen below the graylist threshold.
 
-    first time: first_ms · each further time: twice as long · at most longest_ms · forgotten forget_ms after its end
+    first ban: first_ms · each further ban: twice as long · at most longest_ms · forgotten forget_ms after it ends
 
-A block ends the connection and nothing else. The peer's entry stays in the directory, its values in the DHT, and others
-may name it: a new identity costs what the registry says, not what we think of an old one. Whoever stays away for forget_ms
-after a block begins anew.
+A ban only affects connections. The peer stays in the peer directory, its values stay in the DHT, and others may still
+refer to it, since the cost of a new identity is set by the registry and not by our opinion of an old one.
 
-Memory: one entry a peer, peers_max of them; beyond that the one that was blocked longest ago goes.
+Memory: one entry per peer, up to peers_max. Beyond that, the oldest ban is evicted.
 """
 
 from collections import OrderedDict
@@ -17,28 +16,28 @@ from consensus.ids import Millis, NodeId
 
 @dataclass(frozen=True, slots=True)
 class BlockLimits:
-    """How long, and how many."""
+    """Ban durations and the size of the list."""
 
     first_ms: int = 600_000
-    """Ten minutes: a fault of ours, or a version of ours that others find invalid, must not cost a node its day."""
+    """Only ten minutes, so that a bug or a version mismatch does not cost an honest node a whole day."""
     longest_ms: int = 86_400_000
     forget_ms: int = 86_400_000
-    """A spammer that comes back as soon as it may gets eight turns in the first day, and then one a day."""
+    """A spammer that returns as soon as possible gets eight attempts on the first day, and then one a day."""
     peers_max: int = 4096
 
 
 class Blocklist:
-    """The blocks of one node; kept in memory alone, so that a restart forgives."""
+    """One node's bans. They are held only in memory, so a restart clears them."""
 
     def __init__(self, limits: BlockLimits) -> None:
         self._limits = limits
-        self._blocks: OrderedDict[NodeId, tuple[Millis, int]] = OrderedDict()  # (end, how long it was)
+        self._blocks: OrderedDict[NodeId, tuple[Millis, int]] = OrderedDict()  # (end, duration)
 
     def __len__(self) -> int:
         return len(self._blocks)
 
     def block(self, now: Millis, peer: NodeId) -> Millis:
-        """Refuse a peer from now on, for longer than the last time; until when. One that is refused already stays so."""
+        """Ban a peer for longer than last time and return the ban's end. An active ban is left unchanged."""
         limits = self._limits
         end, length = self._blocks.get(peer, (Millis(0), 0))
         if now < end:
@@ -53,6 +52,6 @@ class Blocklist:
         return until
 
     def refuses(self, now: Millis, peer: NodeId) -> bool:
-        """Whether a peer is to be kept away."""
+        """Return whether a peer is currently banned."""
         block = self._blocks.get(peer)
         return block is not None and now < block[0]

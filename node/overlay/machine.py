@@ -1,19 +1,19 @@
-"""The vocabulary of the peer machines: what happens to them, and what they want done.
+"""The events and actions of the peer state machines.
 
     host or simulator ── Event ──→ machine.handle(now, event) ── Action, … ──→ host or simulator
 
-A machine has no clock, no socket, no task and no randomness of its own: `now` is Unix milliseconds and never goes back,
-rng, keys, parameters and limits are constructor arguments. It is bounded in everything it keeps. Rules that both sides
-rely on:
+A state machine has no clock, sockets, tasks or randomness of its own. `now` is in Unix milliseconds and never goes
+backwards, and the RNG, keys, parameters and limits are constructor arguments. All its state is bounded. Both sides rely
+on these rules:
 
-* Timers are named; setting a name again replaces it. A timer that was cancelled or replaced never fires.
-* The host posts a send and never awaits one; to a peer that is not connected it dials first and drops what waits too long.
-* Within one step the host makes `Persist` durable before it releases a `Send`.
-* Input that is invalid changes no state at all and yields one `Noted(Rejected(…))`.
+* Timers have names, and setting a name again replaces the timer. A cancelled or replaced timer never fires.
+* The host never waits for a send. It dials the peer if necessary, and drops frames that wait too long.
+* Within a step, the host makes every `Persist` durable before it releases any `Send`.
+* Invalid input changes no state and yields one `Noted(Rejected(…))`.
 
-An *exchange* is one request and its answer on a stream of their own, as libp2p's DHT speaks. The asker picks a number
-above 0, unique among its own; the answer arrives with the same number. Who is asked sees it negative and answers with
-that. Frames outside exchanges (0) travel on the one long-lived stream of their protocol, in order.
+An *exchange* is one request and its response on their own stream, as in libp2p's DHT. The requester picks a unique
+positive number, and the response arrives with that number. The responder sees a negative number and responds with it.
+Frames outside an exchange (number 0) travel in order on their protocol's long-lived stream.
 
 Source: docs/architecture.md.
 """
@@ -25,11 +25,11 @@ from typing import NamedTuple, Protocol, TypeAlias
 from consensus.ids import Millis, NodeId
 
 TimerKey: TypeAlias = tuple[str | int | bytes, ...]
-"""The name of a timer; its first component names the part of the machine that set it."""
+"""A timer's name. Its first element identifies the component that set it."""
 
 
 class Channel(StrEnum):
-    """The protocols that peers speak, by their libp2p names."""
+    """The peer protocols, by their libp2p names."""
 
     GOSSIP = "/meshsub/1.1.0"
     DHT = "/lucid/kad/1.0.0"
@@ -41,7 +41,7 @@ class Channel(StrEnum):
 
 
 class Received(NamedTuple):
-    """A whole frame from a peer whose identity the transport has proven."""
+    """A complete frame from an authenticated peer."""
 
     peer: NodeId
     channel: Channel
@@ -50,7 +50,7 @@ class Received(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """An exchange of ours will not be answered: the peer is gone, refused the protocol or broke the stream off."""
+    """One of our exchanges has failed: the peer disconnected, rejected the protocol or reset the stream."""
 
     peer: NodeId
     channel: Channel
@@ -58,32 +58,32 @@ class Failed(NamedTuple):
 
 
 class TimerFired(NamedTuple):
-    """A timer that was set has come due."""
+    """A timer has expired."""
 
     key: TimerKey
 
 
 class PeerUp(NamedTuple):
-    """A peer is connected, whoever dialled; `dialled` tells that it was we."""
+    """A peer has connected. `dialled` is true if we initiated the connection."""
 
     peer: NodeId
     dialled: bool
 
 
 class PeerLost(NamedTuple):
-    """A peer is no longer connected."""
+    """A peer has disconnected."""
 
     peer: NodeId
 
 
 class ClockStepped(NamedTuple):
-    """The wall clock was set; `now` goes on from where it was and is slewed, deadlines in wall time move by delta ms."""
+    """The wall clock was stepped by `delta` ms. `now` is slewed instead of jumping, so wall-time deadlines shift."""
 
     delta: int
 
 
 class Command(NamedTuple):
-    """A request of the host's; `Finished` with the same call answers it. `order` is one of the parts' commands."""
+    """A request from the host, answered by `Finished` with the same `call`. `order` is a component's command."""
 
     call: int
     order: object
@@ -93,7 +93,7 @@ Event: TypeAlias = Received | Failed | TimerFired | PeerUp | PeerLost | ClockSte
 
 
 class Send(NamedTuple):
-    """Post a frame to a peer; lost without notice when the peer cannot be reached, unless it opens an exchange."""
+    """Send a frame. If the peer is unreachable it is silently lost, unless it opens an exchange."""
 
     peer: NodeId
     channel: Channel
@@ -102,14 +102,14 @@ class Send(NamedTuple):
 
 
 class SetTimer(NamedTuple):
-    """Fire `TimerFired(key)` at a time, in Unix milliseconds."""
+    """Deliver `TimerFired(key)` at a time in Unix milliseconds."""
 
     key: TimerKey
     at: Millis
 
 
 class CancelTimer(NamedTuple):
-    """Forget a timer; one that is not set is no error."""
+    """Cancel a timer, if it is set."""
 
     key: TimerKey
 
@@ -122,14 +122,14 @@ class Drop(NamedTuple):
 
 
 class Finished(NamedTuple):
-    """The answer to a command."""
+    """The result of a command."""
 
     call: int
     result: object
 
 
 class Persist(NamedTuple):
-    """Keep a record durably, or forget it (None); given back to the constructor at the next start."""
+    """Store a record durably, or delete it if `value` is None. The constructor receives it at the next start."""
 
     table: str
     key: tuple[int | str | bytes, ...]
@@ -137,20 +137,20 @@ class Persist(NamedTuple):
 
 
 class Rejected(NamedTuple):
-    """Something a peer sent was invalid, and changed nothing."""
+    """A peer sent invalid input, which changed nothing."""
 
     peer: NodeId
     reason: str
 
 
 class Unreadable(NamedTuple):
-    """Fact: so many stored records were not understood, and are left for the peers to bring again."""
+    """Event: this many stored records could not be decoded, and must be fetched from peers again."""
 
     records: int
 
 
 class Noted(NamedTuple):
-    """A fact for logs, counters and the simulator's checks: `Rejected`, `Unreadable` or one of the parts' own facts."""
+    """An event for logs, counters and the simulator's checks: `Rejected`, `Unreadable` or a component's own type."""
 
     fact: object
 
@@ -159,17 +159,17 @@ Action: TypeAlias = Send | SetTimer | CancelTimer | Drop | Finished | Persist | 
 
 
 class Machine(Protocol):
-    """Everything that can be run by node/net/host and by netsim/engine/world."""
+    """A state machine that node/net/host and netsim/engine/world can run."""
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """The first actions; called once, before any event."""
+        """Return the initial actions. Called once, before any event."""
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What the event leads to; the only way in after `start`."""
+        """Handle an event and return the resulting actions. This is the only entry point after `start`."""
 
 
 class Verify(Protocol):
-    """Checks an Ed25519 signature over bytes that already carry their domain; the simulator answers from a cache."""
+    """Verifies an Ed25519 signature over bytes that already include their domain. The simulator caches results."""
 
     def __call__(self, public: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether the signature is the key's."""
+        """Return whether the signature is valid for this key and message."""

@@ -1,16 +1,18 @@
-"""A whole peer as one machine: the parts side by side, each event to the part it is for, their words translated.
+"""A complete peer as one state machine, which routes events to its components and connects them to each other.
 
     Received ── by channel ──→ gossip · dht · reconcile(logs) · replicate · agreement
-    TimerFired ── by the first word of its name ──→ the part that set it
-    PeerUp, PeerLost ──→ all of them          Command ── by the type of its order ──→ one
+    TimerFired ── by the first element of its name ──→ the component that set it
+    PeerUp, PeerLost ──→ all components       Command ── by its type ──→ one component
 
     logs: Announce("directory") ──→ gossip.Publish        gossip: topic "directory" ──→ logs.on_gossip
-    logs: Announce("index")     ──→ reconcile.nudge       dht, gossip, logs: nodes heard of ──→ connections kept up
-    agreement: Announce(topic)  ──→ gossip.Publish        gossip: its topics ──→ agreement.on_heard
+    logs: Announce("index")     ──→ reconcile.nudge       dht, gossip, logs: discovered nodes ──→ dial candidates
+    agreement: Announce(topic)  ──→ gossip.Publish        gossip: consensus topics ──→ agreement
 
-The parts know nothing of each other. The peer itself keeps connections: never fewer than `low` while anybody is known,
-never more than `high`, and none with a peer that gossip has graylisted (blocklist). Of the dials of a round one goes to a
-bootstrap node or to the directory: whoever fills our tables with his own nodes cannot fill those. Source: docs/architecture.md.
+The components do not know about each other. The peer itself manages connections: at least `low` while it knows enough
+nodes, at most `high`, and none to a peer that gossip has graylisted (blocklist). One dial in each round goes to a
+bootstrap node or a node from the peer directory, because an attacker who fills our routing tables cannot fill those.
+
+Source: docs/architecture.md.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -73,15 +75,15 @@ Row = tuple[str, tuple[int | str | bytes, ...]]
 
 @dataclass(frozen=True, slots=True)
 class PeerLimits:
-    """How many connections a peer keeps, and the limits of its parts."""
+    """A peer's connection limits, and the limits of its components."""
 
     low: int = 8
-    """Connections that are sought: more than gossip's degree of 6, so that a mesh heals at once."""
+    """The target number of connections. It exceeds gossip's degree of 6, so that a mesh can heal immediately."""
     high: int = 64
-    """Connections that are kept; a circuit costs both ends and Tor's relays some kilobytes and keepalives."""
+    """The maximum number of connections. Each circuit costs both ends and Tor's relays memory and keepalives."""
     upkeep_ms: int = 30_000
     attempts: int = 4
-    """Dials a round; each takes seconds over Tor."""
+    """Dials per round. Each takes seconds over Tor."""
     gossip: GossipLimits = field(default_factory=GossipLimits)
     scores: ScoreLimits = field(default_factory=ScoreLimits)
     authors: AuthorLimits = field(default_factory=AuthorLimits)
@@ -93,7 +95,7 @@ class PeerLimits:
 
 
 class Blocked(NamedTuple):
-    """Fact: a peer's connection was closed for its score, and it is let in no more until a time."""
+    """Event: a peer was disconnected because of its score and is banned until `until`."""
 
     peer: NodeId
     score: float
@@ -102,40 +104,40 @@ class Blocked(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a peer is given of the world beside its keys and limits."""
+    """A peer's external dependencies, other than its keys and limits."""
 
     network: Network
     verify: Verify
     seeds: tuple[NodeId, ...] = ()
-    """Nodes to begin with."""
+    """The bootstrap nodes."""
     admitted: Callable[[NodeId], bool] = field(default=lambda _author: True)
     keeps: Callable[[NodeId], bool] = field(default=lambda _author: False)
-    """Whose session index this node holds."""
+    """Returns whether this node stores an owner's session index."""
     locate: Callable[[NodeId], Sequence[bytes]] = field(default=lambda _node: ())
     rules: Mapping[str, topics.Validate] = field(default_factory=dict)
-    """Gossip topics beside "directory", and their rules."""
+    """The validators for gossip topics other than "directory"."""
     first_epoch: int = 0
-    """Of our logs, where we remember nothing of them: higher than in any life before."""
+    """The generation for our logs if we have no record of them. It must be higher than in any earlier run."""
     seed_at: Callable[[int], Digest | None] = field(default=lambda _slot: None)
-    """The seed of a slot, where it is known."""
+    """Returns a slot's seed, or None if it is unknown."""
     is_here: Callable[[Digest], bool] = field(default=lambda _chunk: True)
-    """Whether a chunk of ours is on this disk, so that it can be encoded for a holder."""
+    """Returns whether one of our chunks is on this disk, so that a replica can be encoded from it."""
     has_room: Callable[[int], bool] = field(default=lambda _size: True)
-    """Whether the disk can take so many bytes of replicas more."""
+    """Returns whether the disk has space for this many more bytes of replicas."""
     consensus: Callable[[Mapping[Row, bytes]], ConsensusParticipant] | None = None
-    """Makes this node's part in the consensus from its rows; None on a network without."""
+    """Creates the consensus participant from its stored rows. None on a network without consensus."""
     execution: agreement.Execution | None = field(default_factory=agreement.StandIn)
-    """What executes payloads at once; None where the host has it done elsewhere."""
+    """A synchronous execution layer, or None if the host executes payloads elsewhere."""
     open_entry: Opener | None = None
-    """Shared by the peers of one process, so that each entry is parsed and kept once."""
+    """An entry parser shared by the peers of one process, so that each entry is parsed and stored once."""
     rows: RowAccess | None = None
-    """Reads custodies and other owners' indexes on demand; without it they are in memory."""
+    """On-demand access to custody records and other owners' indexes. Without it they are held in memory."""
     is_current: Callable[[NodeId], bool] = field(default=lambda _node: True)
     """Whether a node advertises storage protocol 2."""
 
 
 class Peer:
-    """One node of the overlay. `rows` are the records it persisted in its last life."""
+    """One node of the overlay. `rows` are the records that it persisted in earlier runs."""
 
     def __init__(
         self, keys: KeyPair, rng: "Random", around: Surroundings, limits: PeerLimits, rows: Mapping[Row, bytes]
@@ -184,7 +186,7 @@ class Peer:
             "peer": self._upkeep,
         }
 
-    # ------------------------------------------------------------------ the parts
+    # ------------------------------------------------------------------ components
 
     def _gossip(self, keys: KeyPair) -> Gossip:
         limits, around = self.limits, self._around
@@ -225,17 +227,17 @@ class Peer:
         network, limits = around.network, self.limits.replicate
         return Replicate(self.me, network, self._rng, limits, *ours, rows=around.rows, is_current=around.is_current)
 
-    # ------------------------------------------------------------------ what hosts and checks may ask
+    # ------------------------------------------------------------------ queries for hosts and checks
 
     @property
     def connected(self) -> tuple[NodeId, ...]:
-        """The peers that are connected, the oldest first."""
+        """The connected peers, oldest first."""
         return tuple(self._up)
 
-    # ------------------------------------------------------------------ the machine
+    # ------------------------------------------------------------------ the Machine interface
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Start every part, subscribe to the directory, and seek connections."""
+        """Start all components, subscribe to the peer directory, and schedule connection maintenance."""
         self._now = now
         out = self.gossip.start(now)
         out += self._gossip_says(now, self.gossip.on_command(now, 0, topics.Subscribe(DIRECTORY)))
@@ -255,13 +257,13 @@ class Peer:
         return [action for action in (*out, first) if type(action) is not Finished]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What the event leads to."""
+        """Route an event to its component and return the resulting actions."""
         self._now = now
         return self._handlers[type(event)](now, event)
 
     def _received(self, now: Millis, event: Received) -> Sequence[Action]:
         peer, channel, frame, exchange = event
-        if self._blocklist.refuses(now, peer):  # what was on its way when it was dropped
+        if self._blocklist.refuses(now, peer):  # still in flight when the peer was dropped
             return []
         if channel is Channel.GOSSIP:
             return self._gossip_says(now, self.gossip.on_frame(now, peer, frame, exchange))
@@ -272,7 +274,7 @@ class Peer:
         if channel is Channel.REPLICAS:
             return self.replicate.on_frame(now, peer, frame, exchange)
         if self.agreement is None or self.witnessing is None or self.clocks is None:
-            return [Noted(Rejected(peer, "a question about the chain on a network without one"))]
+            return [Noted(Rejected(peer, "a chain request on a network without a chain"))]
         if channel is Channel.WITNESS:
             return self._told(now, self.witnessing.on_frame(now, peer, frame, exchange))
         if channel is Channel.CLOCK:
@@ -298,8 +300,8 @@ class Peer:
 
     def _peer_up(self, now: Millis, event: PeerUp) -> Sequence[Action]:
         peer, dialled = event
-        if self._blocklist.refuses(now, peer):  # the parts never hear of it
-            return [Drop(peer, "this node refuses it for what it sent before")]
+        if self._blocklist.refuses(now, peer):  # the components never see this peer
+            return [Drop(peer, "the peer is banned for earlier misbehaviour")]
         self._up[peer] = dialled
         self._known.pop(peer, None)
         out: list[Action] = self._spare(peer) if len(self._up) > self.limits.high else []
@@ -355,34 +357,34 @@ class Peer:
             ):
                 return self.dht.on_command(now, call, order)
             case _:
-                raise TypeError(f"{type(order).__name__} is no command of a peer")
+                raise TypeError(f"{type(order).__name__} is not a peer command")
 
-    # ------------------------------------------------------------------ translation
+    # ------------------------------------------------------------------ connecting the components
 
     def _next_exchange(self) -> int:
         self._exchange += 1
         return self._exchange
 
     def _judge_entry(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
-        """Gossip's rule for the directory: the logs judge, and what follows from it joins this step's actions."""
+        """Validate a gossiped peer directory entry, and add the logs' resulting actions to this step."""
         del topic
         if self._announcing:
-            return Acceptance.ACCEPT  # our own, which the logs hold already
+            return Acceptance.ACCEPT  # our own entry, which is already stored
         acceptance, heard = self.logs.on_gossip(self._now, author, data)
-        if acceptance is not Acceptance.REJECT:  # which gossip notes, once, and of who sent it
+        if acceptance is not Acceptance.REJECT:  # gossip reports a rejection once, against the sender
             self._heard += heard
         return acceptance
 
     def _judge_record(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
-        """Gossip's rule for what the consensus spreads: the participant judges, and what follows joins this step's actions."""
+        """Validate a gossiped consensus message, and add the participant's resulting actions to this step."""
         if self._announcing or self.agreement is None:
-            return Acceptance.ACCEPT  # our own, which the participant has already
+            return Acceptance.ACCEPT  # our own message, which the participant already has
         acceptance, heard = self.agreement.on_heard(self._now, topic, author, data)
         self._heard += heard
         return acceptance
 
     def _gossip_says(self, now: Millis, out: list[Action]) -> list[Action]:
-        """What gossip wants done, and what the logs want because of it."""
+        """Complete gossip's actions with those from its validators, and handle referrals and graylisting."""
         if self._heard:
             heard, self._heard = self._heard, []
             out += self._told(now, heard)
@@ -400,12 +402,12 @@ class Peer:
         return out
 
     def _throw_out(self, now: Millis, of: Graylisted) -> list[Action]:
-        """End the connection of a peer that gossip trusts no more, and refuse others for a while."""
+        """Disconnect a graylisted peer and ban it for a while."""
         blocked = Blocked(of.peer, of.score, self._blocklist.block(now, of.peer))
         return [Noted(blocked), Drop(of.peer, "its gossip score is below the graylist threshold")]
 
     def _told(self, now: Millis, out: Iterable[Out]) -> list[Action]:
-        """The logs' wishes, with each announcement made."""
+        """Convert a component's output to actions, publishing each Announce."""
         done: list[Action] = []
         for action in out:
             if type(action) is not Announce:
@@ -438,17 +440,17 @@ class Peer:
         return [] if self.clocks is None else self._told(now, self.clocks.on_timer(now, key))
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> Sequence[Action]:
-        """An ERA's registry of nodes, from whoever knows it: later the consensus machine."""
+        """Supply an era's registry of nodes."""
         return self.replicate.on_registry(now, era, registry)
 
     def on_seed(self, now: Millis, hour: int, seed: Digest) -> Sequence[Action]:
-        """The seed of an HOUR, likewise."""
+        """Supply an epoch's seed."""
         return self.replicate.on_seed(now, hour, seed)
 
     # ------------------------------------------------------------------ connections
 
     def refuse(self, now: Millis, peer: NodeId) -> None:
-        """Have nothing to do with a peer for a while, beginning before it is connected."""
+        """Ban a peer for a while, even if it has not connected yet."""
         self._blocklist.block(now, peer)
 
     def _remember(self, node: NodeId) -> None:
@@ -459,13 +461,13 @@ class Peer:
                 del self._known[next(iter(self._known))]
 
     def _spare(self, newcomer: NodeId) -> list[Action]:
-        """Close the oldest connection that no mesh needs: newcomers always get a first answer, from a full node too."""
+        """Drop the oldest connection that no mesh uses, so that even a full node can answer a new peer."""
         older, needed = [peer for peer in self._up if peer != newcomer], self.gossip.meshed
         victim = next((peer for peer in older if peer not in needed), older[0])
-        return [Drop(victim, "this node keeps no more connections")]
+        return [Drop(victim, "this node has reached its connection limit")]
 
     def _upkeep(self, now: Millis, _key: TimerKey) -> list[Action]:
-        """Dial some of those we know while there are too few connections, and join anew while we know too few."""
+        """Dial known nodes if there are too few connections, and rejoin the DHT if the table is too small."""
         out: list[Action] = [SetTimer(UPKEEP, Millis(now + self.limits.upkeep_ms))]
         if len(self.dht.table) < self.limits.low and len(self._known) + len(self._up) > len(self.dht.table):
             again = queries.Bootstrap((*self._around.seeds, *self._up))
@@ -482,19 +484,19 @@ class Peer:
         return out
 
     def _candidates(self) -> Iterable[NodeId]:
-        """Whom we could dial: contacts of the table and those remembered."""
+        """Return the nodes that we could dial: routing table contacts and remembered peers."""
         found = dict.fromkeys(self.dht.table.closest(self._rng.getrandbits(256), 4 * self.limits.low))
         return found | self._known
 
     def _anchors(self) -> Iterable[NodeId]:
-        """Whom nobody can keep us from knowing: the bootstrap nodes, and who signed an entry of the directory."""
+        """Return the nodes that an attacker cannot hide from us: bootstrap nodes and peer directory authors."""
         return dict.fromkeys((*self._around.seeds, *self.logs.directory.authors))
 
     def _free(self, now: Millis, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Those of the nodes that are neither connected nor refused."""
+        """Return those of `nodes` that are neither connected nor banned."""
         up, refuses = self._up, self._blocklist.refuses
         return [node for node in nodes if node not in up and node != self.me and not refuses(now, node)]
 
     def _greet(self, node: NodeId) -> list[Action]:
-        """An empty gossip frame: it says nothing, and the host dials to deliver it."""
+        """Send an empty gossip frame, which makes the host dial the node."""
         return [Send(node, Channel.GOSSIP, KEEPALIVE)]

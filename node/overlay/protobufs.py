@@ -1,4 +1,4 @@
-"""libp2p's protobuf messages of gossip and DHT, as classes made from descriptors that are written out here.
+"""The protobuf messages of libp2p's gossipsub and DHT, as classes built from inline descriptors.
 
 Source: libp2p/specs, pubsub/README.md, gossipsub-v1.1.md, gossipsub-v1.2.md, kad-dht/README.md ("RPC messages").
 """
@@ -9,7 +9,7 @@ from typing import Any, Final
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 _SPECS: Final = {
-    # `publish` and the strings are declared as bytes: the same on the wire.
+    # `publish` and all strings are declared as bytes, which is the same on the wire.
     "Subscription": "1 bool subscribe, 2 bytes topic",
     "Message": "1 bytes from, 2 bytes data, 3 bytes seqno, 4 bytes topic, 5 bytes signature, 6 bytes key",
     "Ihave": "1 bytes topic, 2* bytes ids",
@@ -22,15 +22,15 @@ _SPECS: Final = {
     "Rpc": "1* Subscription subscriptions, 2* bytes publish, 3 Control control",
     "KadRecord": "1 bytes key, 2 bytes value, 5 bytes time",
     "KadPeer": "1 bytes id, 2* bytes addresses, 3 i32 connection",
-    # enums are declared as int32, so that a value beyond them is seen and refused
+    # Enums are declared as int32, so that unknown values can be detected and rejected.
     "Kad": "1 i32 type, 2 bytes key, 3 KadRecord record, 8* KadPeer closer, 9* KadPeer providers",
 }
 
 
 def message_classes(package: str, specs: Mapping[str, str], syntax: str = "proto2") -> Callable[[str], Any]:
-    """Message classes by name, from fields written out as above; no generated file, and a pool of their own.
+    """Build message classes from field specifications like those above, and return a lookup by name.
 
-    In proto3 a number that is zero is not written.
+    They use their own descriptor pool and need no generated file. In proto3, zero values are omitted when encoding.
     """
     field = descriptor_pb2.FieldDescriptorProto
     kinds = {

@@ -1,7 +1,7 @@
 """Stored rows that a state machine reads on demand, for state that is too large to keep in memory.
 
-A machine stays deterministic: what it reads is exactly what it has written, whether or not that is durable yet. The daemon's
-implementation is node/net/staged_rows; `TransientRows` serves simulations and tests.
+The state machine stays deterministic, because it reads exactly what it has written, whether or not that is durable yet.
+The daemon's implementation is node/net/staged_rows, and `TransientRows` serves simulations and tests.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -11,13 +11,13 @@ from typing import Final, Protocol, TypeAlias
 from node.overlay.machine import Persist
 
 RowKey: TypeAlias = tuple[int | str | bytes, ...]
-"""Its first part is a text that names the kind of row; all keys of one kind have the same shape."""
+"""A row's key. The first element is a string that names the kind of row, and all keys of a kind have the same shape."""
 
 PAGE_ROWS: Final = 256
 
 
 class RowAccess(Protocol):
-    """The tables of one machine."""
+    """The tables of one state machine."""
 
     def get(self, table: str, key: RowKey) -> bytes | None:
         """Return the value of a row, or None."""
@@ -54,7 +54,7 @@ class RowCursor:
 
 
 class TransientRows:
-    """Rows in memory. Changes to `derived` tables yield no actions: the machine rebuilds those tables at each start."""
+    """Rows in memory. Changes to `derived` tables yield no actions, because they are rebuilt at each start."""
 
     def __init__(self, table: str, rows: Iterable[tuple[RowKey, bytes]] = (), derived: Collection[str] = ()) -> None:
         self._derived = tuple(derived)

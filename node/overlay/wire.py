@@ -1,13 +1,11 @@
-"""The protobuf messages of libp2p's gossipsub and kad-dht, to and from tuples, with a cap on every field.
+"""Encoding and decoding the protobuf messages of libp2p's gossipsub and kad-dht, with a limit on every field.
 
-Whoever sends these bytes is not trusted: a decoder returns a message within its limits or raises Malformed, nothing else.
-Fields that it does not know are skipped, as protobuf demands; the cap on the frame bounds them. Frames carry no length
-prefix here, that is the transport's.
+Input is untrusted: a decoder either returns a message within its limits or raises MalformedError. Unknown fields are
+skipped, as protobuf requires, and are bounded by the frame size. The length prefix is left to the transport.
 
-Two choices keep the hot path short. A published message is spliced into its frame as bytes, so that it is passed on as it
-came. And every author is an Ed25519 key that stands inside its own peer id, so that a signature needs no look-up.
-Strings are declared as bytes and decoded here, because
-protobuf implementations differ on what they do with text that is not UTF-8.
+Two choices keep the hot path short. A published message is spliced into its frame as bytes, so it is forwarded as
+received. Every author is an Ed25519 key embedded in its own peer ID, so verifying a signature needs no lookup. Strings
+are declared as bytes and decoded here, because protobuf implementations treat invalid UTF-8 differently.
 
 Source: libp2p/specs: pubsub/README.md ("Message", "Message Signing"), pubsub/gossipsub/gossipsub-v1.1.md ("Protobuf"),
 gossipsub-v1.2.md, kad-dht/README.md ("RPC messages"), peer-ids/peer-ids.md ("Keys", "Peer IDs").
@@ -39,21 +37,21 @@ _PUBLISH_HEAD: Final = b"\x12"  # field 2 of an RPC
 
 @dataclass(frozen=True, slots=True)
 class RpcLimits:
-    """What a gossip frame may hold."""
+    """Limits for a gossip frame."""
 
-    frame_bytes_max: int = 1 << 20  # go and js refuse longer frames too
-    data_bytes_max: int = 1_000_000  # of one message; leaves room for its head within the frame
+    frame_bytes_max: int = 1 << 20  # go-libp2p and js-libp2p also reject longer frames
+    data_bytes_max: int = 1_000_000  # per message; leaves space for its header in the frame
     messages_max: int = 4096  # a frame full of messages of 250 B
     topics_max: int = 128  # subscriptions, GRAFTs, PRUNEs and IHAVEs, each; a network has five topics
     topic_bytes_max: int = 128
-    ids_max: int = 8192  # message ids in all; a burst of 5,000 (go's own bound) fits
+    ids_max: int = 8192  # total message IDs; fits a burst of 5,000, which is go-libp2p's limit
     id_bytes_max: int = 64  # ours are 46
-    exchanged_max: int = 32  # peers in a PRUNE; go and js send 16
+    exchanged_max: int = 32  # peers in a PRUNE; go-libp2p and js-libp2p send 16
 
 
 @dataclass(frozen=True, slots=True)
 class KadLimits:
-    """What a DHT frame may hold."""
+    """Limits for a DHT frame."""
 
     frame_bytes_max: int = 1 << 16  # 20 contacts of 4 addresses take 8 KiB
     key_bytes_max: int = 128
@@ -70,40 +68,40 @@ KAD_LIMITS: Final = KadLimits()
 
 
 class Message(NamedTuple):
-    """A published message in the form that StrictSign demands; whether its signature holds is not checked here."""
+    """A published message in StrictSign form. Its signature has not been verified."""
 
     id: bytes
-    """author's peer id ‖ seqno, 46 bytes."""
+    """The author's peer ID ‖ seqno, 46 bytes."""
     author: NodeId
     topic: str
     data: bytes
     signature: bytes
     raw: bytes
-    """The message as it came, signature included."""
+    """The message as received, including its signature."""
 
 
 class Subscription(NamedTuple):
-    """Whether the sender wants a topic from now on."""
+    """A subscription to a topic, or its cancellation."""
 
     subscribe: bool
     topic: str
 
 
 class Ihave(NamedTuple):
-    """Messages that the sender has and could send."""
+    """The messages that the sender can provide."""
 
     topic: str
     ids: tuple[bytes, ...]
 
 
 class Prune(NamedTuple):
-    """The sender has taken us out of its mesh."""
+    """A notice that the sender has removed us from its mesh."""
 
     topic: str
     peers: tuple[bytes, ...] = ()
-    """Peer ids of others in the topic; signed records that came with them are not kept."""
+    """The peer IDs of other subscribers. Any signed records that came with them are discarded."""
     backoff_s: int = 0
-    """Seconds during which to send no GRAFT, 0 ≤ n < 2⁶⁴; 0: not told."""
+    """Seconds to wait before the next GRAFT, 0 ≤ n < 2⁶⁴. 0 means unspecified."""
 
 
 class Rpc(NamedTuple):
@@ -119,7 +117,7 @@ class Rpc(NamedTuple):
 
 
 class KadType(IntEnum):
-    """What a DHT message asks or answers."""
+    """The type of a DHT request or response."""
 
     PUT_VALUE = 0
     GET_VALUE = 1
@@ -130,19 +128,19 @@ class KadType(IntEnum):
 
 
 class KadRecord(NamedTuple):
-    """A value under its key."""
+    """A key and its value."""
 
     key: bytes
     value: bytes
     time_received: str = ""
-    """RFC 3339, set by whoever stored it; not to be trusted."""
+    """An RFC 3339 time set by the node that stored the record. It is untrusted."""
 
 
 class KadPeer(NamedTuple):
-    """A peer as another knows it."""
+    """A peer as reported by another node."""
 
     id: bytes
-    """A peer id; `node_id` tells whose."""
+    """A libp2p peer ID. `node_id` converts it."""
     addresses: tuple[bytes, ...] = ()
     """Binary multiaddrs."""
     connection: int = 0
@@ -160,17 +158,17 @@ class KadMessage(NamedTuple):
 
 
 def public_key_pb(node: NodeId) -> bytes:
-    """libp2p's protobuf of an Ed25519 public key, 36 bytes."""
+    """Return libp2p's 36-byte protobuf encoding of an Ed25519 public key."""
     return _KEY_HEAD + node
 
 
 def peer_id(node: NodeId) -> bytes:
-    """libp2p's peer id of a node, 38 bytes: the identity multihash of its public key's protobuf."""
+    """Return a node's 38-byte libp2p peer ID: the identity multihash of its encoded public key."""
     return _ID_HEAD + node
 
 
 def node_id(peer: bytes) -> NodeId:
-    """The node whose peer id that is; raises Malformed for keys of another type, hashed ids and other bytes."""
+    """Return the node for a peer ID. Raises MalformedError for other key types, hashed IDs and invalid bytes."""
     if len(peer) != _ID_BYTES or not peer.startswith(_ID_HEAD):
         raise MalformedError("not the peer id of an Ed25519 key")
     return NodeId(peer[len(_ID_HEAD) :])
@@ -181,7 +179,7 @@ _NOTHING: Final[tuple[Any, ...]] = ()
 
 def _parse(kind: Any, data: bytes, most: int) -> Any:
     if len(data) > most:
-        raise MalformedError(f"{len(data)} bytes, {most} at most")
+        raise MalformedError(f"{len(data)} bytes exceed the limit of {most}")
     try:
         return kind.FromString(data)
     except DecodeError as error:
@@ -190,13 +188,13 @@ def _parse(kind: Any, data: bytes, most: int) -> Any:
 
 def _capped(what: str, value: bytes, most: int) -> bytes:
     if len(value) > most:
-        raise MalformedError(f"{what} of {len(value)} bytes, {most} at most")
+        raise MalformedError(f"{what} of {len(value)} bytes exceeds the limit of {most}")
     return value
 
 
 def _counted(what: str, items: Sequence[Any], most: int) -> Sequence[Any]:
-    if len(items) > most:  # before anything is made of them
-        raise MalformedError(f"{len(items)} {what}, {most} at most")
+    if len(items) > most:  # checked before any item is decoded
+        raise MalformedError(f"{len(items)} {what} exceed the limit of {most}")
     return items
 
 
@@ -210,17 +208,17 @@ def _topic(raw: bytes, most: int) -> str:
 
 
 def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
-    """The published message in raw bytes; raises Malformed unless it has all that StrictSign demands.
+    """Decode a published message. Raises MalformedError unless it satisfies StrictSign.
 
-    That is an author whose Ed25519 key is in its peer id, eight bytes of seqno, a topic, 64 bytes of signature, and no
-    key but the author's.
+    That requires an author with an Ed25519 key in its peer ID, an 8-byte seqno, a topic, a 64-byte signature, and no
+    key other than the author's.
     """
     parsed = _parse(MESSAGE, raw, limits.frame_bytes_max)
     sender = getattr(parsed, "from")
     seqno, signature, key = parsed.seqno, parsed.signature, parsed.key
     author = node_id(sender)
     if len(seqno) != SEQNO_BYTES or len(signature) != SIGNATURE_BYTES:
-        raise MalformedError("a message without seqno of 8 bytes and signature of 64")
+        raise MalformedError("a message needs a seqno of 8 bytes and a signature of 64")
     if key and key != _KEY_HEAD + author:
         raise MalformedError("a message with a key that is not its author's")
     data = _capped("data", parsed.data, limits.data_bytes_max)
@@ -228,7 +226,7 @@ def decode_message(raw: bytes, limits: RpcLimits = RPC_LIMITS) -> Message:
 
 
 def signed_bytes(message: Message) -> bytes:
-    """What the author signed: "libp2p-pubsub:" ‖ the message marshalled anew without signature and key."""
+    """Return the signed bytes: "libp2p-pubsub:" ‖ the message re-encoded without its signature and key."""
     return _signed(message.raw)
 
 
@@ -241,7 +239,7 @@ def _signed(raw: bytes) -> bytes:
 
 
 def compact(message: Message, signed: bytes) -> Message:
-    """The message without what its signature does not cover and what a relay could have added; signed: `signed_bytes`."""
+    """Strip any unsigned data that a relay may have added to a message. `signed` comes from `signed_bytes`."""
     extra = len(message.raw) - (len(signed) - len(_SIGNED_PREFIX)) - len(_SIGNATURE_HEAD) - SIGNATURE_BYTES
     if extra in (0, _KEY_FIELD_BYTES):  # nothing, or the author's key
         return message
@@ -249,9 +247,9 @@ def compact(message: Message, signed: bytes) -> Message:
 
 
 def sign_message(author: NodeId, seqno: int, topic: str, data: bytes, sign: Callable[[bytes], bytes]) -> Message:
-    """A message signed by sign, plain Ed25519 of the author's key; raises Malformed if it breaks the RPC_LIMITS.
+    """Build a message and sign it with `sign`, the author's plain Ed25519. Raises MalformedError if over RPC_LIMITS.
 
-    The key itself is left out: it stands in the peer id (libp2p/specs pubsub, "Message").
+    The key field is omitted because the peer ID contains the key (libp2p/specs pubsub, "Message").
     """
     if seqno >> 8 * SEQNO_BYTES:
         raise MalformedError(
@@ -268,9 +266,9 @@ def sign_message(author: NodeId, seqno: int, topic: str, data: bytes, sign: Call
 
 
 def decode_rpc(frame: bytes, limits: RpcLimits = RPC_LIMITS) -> Rpc:
-    """The gossip frame in bytes, every message in it decoded; raises Malformed.
+    """Decode a gossip frame and all its messages. Raises MalformedError.
 
-    Short frames that were met lately are not decoded again: a message comes from several peers in the same bytes.
+    Recent short frames are cached, because the same bytes arrive from several peers.
     """
     if limits is RPC_LIMITS and len(frame) <= _SHORT_BYTES:
         return _short_rpc(frame)
@@ -282,7 +280,7 @@ _SHORT_BYTES: Final = 1024
 
 @lru_cache(maxsize=1 << 11)
 def _short_rpc(frame: bytes) -> Rpc:
-    """The frame decoded; the 2,048 short ones met last are kept, 8 MB at most."""
+    """Decode a short frame, caching the last 2,048 (at most 8 MB)."""
     return _whole_rpc(frame, RPC_LIMITS)
 
 
@@ -346,7 +344,7 @@ def _decode_prune(prune: Any, limits: RpcLimits) -> Prune:
 
 
 def encode_publish(messages: Sequence[Message]) -> bytes:
-    """The frame of an RPC that only publishes; by hand, since most frames are of this kind and hold one message."""
+    """Encode an RPC that only publishes. It is hand-encoded because most frames are of this kind, with one message."""
     if len(messages) == 1:
         raw = messages[0].raw
         return _PUBLISH_HEAD + _varint(len(raw)) + raw
@@ -360,7 +358,7 @@ def _varint(value: int) -> bytes:
 
 
 def encode_rpc(rpc: Rpc, limits: RpcLimits = RPC_LIMITS) -> bytes:
-    """The frame of a gossip RPC, messages spliced in as they are; raises Malformed if the frame is too long."""
+    """Encode a gossip RPC, splicing in its messages unchanged. Raises MalformedError if the frame is too long."""
     out = RPC(publish=[message.raw for message in rpc.publish])
     for subscribe, topic in rpc.subscriptions:
         out.subscriptions.add(subscribe=subscribe, topic=topic.encode())
@@ -380,13 +378,13 @@ def encode_rpc(rpc: Rpc, limits: RpcLimits = RPC_LIMITS) -> bytes:
 
 
 def decode_kad(frame: bytes, limits: KadLimits = KAD_LIMITS) -> KadMessage:
-    """The DHT frame in bytes; raises Malformed."""
+    """Decode a DHT frame. Raises MalformedError."""
     if limits is KAD_LIMITS and (usual := _usual_kad(frame)) is not None:
         return usual
     parsed = _parse(KAD, frame, limits.frame_bytes_max)
     kind = parsed.type
     if not 0 <= kind <= KadType.PING:
-        raise MalformedError(f"no DHT message has type {kind}")
+        raise MalformedError(f"unknown DHT message type {kind}")
     return KadMessage(
         _KINDS[kind],
         _capped("a key", parsed.key, limits.key_bytes_max),
@@ -397,11 +395,10 @@ def decode_kad(frame: bytes, limits: KadLimits = KAD_LIMITS) -> KadMessage:
 
 
 def _usual_kad(frame: bytes) -> KadMessage | None:
-    """A frame of type, key and closer peers alone, in that order and each shorter than 128 bytes; None for any other.
+    """Decode a frame with only a type, a key and closer peers, in that order and each under 128 bytes, or return None.
 
-    That is what all questions and most answers look like, and reading them here takes a quarter of the time: the peers
-    named in them are the same again and again, so each is decoded once. Other spellings, the invalid ones among them, are
-    protobuf's affair.
+    All requests and most responses have this form. This fast path takes a quarter of the time, because the same peers
+    recur and each is decoded once. All other encodings, including invalid ones, are left to protobuf.
     """
     end = len(frame)
     if not 4 <= end <= _USUAL_MAX or frame[0] != 0x08 or frame[1] >= len(_KINDS) or frame[2] != 0x12 or frame[3] > 0x7F:
@@ -429,7 +426,7 @@ _new: Final = tuple.__new__  # a NamedTuple's own constructor takes twice as lon
 
 @lru_cache(maxsize=1 << 14)
 def _short_peer(raw: bytes) -> KadPeer:
-    """The peer in bytes, fewer than 128; the 16,384 met last are kept, 8 MB at most."""
+    """Decode a peer of under 128 bytes, caching the last 16,384 (at most 8 MB)."""
     return _decode_peer(KAD_PEER.FromString(raw), KAD_LIMITS)
 
 
@@ -457,15 +454,15 @@ def _decode_peer(peer: Any, limits: KadLimits) -> KadPeer:
         raise MalformedError(f"an address longer than {limits.address_bytes_max} bytes")
     connection = peer.connection
     if not 0 <= connection <= 3:
-        raise MalformedError(f"no kind of connection is {connection}")
+        raise MalformedError(f"unknown connection type {connection}")
     return KadPeer(_capped("a peer id", peer.id, limits.id_bytes_max), addresses, connection)
 
 
 def encode_kad(message: KadMessage, limits: KadLimits = KAD_LIMITS) -> bytes:
-    """The frame of a DHT message; raises Malformed if it is too long for any receiver.
+    """Encode a DHT message. Raises MalformedError if it exceeds the frame limit.
 
-    An empty key and a connection of 0 are left out, as proto3 does; the type never is, since js-libp2p tells its messages
-    apart by it.
+    An empty key and a connection type of 0 are omitted, as in proto3. The message type is always written, because
+    js-libp2p relies on it.
     """
     out = KAD(type=message.type)
     if message.key:

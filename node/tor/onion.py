@@ -16,15 +16,14 @@ import base64
 import hashlib
 import re
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Final, NewType, TypeVar
+from typing import Annotated, ClassVar, Final, NewType
 
 from nacl.bindings import crypto_core_ed25519_is_valid_point, crypto_scalarmult_base
 
-from consensus.encoding import MalformedError
 from consensus.errors import LucidError
 from consensus.ids import Millis, Network, NodeId
-from consensus.records import Size, pack, unpack
-from consensus.signing import KeyPair, verify
+from consensus.records import Size, pack
+from consensus.signing import KeyPair
 
 Onion = NewType("Onion", str)
 """A v3 onion address without ".onion": 56 characters of a-z and 2-7, with a valid checksum and key."""
@@ -40,12 +39,6 @@ Bytes64 = Annotated[bytes, Size(64)]
 
 class BadOnionError(LucidError, ValueError):
     """The text is not a valid v3 onion address."""
-
-
-class InvalidOnionRecordError(LucidError):
-    """A record about an onion is malformed, out of its time, not newer than what is known, or lacks a valid
-    signature.
-    """
 
 
 def address_of(key: bytes) -> Onion:
@@ -103,14 +96,11 @@ def _checksum(key: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class OnionBinding:
-    """An identity says: this onion leads to me, from not_before to not_after, Unix ms; a higher seq replaces a
-    lower.
-    """
+    """A statement that an onion key belongs to an identity from `not_before` to `not_after` (Unix ms)."""
 
     VERSION: ClassVar = 1
     identity: Annotated[NodeId, Size(32)]
     onion: Bytes32
-    """The onion's public key."""
     seq: int
     not_before: Millis
     not_after: Millis
@@ -145,30 +135,13 @@ class SignedOnion:
     by_new: Bytes64 | None
 
 
-Told = TypeVar("Told", OnionBinding, OnionRotation)
-
-_BINDING: Final = "onion-binding"
 _ROTATION: Final = "onion-rotation"
 
 
 def sign_binding(binding: OnionBinding, identity: KeyPair, network: Network) -> bytes:
-    """The bytes to hand to a peer. Dialling the onion and finding the identity there is what proves the onion's
-    side.
-    """
+    """Sign and encode a binding."""
     body = pack(binding)
-    return pack(SignedOnion(body, identity.sign(_BINDING, network, body), None, None))
-
-
-def open_binding(data: bytes, identity: NodeId, network: Network, now: Millis, *, above: int = -1) -> OnionBinding:
-    """The binding in data if that identity signed it for this time with a seq above one; raises Unproven."""
-    signed, binding = _opened(data, OnionBinding)
-    _expect(binding.identity == identity, "it is about another identity")
-    _expect(verify(identity, signed.by_identity, _BINDING, network, signed.body), "the identity's signature is wrong")
-    _expect(signed.by_old is None and signed.by_new is None, "a binding has one signature")
-    _expect(binding.seq > above, f"its number {binding.seq} is not above {above}, which is known")
-    _expect(binding.not_before <= now <= binding.not_after, "it is not valid at this time")
-    _key_is_valid(binding.onion)
-    return binding
+    return pack(SignedOnion(body, identity.sign("onion-binding", network, body), None, None))
 
 
 def sign_rotation(
@@ -186,48 +159,3 @@ def sign_rotation(
     body = pack(rotation)
     by_old, by_new = (key.sign(_ROTATION, network, body) if key else None for key in (old, new))
     return pack(SignedOnion(body, identity.sign(_ROTATION, network, body), by_old, by_new))
-
-
-def open_rotation(data: bytes, binding: OnionBinding, network: Network) -> OnionRotation:
-    """The rotation in data if it continues a known binding; raises Unproven.
-
-    Continues: the same identity, away from the known onion, with a higher seq, signed by identity, old onion and new
-    onion. An emergency lacks the onions' signatures: whoever stole the identity could have made it, so it needs a
-    person's yes.
-    """
-    signed, rotation = _opened(data, OnionRotation)
-    identity = binding.identity
-    _expect(rotation.identity == identity, "it is about another identity")
-    _expect(rotation.old == binding.onion, "it leads away from another onion than the known one")
-    _expect(rotation.new != rotation.old, "it leads to the onion that it leads away from")
-    _expect(rotation.seq > binding.seq, f"its number {rotation.seq} is not above {binding.seq}, which is known")
-    _expect(rotation.not_before <= rotation.old_until, "the old onion would end before the new one begins")
-    _key_is_valid(rotation.new)
-    _expect(verify(identity, signed.by_identity, _ROTATION, network, signed.body), "the identity's signature is wrong")
-    if rotation.emergency:
-        _expect(signed.by_old is None and signed.by_new is None, "an emergency has one signature")
-        return rotation
-    for key, signature, whose in ((rotation.old, signed.by_old, "old"), (rotation.new, signed.by_new, "new")):
-        proven = signature is not None and verify(key, signature, _ROTATION, network, signed.body)
-        _expect(proven, f"the {whose} onion's signature is wrong or absent")
-    return rotation
-
-
-def _opened(data: bytes, kind: type[Told]) -> tuple[SignedOnion, Told]:
-    try:
-        signed = unpack(SignedOnion, data)
-        return signed, unpack(kind, signed.body)
-    except MalformedError as error:
-        raise InvalidOnionRecordError(f"the onion record is not readable: {error}") from error
-
-
-def _key_is_valid(key: bytes) -> None:
-    try:
-        address_of(key)
-    except BadOnionError as error:
-        raise InvalidOnionRecordError(f"the onion record is refused: {error}") from error
-
-
-def _expect(holds: bool, otherwise: str) -> None:
-    if not holds:
-        raise InvalidOnionRecordError(f"the onion record is refused: {otherwise}")

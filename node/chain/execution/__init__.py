@@ -1,4 +1,4 @@
-"""The process that executes payloads, and the rows that it keeps."""
+"""Payload execution on the EVM, and the database layout for its results."""
 
 from node.chain.bls_precompiles import defer
 

@@ -1,7 +1,7 @@
-"""All accounts after a payload, for a node that begins there: every row by its own hash, so that nothing has to be believed.
+"""State snapshots for nodes that start from a checkpoint. Every row is keyed by its hash, so none has to be trusted.
 
-    header ── state root ──→ nodes ──→ accounts ── storage root, code hash ──→ nodes, code         `values`, in the order of the walk
-    values ── keccak ──→ rows ── the same walk, complete, nothing left over ──→ `adopt`
+    header ── state root ──→ nodes ──→ accounts ── storage root, code hash ──→ nodes, code      `values`, in walk order
+    values ── keccak ──→ rows ── the same walk, complete, with nothing left over ──→ `adopt`
 
 Source: the yellow paper, appendix D; docs/architecture.md.
 """
@@ -25,7 +25,10 @@ _HASH: Final = 32
 
 
 def values(header: bytes, name: Digest, get: Get) -> Iterator[bytes]:
-    """Every node and code of the accounts after a payload, each once, parents first; raises Malformed where one is missing."""
+    """Yield each trie node and code blob of a payload's state once, parents first.
+
+    Raises MalformedError if one is missing.
+    """
     seen: set[bytes] = set()
     for key, value in rows_below(header_fields(header, name)[STATE_ROOT], get, seen.__contains__):
         seen.add(key)
@@ -33,9 +36,10 @@ def values(header: bytes, name: Digest, get: Get) -> Iterator[bytes]:
 
 
 def rows_below(root: bytes, get: Get, is_known: Callable[[bytes], bool]) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of a state's accounts, parents first; what is known is left out, with all below it. Raises Malformed where one is missing.
+    """Yield the rows under a state root, parents first, skipping known subtrees.
 
-    Whoever takes a row has to know it before the next one.
+    `is_known` must be true for each yielded row before the next is requested. Raises MalformedError if a row is
+    missing.
     """
     waiting: list[tuple[bytes, bool | None]] = [(root, True)]
     while waiting:
@@ -44,20 +48,20 @@ def rows_below(root: bytes, get: Get, is_known: Callable[[bytes], bool]) -> Iter
             continue
         value = get(wanted)
         if value is None:
-            raise MalformedError("accounts of which a part is missing")
+            raise MalformedError("part of the account state is missing")
         yield wanted, value
         if is_state is not None:
             waiting += reversed([*_below(decoded(value), is_state)])
 
 
 def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
-    """What a node refers to by hash: a name, and whether what is there is a node of accounts, of storage, or (None) code."""
+    """Yield the hashes that a node refers to, each with True for a state node, False for storage or None for code."""
     if not isinstance(node, list) or len(node) not in (2, 17):
-        raise MalformedError("accounts of which a part is no node")
+        raise MalformedError("the account state contains an invalid trie node")
     if len(node) == 17:
         children = node[:16]
     elif not isinstance(node[0], bytes) or not node[0]:
-        raise MalformedError("accounts of which a part is no node")
+        raise MalformedError("the account state contains an invalid trie node")
     elif node[0][0] & 0x20:
         yield from _of_leaf(node[1]) if is_state else ()
         return
@@ -69,26 +73,26 @@ def _below(node: Any, is_state: bool) -> Iterator[tuple[bytes, bool | None]]:
         elif len(child) == _HASH:
             yield child, is_state
         elif child:
-            raise MalformedError("accounts of which a part is no node")
+            raise MalformedError("the account state contains an invalid trie node")
 
 
 def _of_leaf(value: Any) -> Iterator[tuple[bytes, bool | None]]:
     account = decoded(value)
     if not isinstance(account, list) or len(account) != 4:
-        raise MalformedError("accounts of which one is none")
+        raise MalformedError("the account state contains an invalid account")
     yield account[2], False
     yield account[3], None
 
 
 def adopt(rows: ChainRows, header: bytes, name: Digest, found: Iterable[bytes]) -> int:
-    """Have a chain begin after a payload, with the accounts that values spell; how many values there were.
+    """Start a chain at a payload from the snapshot values `found`, and return their number.
 
-    Raises Malformed, and changes nothing, for values that are not exactly those of the header, in their order.
+    Raises MalformedError, changing nothing, unless the values are exactly those of the header's state, in walk order.
     """
     number = int.from_bytes(header_fields(header, name)[NUMBER], "big")
     given = [*found]
     by_hash: Mapping[bytes, bytes] = {keccak256(value): value for value in given}
     if [*values(header, name, by_hash.get)] != given:
-        raise MalformedError("accounts in another order than their own, or more than there are")
+        raise MalformedError("the account state is out of order or has extra entries")
     rows.commit([*by_hash.items(), (name, header), (number_key(number), name), (HEAD, name)])
     return len(given)

@@ -1,14 +1,16 @@
-"""Payloads built and executed: py-evm at Prague, driven block by block, on rows that a block changes whole or not at all.
+"""Building and executing payloads with py-evm at the Prague fork. Each block's changes are committed atomically.
 
-    parent's name, attributes, transactions ── `build` ──→ payload        payload ── `execute` ──→ Executed, or InvalidPayload
-                                                                          name ── `at` ──→ accounts, calls
+    parent hash, attributes, transactions ── `build` ──→ payload
+    payload ── `execute` ──→ Executed, or InvalidPayloadError           hash ── `at` ──→ accounts, calls
 
-A payload is an Ethereum block in RLP, its name the hash of its header. Every header stays known, with the state after it, so
-that to switch the head is to read at another name. What decides is the block with its parent: neither clock nor peers.
+A payload is an Ethereum block in RLP, and its "name" is its header hash. Every header is kept with its resulting state,
+so switching the head just means reading at another hash. Execution depends only on the block and its parent, never on
+the clock or on peers.
 
-py-evm's own chain is left out: it would choose forks by itself, and its miner leaves out what Prague does before and after a
-block. Faults of its EVM that fuzzing against EELS found are mended here: EIP-3860's limit came after other checks, a receipt of
-EIP-7623 said less gas than was paid, and some of what Ethereum refuses was taken (`_check_possible`).
+py-evm's chain class is not used: it would make its own fork choice, and its miner omits Prague's pre- and post-block
+processing. This module also fixes py-evm bugs found by fuzzing against EELS: the EIP-3860 limit was checked too late,
+EIP-7623 receipts understated the gas paid, and some invalid transactions were accepted (`_check_possible`).
+
 Source: docs/architecture.md; the Engine API's payload attributes.
 """
 
@@ -45,73 +47,73 @@ from node.chain.execution.rlp_limits import check_depth, decoded
 from node.chain.execution.view import View
 
 TYPES: Final = frozenset({0, 1, 2})
-"""Transactions: legacy, with access lists, with a base fee. None brings blobs, and none gives an account code."""
+"""Allowed transaction types: legacy, access list and dynamic fee. Blob and set-code transactions are excluded."""
 ZEROS: Final = bytes(32)
 _SPELLING: Final = (RLPException, MalformedError, ValueError, TypeError, KeyError, IndexError)
-"""What bytes that spell nothing raise."""
+"""The exceptions raised when decoding invalid bytes."""
 
 
 class InvalidPayloadError(LucidError):
-    """A payload that breaks a rule; the sentence names the first."""
+    """A payload is invalid. The message names the first rule it breaks."""
 
 
 class ChainRows(Protocol):
-    """Where the chain is kept: nothing is read that was not committed whole."""
+    """The key-value store for the chain. Reads see only complete commits."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of a key."""
+        """Return the value of a key, or None."""
 
     def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Set, and with None remove, all of them or none."""
+        """Write the rows atomically. A value of None deletes its key."""
 
 
 class Grant(NamedTuple):
-    """Coins that a block gives, in gwei: a withdrawal of EIP-4895, that the consensus worked out."""
+    """Coins credited by a block, in gwei: an EIP-4895 withdrawal computed by the consensus."""
 
     to: Address
     gwei: int
 
 
 class Attributes(NamedTuple):
-    """What the consensus says of a block: not its builder's to choose."""
+    """The block fields that the consensus prescribes and the builder cannot choose."""
 
     timestamp: int
     randao: Digest
-    """The seed of the slot."""
+    """The slot's seed."""
     fee_recipient: Address
     beacon_root: Digest
-    """The parent's block of the consensus, for EIP-4788."""
+    """The parent consensus block, for EIP-4788."""
     grants: tuple[Grant, ...] = ()
 
 
 class Executed(NamedTuple):
-    """A block that is a part of the tree now."""
+    """The result of executing a block."""
 
     name: Digest
     number: int
     gas_used: int
     receipts: tuple[TransactionReceipt, ...]
     transactions: tuple[bytes, ...]
-    """Their hashes, in the same order."""
+    """The transaction hashes, in the same order as the receipts."""
     senders: tuple[Address, ...]
 
 
 def _pass(_executed: Executed) -> None:
-    """Whatever came of it is right."""
+    """Accept any execution result."""
 
 
 class MemoryRows:
-    """Rows that nothing survives."""
+    """An in-memory `ChainRows`."""
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of a key."""
+        """Return the value of a key, or None."""
         return self.rows.get(key)
 
     def commit(self, rows: Iterable[tuple[bytes, bytes | None]]) -> None:
-        """Set and remove."""
+        """Write the rows. A value of None deletes its key."""
         for key, value in rows:
             if value is None:
                 self.rows.pop(key, None)
@@ -120,7 +122,7 @@ class MemoryRows:
 
 
 class _Layer(BaseDB):
-    """What a block changes, on top of what is committed."""
+    """A block's uncommitted changes, overlaid on the committed rows."""
 
     def __init__(self, rows: ChainRows) -> None:
         self._rows = rows
@@ -143,11 +145,11 @@ class _Layer(BaseDB):
 
 
 class _Vm(PragueVM):
-    """Prague, with the gas of a receipt as EIP-7623 has it."""
+    """The Prague VM, with receipt gas corrected for EIP-7623."""
 
     @classmethod
     def finalize_gas_used(cls, transaction: Any, computation: Any) -> int:
-        """The gas that is paid: what is refunded is a share of what was used, before that is raised to what the data cost at least."""
+        """Return the gas paid. The refund is computed from the gas used before the calldata floor is applied."""
         used = transaction.gas - computation.get_gas_remaining()
         refund = cls.calculate_net_gas_refund(used, computation.get_gas_refund())
         paid: int = used - refund + computation.data_floor_gas
@@ -155,16 +157,16 @@ class _Vm(PragueVM):
 
 
 class Evm:
-    """The tree of blocks above one genesis; it takes payloads in any order in which parents come first."""
+    """The block tree above one genesis. Payloads may be added in any order, as long as parents come first."""
 
     def __init__(self, rows: ChainRows, law: ChainLaw) -> None:
         self._rows, self._context = rows, ChainContext(law.chain_id)
         self.genesis = self._begin(law)
         self._built: dict[bytes, tuple[Executed, _Layer]] = {}
-        """The last block of our own: what it changes is known already."""
+        """The last block built here, cached so that it need not be executed twice."""
 
     def _begin(self, law: ChainLaw) -> Digest:
-        """The genesis block, kept if it is not yet."""
+        """Create the genesis block, store it if it is new, and return its hash."""
         layer = _Layer(self._rows)
         state = _Vm.build_state(AtomicDB(layer), _before(), self._context)
         for place, account in self._accounts(law).items():
@@ -186,7 +188,7 @@ class Evm:
         return Digest(header.hash)
 
     def _accounts(self, law: ChainLaw) -> Mapping[Address, GenesisAccount]:
-        """Every account of the genesis, the contracts that Prague itself calls among them."""
+        """Return all genesis accounts, including Prague's system contracts."""
         system = {
             Address(BEACON_ROOTS_ADDRESS): BEACON_ROOTS_CONTRACT_CODE,
             Address(HISTORY_STORAGE_ADDRESS): HISTORY_STORAGE_CONTRACT_CODE,
@@ -199,14 +201,14 @@ class Evm:
         return self._rows.get(name) is not None
 
     def build(self, parent: Digest, attributes: Attributes, transactions: Sequence[bytes]) -> tuple[Digest, bytes]:
-        """A payload's name and bytes, with those of the transactions, in their order, that can be in it; others are left out.
+        """Build a payload and return its hash and bytes. Transactions keep their order, and invalid ones are skipped.
 
-        Raises KeyError for a parent that is not known. `execute` still has to be told of it.
+        The payload is not stored until it is passed to `execute`. Raises KeyError for an unknown parent.
         """
         layer = _Layer(self._rows)
         vm = self._vm(layer, parent, attributes)
         block = vm.get_block().copy(withdrawals=_withdrawals(attributes))
-        vm._block = block  # as `import_block` does it: what follows looks at its header
+        vm._block = block  # as in `import_block`: the following steps read its header
         vm.block_preprocessing(block)
         header, taken, receipts = block.header.copy(gas_used=0), [], []
         for data in transactions:
@@ -239,7 +241,7 @@ class Evm:
         return name, rlp.encode(made)
 
     def built(self, name: Digest) -> Executed:
-        """What came of the block that was built last; raises KeyError for another one."""
+        """Return the result of the most recently built block. Raises KeyError for any other."""
         return self._built[name][0]
 
     def execute(
@@ -250,15 +252,15 @@ class Evm:
         named: Digest | None = None,
         judge: Callable[[Executed], None] = _pass,
     ) -> Executed:
-        """Make a payload a part of the tree; raises InvalidPayload, which changes nothing, and KeyError for an unknown parent.
+        """Validate and execute a payload, then commit the block and its state.
 
-        Once it returns the block and the state after it are committed. `named` is the name that it has to have;
-        `judge` raises InvalidPayload for what came of it.
+        `named` is the expected hash, if any. `judge` may reject the result by raising InvalidPayloadError. Raises
+        InvalidPayloadError, changing nothing, or KeyError for an unknown parent.
         """
         block = self._read(payload)
         name = Digest(block.header.hash)
         if named not in (None, name):
-            raise InvalidPayloadError("a payload of another name than its block says")
+            raise InvalidPayloadError("the payload's hash differs from the one in its block")
         self._check_header(block, parent, attributes)
         known = self._built.pop(name) if name in self._built else self._import(block, parent, attributes)
         executed, layer = known
@@ -271,7 +273,7 @@ class Evm:
         return executed
 
     def attributes_of(self, payload: bytes) -> tuple[Digest, Attributes]:
-        """The parent of a payload and what it says of itself: enough to execute it again, once somebody judged it before."""
+        """Return a payload's parent and attributes, which suffice to re-execute an already validated payload."""
         block = self._read(payload)
         header = block.header
         grants = tuple(Grant(Address(one.address), one.amount) for one in block.withdrawals)
@@ -285,15 +287,14 @@ class Evm:
         return Digest(header.parent_hash), says
 
     def transaction(self, encoded: bytes) -> Any:
-        """A transaction that is in no payload yet, taken apart."""
+        """Decode a pending transaction."""
         return _Vm.get_transaction_builder().decode(encoded)
 
     def run_again(self, name: Digest, at: int, watch: Callable[[Any], None] | None = None) -> Any:
-        """How a transaction of a payload ran, as py-evm's computation, with the calls that it made as its children.
+        """Re-execute transaction `at` of a payload and return py-evm's computation, with subcalls as its children.
 
-        `watch` is given the state before that one runs.
-
-        Raises KeyError for a payload that is not known; costs the execution of all transactions up to that one.
+        All earlier transactions in the payload are executed too. `watch` receives the state just before this one runs.
+        Raises KeyError for an unknown payload.
         """
         block = self.block(name)
         if block is None:
@@ -312,71 +313,71 @@ class Evm:
 
     @property
     def head(self) -> Digest:
-        """The head of the branch whose numbers are known."""
+        """The head of the canonical branch, which is the one indexed by number."""
         return Digest(self._rows.get(index.HEAD) or self.genesis)
 
     def follow(self, name: Digest) -> None:
-        """Make another payload the head; raises KeyError for one that is not known."""
+        """Make a payload the canonical head. Raises KeyError if it is unknown."""
         header = self.header(name)
         if name != self._rows.get(index.HEAD):
             parents = lambda one: Digest(self.header(one).parent_hash)  # noqa: E731
             self._rows.commit(index.numbers_to(name, header.block_number, parents, self._rows.get))
 
     def numbered(self, number: int) -> Digest | None:
-        """The payload of a number on the head's branch."""
+        """Return the hash of the canonical payload with this number, or None."""
         found = self.genesis if number == 0 else self._rows.get(index.number_key(number))
         return None if found is None else Digest(found)
 
     def header(self, name: Digest) -> Any:
-        """The header of a payload; raises KeyError for one that is not known."""
+        """Return a payload's header. Raises KeyError if it is unknown."""
         found = self._rows.get(name)
         if found is None:
             raise KeyError(name)
         return rlp.decode(found, PragueBlockHeader)
 
     def receipts(self, name: Digest) -> tuple[TransactionReceipt, ...]:
-        """What came of a payload's transactions; nothing of the genesis."""
+        """Return a payload's receipts. The genesis has none."""
         found = self._rows.get(index.receipts_key(name))
         return () if found is None else index.read_receipts(found)
 
     def block(self, name: Digest) -> Any:
-        """A payload that was executed, taken apart; None for the genesis and for one that is not known."""
+        """Return an executed payload as a decoded block, or None for the genesis or an unknown hash."""
         found = self.payload(name)
         return None if found is None else rlp.decode(found, PragueBlock)
 
     def node(self, name: bytes) -> bytes | None:
-        """A node of a trie, by its hash."""
+        """Return a raw row, such as a trie node by its hash."""
         return self._rows.get(name)
 
     def has_anchors(self, name: Digest) -> bool:
-        """Whether sessions were opened, followed or closed in a payload."""
+        """Return whether a payload opened, advanced or closed any session."""
         return self._rows.get(index.anchors_key(name)) is not None
 
     def place(self, transaction: bytes) -> TransactionPlace | None:
-        """Where a transaction is on the head's branch, by its hash."""
+        """Return a transaction's position on the canonical branch, or None."""
         return next((one for one, _ in on_branch(transaction, self._rows.get)), None)
 
     def payload(self, name: Digest) -> bytes | None:
-        """A payload that was executed."""
+        """Return the bytes of an executed payload, or None."""
         return self._rows.get(index.payload_key(name))
 
     def _read(self, payload: bytes) -> Any:
         try:
             for one in decoded(payload)[1]:
                 if isinstance(one, bytes):
-                    check_depth(one[1:])  # of a type, which is spelled within
+                    check_depth(one[1:])  # a typed transaction wraps more RLP
             block = rlp.decode(payload, PragueBlock)
             if rlp.encode(block) != payload:
-                raise InvalidPayloadError("a payload in another spelling than its own")
+                raise InvalidPayloadError("the payload is not canonically encoded")
         except (*_SPELLING, ValidationError, AttributeError) as error:
-            raise InvalidPayloadError(f"a payload that spells no block: {type(error).__name__}") from error
+            raise InvalidPayloadError(f"the payload is not a valid block: {type(error).__name__}") from error
         return block
 
     def _check_header(self, block: Any, parent: Digest, attributes: Attributes) -> None:
-        """What the consensus says of a block, and the few numbers that are for ever the same."""
+        """Check a block against the consensus attributes and the chain's constants."""
         header = block.header
         if header.parent_hash != parent:
-            raise InvalidPayloadError("a payload on top of another block")
+            raise InvalidPayloadError("the payload has the wrong parent")
         wanted = {
             "timestamp": attributes.timestamp,
             "mix_hash": attributes.randao,
@@ -388,36 +389,34 @@ class Evm:
         }
         for field, value in wanted.items():
             if getattr(header, field) != value:
-                raise InvalidPayloadError(f"a payload with another {field} than the consensus says")
+                raise InvalidPayloadError(f"the payload's {field} differs from the consensus")
         if tuple(block.withdrawals) != _withdrawals(attributes):
-            raise InvalidPayloadError("a payload with other grants than the consensus says")
+            raise InvalidPayloadError("the payload's grants differ from the consensus")
         for one in block.transactions:
             self._check(one)
             self._check_possible(one)
 
     def _check(self, one: Any) -> None:
-        """The rules that keep all code on the chain our own."""
+        """Enforce the rules that restrict the chain to its built-in contracts."""
         if (getattr(one, "type_id", 0) or 0) not in TYPES:
-            raise InvalidPayloadError("a transaction of a type that this chain has not")
+            raise InvalidPayloadError("the transaction type is not supported on this chain")
         if len(one.to) != 20:
-            raise InvalidPayloadError("a transaction that would create a contract")
+            raise InvalidPayloadError("a transaction may not create a contract on this chain")
         if int.from_bytes(one.to, "big") <= PRECOMPILES:
-            raise InvalidPayloadError("a transaction to a contract of the EVM's own")
+            raise InvalidPayloadError("a transaction may not call a precompile on this chain")
 
     def _check_possible(self, one: Any) -> None:
-        """What Ethereum asks of a transaction, and py-evm only once the nonce and the fee are gone, or not at all (found by EELS)."""
+        """Apply the Ethereum validity checks that py-evm omits, or runs only after consuming the nonce and fee."""
         if one.chain_id not in {None, self._context.chain_id}:
-            raise InvalidPayloadError("a transaction of another chain")  # EIP-155; None is one of before it
+            raise InvalidPayloadError("the transaction is for another chain")  # EIP-155; None predates it
         if one.gas < max(one.intrinsic_gas, PragueTransactionExecutor.calc_data_floor_gas(one, 0, 0)):
-            raise InvalidPayloadError(
-                "a transaction with less gas than its data and lists cost"
-            )  # EIP-7623 among others
+            raise InvalidPayloadError("the transaction's gas limit is below its intrinsic gas")  # including EIP-7623
         if one.max_priority_fee_per_gas > one.max_fee_per_gas:
-            raise InvalidPayloadError("a transaction that gives its leader more than it pays")  # EIP-1559
+            raise InvalidPayloadError("the transaction's priority fee exceeds its maximum fee")  # EIP-1559
         try:
             _ = one.sender
         except BadSignature as error:
-            raise InvalidPayloadError("a transaction that nobody signed") from error
+            raise InvalidPayloadError("the transaction's signature is invalid") from error
 
     def _import(self, block: Any, parent: Digest, attributes: Attributes) -> tuple[Executed, _Layer]:
         layer = _Layer(self._rows)
@@ -425,12 +424,12 @@ class Evm:
         try:
             made = vm.import_block(block).block
         except (ValidationError, PyEVMError) as error:
-            raise InvalidPayloadError(f"a payload that cannot be executed: {error}") from error
+            raise InvalidPayloadError(f"the payload cannot be executed: {error}") from error
         for field in ("state_root", "transaction_root", "receipt_root", "bloom", "gas_used", "base_fee_per_gas"):
             if getattr(made.header, field) != getattr(block.header, field):
-                raise InvalidPayloadError(f"a payload whose {field} is another one once it is executed")
+                raise InvalidPayloadError(f"the payload's {field} does not match the result of execution")
         if made.header.hash != block.header.hash:
-            raise InvalidPayloadError("a payload whose header is another one once it is executed")
+            raise InvalidPayloadError("the payload's header does not match the result of execution")
         return _executed(made, made.get_receipts(vm.chaindb)), layer
 
     def _vm(self, layer: _Layer, parent: Digest, attributes: Attributes) -> Any:
@@ -444,23 +443,26 @@ class Evm:
         )
 
     def _on_top(self, layer: _Layer, parent: Digest, **says: Any) -> Any:
-        """An EVM for the block after another, whose header says that; raises KeyError for one that is not known."""
+        """Return a VM for a child of `parent` with the header fields `says`. Raises KeyError for an unknown parent."""
         if parent not in self:
             raise KeyError(parent)
         chaindb = ChainDB(AtomicDB(layer))
         before: Any = chaindb.get_block_header_by_hash(parent)  # type: ignore[arg-type]
-        says = {"timestamp": before.timestamp + 1, "gas_limit": GAS_LIMIT, **says}  # py-evm would ask the clock
+        says = {"timestamp": before.timestamp + 1, "gas_limit": GAS_LIMIT, **says}  # py-evm would use the clock
         header = _Vm.create_header_from_parent(before, **says)
         return _Vm(header, chaindb, self._context, None)  # type: ignore[arg-type]
 
-    # ------------------------------------------------------------------ what is so
+    # ------------------------------------------------------------------ state queries
 
     def at(self, name: Digest) -> View:
-        """The accounts after a block; raises KeyError for one that is not known."""
+        """Return a view of the state after a block. Raises KeyError if the block is unknown."""
         return View(self._on_top(_Layer(self._rows), name))
 
     def within(self, name: Digest, **says: Any) -> Any:
-        """An EVM in a block as it stands, with the accounts after it, whose header says that; raises KeyError for one that is not known."""
+        """Return a VM with a block's header and resulting state, overriding the header fields `says`.
+
+        Raises KeyError if the block is unknown.
+        """
         chaindb = ChainDB(AtomicDB(_Layer(self._rows)))
         return _Vm(self.header(name).copy(**says), chaindb, self._context, None)  # type: ignore[arg-type]
 
@@ -470,7 +472,7 @@ def _before() -> Any:
 
 
 def _withdrawals(attributes: Attributes) -> tuple[Any, ...]:
-    made: Any = Withdrawal  # whose address is another name for 20 bytes
+    made: Any = Withdrawal  # py-evm has its own type for a 20-byte address
     return tuple(made(at, 0, one.to, one.gwei) for at, one in enumerate(attributes.grants))
 
 
@@ -489,12 +491,12 @@ def _executed(block: Any, receipts: Iterable[Any]) -> Executed:
 
 
 def _mend() -> None:
-    """EIP-3860: too much code for a creation ends the frame before anything else is looked at."""
+    """Patch py-evm so that oversized init code aborts the frame before any other check (EIP-3860)."""
     for kind in (CreateEIP3860, Create2EIP3860):
 
         def get_gas_cost(self: Any, data: Any, _usual: Any = kind.get_gas_cost) -> int:
             if data.memory_length > MAX_INITCODE_SIZE:
-                raise OutOfGas("EIP-3860: more code than a creation may have")
+                raise OutOfGas("EIP-3860: init code size limit exceeded")
             cost: int = _usual(self, data)
             return cost
 

@@ -1,10 +1,10 @@
-"""The chain before its first block: the contracts at their addresses, Prague's own, and coins for the founders.
+"""The genesis state: Lucid's contracts, Prague's system contracts, and the founders' balances.
 
     contracts/built ─┐
-    system.json ─────┼──→ `allocation` ──→ every account of the genesis; nothing can be added later
+    system.json ─────┼──→ `allocation` ──→ all genesis accounts; no contract can be added later
     founders ────────┘
 
-Source: docs/architecture.md; contracts/src/At.sol; EIP-4788, 2935, 7002, 7251 for the four that every Prague chain has.
+Source: docs/architecture.md; contracts/src/At.sol; EIP-4788, 2935, 7002 and 7251 for the four system contracts.
 """
 
 import json
@@ -26,37 +26,37 @@ CONTRACTS: Final = (
     "SignerRegistry",
     "Governance",
 )
-"""In the order of their numbers; those of which no artefact is there are addresses without code."""
+"""The contracts in address order. One without a compiled artefact is an address without code."""
 PLACES: Final = {name: Address(b"Lucid" + number.to_bytes(15, "big")) for number, name in enumerate(CONTRACTS, start=1)}
 WITHDRAWALS: Final = Address(bytes.fromhex("00000961ef480eb55e80d19ad83579a64c007002"))
 CONSOLIDATIONS: Final = Address(bytes.fromhex("0000bbddc7ce488642fb579f8b00f3a590007251"))
 PRECOMPILES: Final = 0x11
-"""Addresses up to this one are the EVM's own, and slow in Python: no transaction goes there."""
+"""The highest precompile address. Precompiles are slow in Python, so transactions may not call them."""
 GAS_LIMIT: Final = 15_000_000
-"""Of a block, for ever: what a Pi executes within a few seconds."""
+"""The fixed block gas limit. A Raspberry Pi executes this much within a few seconds."""
 BASE_FEE: Final = 7
 FOUNDER_WEI: Final = 10**18
-"""Coins buy gas and nothing else; later ones are granted by blocks."""
+"""Each founder's initial balance. Coins only pay for gas, and later ones are granted by blocks."""
 
 
 class ChainLaw(NamedTuple):
-    """What a network's genesis says of its chain."""
+    """The execution-layer parameters from a network's genesis."""
 
     chain_id: int
     began_s: int
-    """When slot 0 began, in seconds: the time of the genesis block."""
+    """The start of slot 0 in Unix seconds, which is the genesis block's timestamp."""
     founders: Sequence[Address] = ()
-    """Whose accounts have coins from the beginning."""
+    """The accounts that are funded at genesis."""
     slot_s: int = 120
-    """How long a slot is."""
+    """The slot duration in seconds."""
 
     def time_of(self, slot: int) -> int:
-        """When a slot begins, in seconds: the time of its payload."""
+        """Return the start of a slot in Unix seconds, which is its payload's timestamp."""
         return self.began_s + slot * self.slot_s
 
 
 class GenesisAccount(NamedTuple):
-    """An account of the genesis."""
+    """An account in the genesis state."""
 
     balance: int = 0
     nonce: int = 0
@@ -65,7 +65,7 @@ class GenesisAccount(NamedTuple):
 
 @cache
 def artefact(contract: str) -> Mapping[str, Any] | None:
-    """What is committed of a contract: its ABI, code and sources; None for one that is not built yet."""
+    """Return a contract's compiled artefact (ABI, code and sources), or None if it has not been built."""
     file = files("contracts").joinpath("built", f"{contract}.json")
     if not file.is_file():
         return None
@@ -80,7 +80,7 @@ def _system() -> Mapping[str, str]:
 
 
 def allocation(law: ChainLaw, system: Mapping[Address, bytes]) -> dict[Address, GenesisAccount]:
-    """Every account of the genesis; `system` are the contracts that the EVM's own package knows (EIP-4788 and 2935)."""
+    """Return all genesis accounts. `system` holds the contracts that py-evm supplies (EIP-4788 and 2935)."""
     made = {
         **system,
         WITHDRAWALS: bytes.fromhex(_system()["withdrawals"]),

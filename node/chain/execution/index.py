@@ -1,11 +1,11 @@
-"""Where things are in the tree of payloads: the receipts of each, each transaction's payloads, and one branch by number.
+"""Database indexes for the payload tree: receipts, transaction positions and canonical block numbers.
 
-    receipts ‖ name  ──→ what came of its transactions          tx ‖ hash ──→ (name, place) of each payload that has it
-    number ‖ u64     ──→ name, on the branch of the head        head      ──→ name
-    anchors ‖ name   ──→ is there where sessions were opened, followed or closed
-    accounts         ──→ the first number after which accounts are known, where older ones were let go of
+    receipts ‖ hash  ──→ the payload's receipts         tx ‖ hash ──→ (payload, index) for each payload that includes it
+    number ‖ u64     ──→ canonical payload hash         head      ──→ payload hash
+    anchors ‖ hash   ──→ present if the payload opened, advanced or closed a session
+    accounts         ──→ the first block number whose state is available, after pruning
 
-To switch the head is to rewrite the numbers above the last common ancestor; receipts and places stay, branch by branch.
+Switching the head rewrites the numbers above the common ancestor. Receipts and positions are kept for every branch.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -21,7 +21,7 @@ _PLACE_BYTES: Final = 36
 
 
 class EmittedLog(NamedTuple):
-    """An event."""
+    """A log emitted by a contract."""
 
     address: Address
     topics: tuple[bytes, ...]
@@ -29,7 +29,7 @@ class EmittedLog(NamedTuple):
 
 
 class TransactionReceipt(NamedTuple):
-    """What came of a transaction."""
+    """The outcome of a transaction."""
 
     ok: bool
     gas_used: int
@@ -37,7 +37,7 @@ class TransactionReceipt(NamedTuple):
 
 
 class TransactionPlace(NamedTuple):
-    """Where a transaction is."""
+    """A transaction's payload hash and its index in that payload."""
 
     name: Digest
     at: int
@@ -47,14 +47,14 @@ Get = Callable[[bytes], bytes | None]
 
 
 def receipts_row(receipts: Iterable[TransactionReceipt]) -> bytes:
-    """What is kept of a payload's receipts."""
+    """Encode a payload's receipts for storage."""
     return encode(
         [[one.ok, one.gas_used, [[log.address, list(log.topics), log.data] for log in one.logs]] for one in receipts]
     )
 
 
 def read_receipts(row: bytes) -> tuple[TransactionReceipt, ...]:
-    """The receipts of a row of ours."""
+    """Decode a trusted row written by `receipts_row`."""
     kept: Any = decode(row)
     return tuple(
         TransactionReceipt(ok, gas, tuple(EmittedLog(Address(at), tuple(topics), data) for at, topics, data in logs))
@@ -63,32 +63,32 @@ def read_receipts(row: bytes) -> tuple[TransactionReceipt, ...]:
 
 
 def receipts_key(name: Digest) -> bytes:
-    """The key of a payload's receipts."""
+    """Return the key of a payload's receipts."""
     return b"receipts" + name
 
 
 def places_key(transaction: bytes) -> bytes:
-    """The key of where a transaction is, by its hash."""
+    """Return the key of a transaction's positions."""
     return b"tx" + transaction
 
 
 def payload_key(name: Digest) -> bytes:
-    """The key of a payload's bytes; its header's is its name."""
+    """Return the key of a payload's bytes. Its header is stored under the bare hash."""
     return b"payload" + name
 
 
 def anchors_key(name: Digest) -> bytes:
-    """The key that is there where a payload has anchors."""
+    """Return the key that marks a payload as containing anchors."""
     return b"anchors" + name
 
 
 def number_key(number: int) -> bytes:
-    """The key of the payload of a number on the head's branch."""
+    """Return the key of the canonical payload with this number."""
     return b"number" + number.to_bytes(8, "big")
 
 
 def places(row: bytes | None) -> list[TransactionPlace]:
-    """The payloads that have a transaction, on all branches."""
+    """Decode a transaction's positions on all branches."""
     kept = row or b""
     parts = [kept[at : at + _PLACE_BYTES] for at in range(0, len(kept), _PLACE_BYTES)]
     return [TransactionPlace(Digest(part[:32]), int.from_bytes(part[32:], "big")) for part in parts]
@@ -97,7 +97,7 @@ def places(row: bytes | None) -> list[TransactionPlace]:
 def rows_of(
     name: Digest, receipts: Sequence[TransactionReceipt], transactions: Sequence[bytes], get: Get
 ) -> list[tuple[bytes, bytes]]:
-    """The rows that a new payload brings; transactions are the hashes of its own, in their order."""
+    """Return the index rows for a new payload. `transactions` are its transaction hashes, in order."""
     rows = [(receipts_key(name), receipts_row(receipts))]
     if any(log.address == PLACES["LucidAnchors"] for one in receipts for log in one.logs):
         rows.append((anchors_key(name), b""))
@@ -112,7 +112,7 @@ def rows_of(
 def numbers_to(
     name: Digest, number: int, parent_of: Callable[[Digest], Digest], get: Get
 ) -> list[tuple[bytes, bytes | None]]:
-    """The rows that make a payload of that number the head: numbers of its branch, and none above it."""
+    """Return the row changes that make a payload the head: number its branch and delete higher numbers."""
     rows: list[tuple[bytes, bytes | None]] = [(HEAD, name)]
     above = number + 1
     while get(number_key(above)) is not None:

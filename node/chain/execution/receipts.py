@@ -1,8 +1,8 @@
-"""Receipts as Ethereum hashes them: their bytes, the root that a header names, and the way from one of them to it.
+"""Receipts in Ethereum's consensus encoding, their trie root, and Merkle proofs of inclusion.
 
-    receipts, kinds ── `spelled` ──→ bytes of each ── `proof` ──→ nodes         root, nodes ── `shown` ──→ what one says
+    receipts, types ──→ encoded receipts ── `proof` ──→ nodes         root, nodes ──→ verified receipt
 
-Source: EIP-2718, EIP-658; the Merkle Patricia trie of the yellow paper, appendix D, by the library `trie`.
+Source: EIP-2718, EIP-658; the Merkle Patricia trie (yellow paper, appendix D), as implemented by the `trie` library.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -28,12 +28,12 @@ from node.chain.execution.index import (
 from node.chain.execution.rlp_limits import decoded
 
 RECEIPTS_ROOT, NUMBER, TIMESTAMP = 5, 8, 11
-"""The places of a header's fields."""
+"""Field indexes in an RLP header."""
 HEADER_BYTES_MAX: Final = 1_024
 
 
 def spelled(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]) -> list[bytes]:
-    """The bytes of a block's receipts, from its transactions' kinds: 0 for those of before EIP-2718."""
+    """Encode a block's receipts. `kinds` are the transaction types, with 0 for legacy (before EIP-2718)."""
     gas, made = 0, []
     for one, kind in zip(receipts, kinds, strict=True):
         gas += one.gas_used
@@ -44,7 +44,7 @@ def spelled(receipts: Iterable[TransactionReceipt], kinds: Sequence[int]) -> lis
 
 
 def bloom_of(logs: Iterable[EmittedLog]) -> bytes:
-    """The bloom filter of some logs, 256 bytes."""
+    """Return the 256-byte bloom filter of the logs."""
     bloom = BloomFilter()
     for log in logs:
         bloom.add(log.address)
@@ -53,11 +53,11 @@ def bloom_of(logs: Iterable[EmittedLog]) -> bytes:
 
 
 def kinds_of(block: bytes) -> list[int]:
-    """The kinds of the transactions in a block's RLP."""
+    """Return the type of each transaction in an RLP block."""
     return [one[0] if isinstance(one, bytes) else 0 for one in rlp.decode(block)[1]]
 
 
-def _trie(receipts: Sequence[bytes]) -> Any:  # a library without types
+def _trie(receipts: Sequence[bytes]) -> Any:  # the library is untyped
     made: Any = HexaryTrie({})
     for at, one in enumerate(receipts):
         made[rlp.encode(at)] = one
@@ -65,21 +65,21 @@ def _trie(receipts: Sequence[bytes]) -> Any:  # a library without types
 
 
 def root(receipts: Sequence[bytes]) -> bytes:
-    """What a header names of its block's receipts."""
+    """Return the receipts root of a block."""
     found: bytes = _trie(receipts).root_hash
     return found
 
 
 def proof(receipts: Sequence[bytes], at: int) -> tuple[bytes, ...]:
-    """The nodes from the root to a receipt."""
+    """Return the trie nodes from the root to receipt `at`."""
     return tuple(bytes(rlp.encode(node)) for node in _trie(receipts).get_proof(rlp.encode(at)))
 
 
 def shown(named: bytes, at: int, nodes: Sequence[bytes]) -> TransactionReceipt:
-    """The receipt at a place under a root; its gas is that of all before it, too. Raises Malformed where nodes do not lead there."""
+    """Verify a proof and return receipt `at`, whose gas is cumulative. Raises MalformedError for an invalid proof."""
     try:
         given: Any = tuple(decoded(node) for node in nodes)
-        tries: Any = HexaryTrie  # a library without types
+        tries: Any = HexaryTrie  # the library is untyped
         data = tries.get_from_proof(named, rlp.encode(at), given)
         kind = data[0] if data and data[0] < 0x7F else 0
         ok, gas, _bloom, logs = decoded(data[1:] if kind else data)
@@ -95,18 +95,18 @@ def shown(named: bytes, at: int, nodes: Sequence[bytes]) -> TransactionReceipt:
         KeyError,
         RecursionError,
     ) as error:
-        raise MalformedError(f"nodes that do not lead to a receipt: {type(error).__name__}") from error
+        raise MalformedError(f"the proof nodes do not lead to a receipt: {type(error).__name__}") from error
 
 
 def number_of(header: bytes) -> int:
-    """The number that a header of ours says."""
+    """Return the block number from a trusted RLP header."""
     return int.from_bytes(rlp.decode(header)[NUMBER], "big")
 
 
 def on_branch(transaction: bytes, get: Get) -> Iterator[tuple[TransactionPlace, int]]:
-    """Where a transaction is on the head's branch, by its hash, with the number of its payload.
+    """Yield a transaction's position on the canonical branch, with its block number.
 
-    Payloads of other branches are forgotten with time, and those that say where a transaction is are not told.
+    Payloads on other branches are eventually pruned without updating the position index, so stale entries are skipped.
     """
     for place in places(get(places_key(transaction))):
         if (header := get(place.name)) is not None and get(number_key(number := number_of(header))) == place.name:
@@ -114,10 +114,10 @@ def on_branch(transaction: bytes, get: Get) -> Iterator[tuple[TransactionPlace, 
 
 
 def header_fields(header: bytes, name: bytes) -> list[bytes]:
-    """The fields of a header of that name; raises Malformed for another one."""
+    """Decode a header's fields. Raises MalformedError unless its hash is `name`."""
     if len(header) > HEADER_BYTES_MAX or keccak256(header) != name:
-        raise MalformedError("a header of another name")
+        raise MalformedError("the header does not match its hash")
     fields: list[bytes] = decoded(header)
     if len(fields) <= TIMESTAMP or not all(isinstance(one, bytes) for one in fields):
-        raise MalformedError("a header without its fields")
+        raise MalformedError("the header is missing fields")
     return fields

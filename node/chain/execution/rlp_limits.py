@@ -1,7 +1,7 @@
-"""RLP from strangers: how deep it nests is looked at before the library reads it, which does so by recursion.
+"""Safe decoding of untrusted RLP. Nesting depth is checked before the recursive decoder runs.
 
-py-evm raises Python's limit of recursion to ten thousand calls, at which the library's C code has no stack left: 60 KB of lists
-within lists ended the process. What Ethereum writes nests six deep.
+py-evm raises Python's recursion limit to ten thousand, which is more than the library's C code has stack for: 60 KB of
+nested lists crashed the process. Real Ethereum data nests six levels deep.
 """
 
 from typing import Any, Final
@@ -15,7 +15,7 @@ DEPTH_MAX: Final = 16
 
 
 def check_depth(data: bytes) -> None:
-    """Raises Malformed for RLP whose lists nest too deep; what is wrong in other ways is the library's to tell. Costs O(items)."""
+    """Raise MalformedError if lists nest too deeply, in O(items). Other errors are left to the decoder."""
     at, ends = 0, list[int]()
     while at < len(data):
         while ends and at >= ends[-1]:
@@ -30,11 +30,11 @@ def check_depth(data: bytes) -> None:
             at, size = _span(data, at, head - 0xC0)
             ends.append(at + size)
             if len(ends) > DEPTH_MAX:
-                raise MalformedError(f"lists that nest deeper than {DEPTH_MAX}")
+                raise MalformedError(f"lists are nested deeper than {DEPTH_MAX}")
 
 
 def _span(data: bytes, at: int, size: int) -> tuple[int, int]:
-    """Where the content of an item begins, and how long it is."""
+    """Return the offset and length of an item's content."""
     if size < 56:
         return at + 1, size
     wide = size - 55
@@ -42,9 +42,9 @@ def _span(data: bytes, at: int, size: int) -> tuple[int, int]:
 
 
 def decoded(data: bytes) -> Any:
-    """What RLP from a stranger spells: bytes, and lists of such; raises Malformed."""
+    """Decode untrusted RLP into bytes and nested lists. Raises MalformedError."""
     check_depth(data)
     try:
         return rlp.decode(data)
     except (RLPException, ValueError, TypeError, IndexError, OverflowError) as error:
-        raise MalformedError(f"bytes that are no RLP: {type(error).__name__}") from error
+        raise MalformedError(f"the bytes are not valid RLP: {type(error).__name__}") from error

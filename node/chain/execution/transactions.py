@@ -1,9 +1,9 @@
-"""Transactions as bytes: signed by an account, read back with their sender, and held to the rules that ask no state.
+"""Signing and decoding transactions, with sender recovery and stateless validation.
 
     2 ‖ rlp(chain id, nonce, tip, fee, gas, to, value, data, access list, y, r, s)        EIP-1559, which we sign
-    1 ‖ rlp(…)  EIP-2930        rlp(…)  EIP-155 and older, which others may send
+    1 ‖ rlp(…)  EIP-2930        rlp(…)  legacy with EIP-155, which others may send
 
-The rules are those of the EVM process (`evm`), and its are what counts: here they keep what it would refuse from being spread.
+The rules mirror those in `evm`, which are authoritative. Checking them here keeps invalid transactions out of gossip.
 """
 
 from collections.abc import Sequence
@@ -20,19 +20,19 @@ from node.chain.outbox_rows import BYTES_MAX
 from node.secp256k1 import sign_digest, signer_of_digest
 
 TIP_WEI: Final = 1
-"""What we give whoever takes our transactions."""
+"""The priority fee on our transactions."""
 FEE_WEI: Final = 1_000 * BASE_FEE
-"""The most that we pay for gas: the base fee has to be at its usual for forty full blocks to get there."""
+"""The maximum fee per gas that we pay. The base fee needs forty full blocks to rise this far from its usual level."""
 
 
 class Transaction(NamedTuple):
-    """What a transaction says, and who signed it."""
+    """A decoded transaction and its sender."""
 
     sender: Address
     nonce: int
     tip: int
     fee: int
-    """In wei a unit of gas, at most."""
+    """The maximum fee per gas, in wei."""
     gas: int
     to: Address
     value: int
@@ -42,7 +42,7 @@ class Transaction(NamedTuple):
 
     @property
     def cost(self) -> int:
-        """What its sender needs at least, in wei."""
+        """The balance that the sender needs, in wei."""
         return self.value + self.gas * self.fee
 
 
@@ -58,7 +58,7 @@ def sign(
     tip: int = TIP_WEI,
     fee: int = FEE_WEI,
 ) -> bytes:
-    """A transaction of EIP-1559, signed as RFC 6979 does, so that the same call has the same bytes."""
+    """Sign an EIP-1559 transaction. Signatures follow RFC 6979, so the same call always gives the same bytes."""
     fields: list[Any] = [chain_id, nonce, tip, fee, gas, to, value, data, []]
     signature = sign_digest(secret, keccak256(b"\2" + rlp.encode(fields)))
     numbers = [signature[64], int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")]
@@ -66,25 +66,28 @@ def sign(
 
 
 def hash_of(data: bytes) -> bytes:
-    """A transaction's name."""
+    """Return a transaction's hash."""
     return keccak256(data)
 
 
 def read(data: bytes, chain_id: int) -> Transaction:
-    """The transaction that data spells; raises Malformed, with the first rule that it breaks. Costs one recovery, 0.1 ms."""
+    """Decode and validate a transaction, at the cost of one signature recovery (0.1 ms).
+
+    Raises MalformedError for the first rule it breaks.
+    """
     if len(data) > BYTES_MAX:
-        raise MalformedError(f"oversized data: a transaction has {BYTES_MAX} bytes at most")
+        raise MalformedError(f"oversized data: the limit for a transaction is {BYTES_MAX} bytes")
     try:
         return _read(data, chain_id)
     except (RLPException, ValueError, TypeError, IndexError, OverflowError) as error:
-        raise MalformedError(f"bytes that spell no transaction: {type(error).__name__}") from error
+        raise MalformedError(f"the bytes are not a valid transaction: {type(error).__name__}") from error
 
 
 def _read(data: bytes, chain_id: int) -> Transaction:
     kind = data[0] if data and data[0] < 0x7F else 0
     fields = decoded(data[1:] if kind else data)
     if not isinstance(fields, list) or rlp.encode(fields) != (data[1:] if kind else data):
-        raise MalformedError("a transaction in another spelling than its own")
+        raise MalformedError("the transaction is not canonically encoded")
     match kind, fields:
         case 2, [chain, nonce, tip, fee, gas, to, value, said, access, parity, r, s]:
             signed = b"\2" + rlp.encode(fields[:9])
@@ -94,12 +97,12 @@ def _read(data: bytes, chain_id: int) -> Transaction:
             access, tip = [], fee
             chain, parity, signed = _legacy(fields[:6], _number(v))
         case _:
-            raise MalformedError("transaction type not supported: this chain has those of 0, 1 and 2")
+            raise MalformedError("transaction type not supported: this chain accepts types 0, 1 and 2")
     if not isinstance(to, bytes) or not isinstance(said, bytes):
-        raise MalformedError("a transaction with a list where bytes belong")
+        raise MalformedError("the transaction has a list where bytes are expected")
     if _number(chain) != chain_id:
         raise MalformedError(
-            f"invalid chain id for signer: a transaction of another chain, have {_number(chain)} want {chain_id}"
+            f"invalid chain id for signer: the transaction is for another chain, have {_number(chain)} want {chain_id}"
         )
     sender = _sender(signed, _number(parity), _number(r), _number(s))
     _check_access(access)
@@ -120,7 +123,7 @@ def _read(data: bytes, chain_id: int) -> Transaction:
 
 
 def _legacy(fields: Sequence[Any], v: int) -> tuple[bytes, bytes, bytes]:
-    """Chain id, parity, and what was signed, of a transaction before types."""
+    """Return the chain ID, parity and signed bytes of a legacy transaction."""
     if v < 37:
         raise MalformedError("only replay-protected (EIP-155) transactions allowed: this one is not bound to a chain")
     chain, parity = divmod(v - 35, 2)
@@ -129,7 +132,7 @@ def _legacy(fields: Sequence[Any], v: int) -> tuple[bytes, bytes, bytes]:
 
 def _number(field: Any) -> int:
     if not isinstance(field, bytes) or len(field) > 32 or field[:1] == b"\0":
-        raise MalformedError("a transaction with a number in another spelling than its own")
+        raise MalformedError("the transaction has a number that is not canonically encoded")
     return int.from_bytes(field, "big")
 
 
@@ -139,7 +142,7 @@ def _sender(signed: bytes, parity: int, r: int, s: int) -> Address:
 
 def _check_access(access: Any) -> None:
     if not isinstance(access, list):
-        raise MalformedError("a transaction with a broken access list")
+        raise MalformedError("the transaction has an invalid access list")
     for entry in access:
         if not (
             isinstance(entry, list)
@@ -148,22 +151,22 @@ def _check_access(access: Any) -> None:
             and len(entry[0]) == 20
             and isinstance(entry[1], list)
         ):
-            raise MalformedError("a transaction with a broken access list")
+            raise MalformedError("the transaction has an invalid access list")
         if any(not isinstance(slot, bytes) or len(slot) != 32 for slot in entry[1]):
-            raise MalformedError("a transaction with a broken access list")
+            raise MalformedError("the transaction has an invalid access list")
 
 
 def _check(one: Transaction, access: Sequence[Any]) -> None:
-    """The rules that keep all code on the chain our own, and what nobody can pay for."""
+    """Enforce the gas, fee and nonce limits, and the rules that restrict the chain to its built-in contracts."""
     least = intrinsic_gas(one.data, access)
     rules = (
-        (len(one.to) == 20, "a transaction that would create a contract"),
-        (int.from_bytes(one.to, "big") > PRECOMPILES, "a transaction to a contract of the EVM's own"),
+        (len(one.to) == 20, "a transaction may not create a contract on this chain"),
+        (int.from_bytes(one.to, "big") > PRECOMPILES, "a transaction may not call a precompile on this chain"),
         (one.tip <= one.fee, "max priority fee per gas higher than max fee per gas"),
-        (one.fee >= BASE_FEE, f"transaction underpriced: max fee per gas {one.fee}, and any block takes {BASE_FEE}"),
-        (one.gas <= GAS_LIMIT, f"exceeds block gas limit: {one.gas}, and a block has {GAS_LIMIT}"),
+        (one.fee >= BASE_FEE, f"transaction underpriced: max fee per gas {one.fee}, minimum needed {BASE_FEE}"),
+        (one.gas <= GAS_LIMIT, f"exceeds block gas limit: gas {one.gas}, limit {GAS_LIMIT}"),
         (one.gas >= least, f"intrinsic gas too low: gas {one.gas}, minimum needed {least}"),
-        (one.nonce < (1 << 64) - 1, "nonce has max value: no account reaches it"),
+        (one.nonce < (1 << 64) - 1, "nonce has max value: no account can reach it"),
     )
     for holds, rule in rules:
         if not holds:
@@ -171,17 +174,17 @@ def _check(one: Transaction, access: Sequence[Any]) -> None:
 
 
 def intrinsic_gas(data: bytes, access: Sequence[Any] = ()) -> int:
-    """What a call costs before it runs, or at least (EIP-2028, 2930, 7623)."""
+    """Return the minimum gas limit for a call (EIP-2028, 2930, 7623)."""
     return max(started_gas(data, access), floor_gas(data))
 
 
 def started_gas(data: bytes, access: Sequence[Any] = ()) -> int:
-    """What a call has used when it begins to run: for its bytes and its access list (EIP-2028, 2930)."""
+    """Return the gas charged before execution, for the calldata and access list (EIP-2028, 2930)."""
     return 21_000 + 4 * _tokens(data) + sum(2_400 + 1_900 * len(entry[1]) for entry in access)
 
 
 def floor_gas(data: bytes) -> int:
-    """What a call with such bytes costs at the least, whatever it does (EIP-7623)."""
+    """Return the minimum gas charged for this calldata, regardless of execution (EIP-7623)."""
     return 21_000 + 10 * _tokens(data)
 
 

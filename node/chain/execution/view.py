@@ -1,4 +1,4 @@
-"""Accounts after a payload: what they have, and what a call of a contract would answer. Nothing of it is kept."""
+"""Read-only access to the state after a payload: accounts and simulated contract calls."""
 
 from typing import Any, Final, NamedTuple
 
@@ -9,7 +9,7 @@ CALL_GAS: Final = GAS_LIMIT
 
 
 class Called(NamedTuple):
-    """What a call answers; it changes nothing."""
+    """The result of a simulated call."""
 
     ok: bool
     output: bytes
@@ -17,33 +17,33 @@ class Called(NamedTuple):
 
 
 class View:
-    """Accounts after a block. What calls write goes with it."""
+    """The state after a block. Changes made by calls are discarded."""
 
     def __init__(self, vm: Any) -> None:
         self._vm = vm
 
     def balance(self, address: Address) -> int:
-        """Coins, in wei."""
+        """Return an account's balance in wei."""
         found: int = self._vm.state.get_balance(address)
         return found
 
     def nonce(self, address: Address) -> int:
-        """How many transactions it sent."""
+        """Return an account's nonce."""
         found: int = self._vm.state.get_nonce(address)
         return found
 
     def code(self, address: Address) -> bytes:
-        """Its code."""
+        """Return an account's code."""
         found: bytes = self._vm.state.get_code(address)
         return found
 
     def storage(self, address: Address, slot: int) -> int:
-        """A word of its storage."""
+        """Return a word of an account's storage."""
         found: int = self._vm.state.get_storage(address, slot)
         return found
 
     def call(self, sender: Address, to: Address, data: bytes, gas: int = CALL_GAS, value: int = 0) -> Called:
-        """What a contract answers."""
+        """Simulate a contract call."""
         state = self._vm.state
         before = state.snapshot()
         made = self._vm.execute_bytecode(

@@ -1,4 +1,4 @@
-"""What the daemon and the process that executes payloads say to each other, as plain values."""
+"""Conversions to and from the plain values exchanged between the daemon and the execution worker."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -9,12 +9,12 @@ from consensus.rewards.facts import Minting
 
 
 def of_terms(terms: PayloadTerms) -> list[Any]:
-    """Terms as a message holds them."""
+    """Convert payload terms to a message value."""
     return list(terms)
 
 
 def terms_from(value: Sequence[Any]) -> PayloadTerms:
-    """The terms in a message."""
+    """Convert a message value to payload terms."""
     parent, slot, seed, recipient, root, grants, payout, siblings = value
     return PayloadTerms(
         Digest(parent),
@@ -29,10 +29,10 @@ def terms_from(value: Sequence[Any]) -> PayloadTerms:
 
 
 def wide(number: int) -> bytes:
-    """An integer of up to 256 bits, as 32 bytes."""
+    """Encode an integer of up to 256 bits as 32 big-endian bytes."""
     return number.to_bytes(32, "big")
 
 
 def number_of(data: bytes) -> int:
-    """The integer that 32 bytes spell."""
+    """Decode a big-endian integer."""
     return int.from_bytes(data, "big")

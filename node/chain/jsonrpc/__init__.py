@@ -1,1 +1,1 @@
-"""Ethereum's JSON-RPC, over HTTP and WebSockets."""
+"""The Ethereum JSON-RPC API, over HTTP and WebSockets."""

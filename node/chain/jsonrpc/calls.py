@@ -1,9 +1,10 @@
-"""Calls that change nothing: eth_call, eth_estimateGas, eth_createAccessList, each in a block as it stands, or as if that were another one.
+"""Call simulation for eth_call, eth_estimateGas and eth_createAccessList, with state and block overrides.
 
-    call, overrides ──→ `Simulation` ── as a transaction of the next block would run: gas of bytes and lists, refunds ──→ Ran
+    call, overrides ──→ `Simulation` ── charged like a transaction: intrinsic gas, refunds ──→ result
 
-What is asked to be otherwise is otherwise, or is refused: nothing is passed over. Source: the Ethereum execution APIs;
-go-ethereum's documentation of eth_call; EIP-2929, 2930, 3529, 7623.
+Every override is either applied or rejected, never ignored.
+
+Source: the Ethereum execution APIs; go-ethereum's documentation of eth_call; EIP-2929, 2930, 3529, 7623.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,9 +20,9 @@ from node.chain.jsonrpc.views import RpcError, as_address, as_bytes, as_hash, as
 
 REFUSED, REVERTED, INVALID = -32000, 3, -32602
 NEW: Final = Address(bytes(19) + b"\xff")
-"""Where code runs that a call brings along instead of naming a contract."""
+"""The address at which code runs if a call supplies code instead of a recipient."""
 REFUND_SHARE: Final = 5
-"""Of the gas that was used at most one part in so many is paid back (EIP-3529)."""
+"""The refund is capped at the gas used divided by this (EIP-3529)."""
 _HEADER: Final = {
     "number": "block_number",
     "time": "timestamp",
@@ -41,34 +42,34 @@ AccessList = Sequence[tuple[Address, Sequence[int]]]
 
 
 class SimulatedCall(NamedTuple):
-    """What a call says."""
+    """The fields of a call object."""
 
     sender: Address
     to: Address | None
-    """None where the call brings the code that runs."""
+    """None if `data` is the code to run."""
     data: bytes
     value: int
     gas: int
     price: int
-    """The most that it gives for a unit of gas; 0 where it does not say."""
+    """The maximum price per gas, or 0 if none was given."""
     access: AccessList
 
 
 class Ran(NamedTuple):
-    """What came of a call."""
+    """The outcome of a simulated call."""
 
     output: bytes
     gas_used: int
-    """As its receipt would have it."""
+    """The gas that a receipt would report."""
     gas_spent: int
-    """Before anything was paid back."""
+    """The gas consumed before refunds."""
     fault: RpcError | None
 
 
 def read_call(call: Any) -> SimulatedCall:
-    """The call that an object spells; raises RpcFault for what this chain has not, or what contradicts itself."""
+    """Parse a call object. Raises RpcError for unsupported or conflicting fields."""
     if not isinstance(call, Mapping):
-        raise RpcError(INVALID, "a call is an object with to, data, and what else it says")
+        raise RpcError(INVALID, "a call must be an object with fields such as to and data")
     if absent := [name for name in _ABSENT if call.get(name)]:
         raise RpcError(REFUSED, f"transaction type not supported: this chain has no {absent[0]}")
     given, other = (as_bytes(call[name]) if call.get(name) else None for name in ("input", "data"))
@@ -91,21 +92,23 @@ def read_call(call: Any) -> SimulatedCall:
 
 
 def header_of(overrides: Mapping[str, Any] | None) -> dict[str, Any]:
-    """What a header shall say instead; raises RpcFault for what cannot be otherwise."""
+    """Convert block overrides to header fields. Raises RpcError for a field that cannot be overridden."""
     for name in overrides or {}:
         if name not in _HEADER:
-            raise RpcError(INVALID, f"a block's {name[:40]} cannot be overridden here: {', '.join(_HEADER)} can")
+            raise RpcError(
+                INVALID, f"a block's {name[:40]} cannot be overridden: the supported fields are {', '.join(_HEADER)}"
+            )
     return {_HEADER[name]: _READ.get(_HEADER[name], as_quantity)(said) for name, said in (overrides or {}).items()}
 
 
 class Simulation:
-    """A block's accounts, on which calls are tried; each finds them as they were."""
+    """A block's state for simulating calls. Each call starts from the same state."""
 
     def __init__(self, vm: Any, overrides: Mapping[str, Any] | None = None) -> None:
         self._vm, self._state = vm, vm.state
         for address, said in (overrides or {}).items():
             self._override(as_address(address), said)
-        self._state.lock_changes()  # what was there before a call, for the price of a write
+        self._state.lock_changes()  # overrides count as original values when pricing storage writes
 
     def _override(self, who: Address, said: Mapping[str, Any]) -> None:
         state = self._state
@@ -125,10 +128,10 @@ class Simulation:
                     for slot, word in value.items():
                         state.set_storage(who, as_quantity(slot), int.from_bytes(as_hash(word), "big"))
                 case _:
-                    raise RpcError(INVALID, f"an account's {name[:40]} cannot be overridden here")
+                    raise RpcError(INVALID, f"an account's {name[:40]} cannot be overridden")
 
     def run(self, asked: SimulatedCall, gas: int) -> Ran:
-        """Try a call with so much gas in all."""
+        """Simulate a call with a gas limit of `gas`."""
         state = self._state
         least = intrinsic_gas(asked.data, asked.access)
         if gas < least:
@@ -153,21 +156,24 @@ class Simulation:
             for slot in slots:
                 state.mark_storage_warm(address, slot)
         code, given = (asked.data, b"") if asked.to is None else (state.get_code(to), asked.data)
-        message = Message(gas, to, asked.sender, asked.value, given, code)  # type: ignore[arg-type]  # its addresses have a name of their own
+        # py-evm has its own address type
+        message = Message(gas, to, asked.sender, asked.value, given, code)  # type: ignore[arg-type]
         context = state.get_transaction_context_class()(gas_price=asked.price, origin=asked.sender)
         return state.computation_class.apply_message(state, message, context)
 
     def call(self, asked: SimulatedCall) -> bytes:
-        """What a call answers; raises RpcFault where it fails."""
+        """Return a call's output. Raises RpcError if it fails."""
         ran = self.run(asked, asked.gas)
         if ran.fault is not None:
             raise ran.fault
         return ran.output
 
     def estimate(self, asked: SimulatedCall) -> int:
-        """The least gas with which a call succeeds, by bisection, some fifteen executions; raises RpcFault where none suffices."""
+        """Find the lowest gas limit at which a call succeeds, in about fifteen runs. Raises RpcError if there is
+        none.
+        """
         if asked.to is None:
-            raise RpcError(REFUSED, "this chain creates no contracts: a transaction has to name one")
+            raise RpcError(REFUSED, "this chain does not allow contract creation: specify a recipient")
         most, free = asked.gas, asked._replace(price=0)
         if asked.price:
             most = min(most, max(0, self._state.get_balance(asked.sender) - asked.value) // asked.price)
@@ -177,7 +183,7 @@ class Simulation:
                 raise RpcError(REFUSED, f"gas required exceeds allowance ({most})")
             raise ran.fault
         low, high = ran.gas_used - 1, min(most, max(ran.gas_used, floor_gas(asked.data)))
-        while self.run(free, high).fault is not None:  # what is paid back, and a 64th at each depth, is needed first
+        while self.run(free, high).fault is not None:  # refunded gas, and 1/64 per call depth, is needed up front
             low, high = high, min(most, 2 * high)
         while low + 1 < high:
             middle = (low + high) // 2
@@ -185,7 +191,7 @@ class Simulation:
         return high
 
     def accessed(self, asked: SimulatedCall) -> tuple[AccessList, Ran]:
-        """What a call touches beside what is free to touch, and how it runs with that as its list."""
+        """Return a call's access list, omitting addresses that are always warm, and its outcome with that list."""
         touched: dict[Address, set[int]] = {}
         state = self._state
         mark, mark_slot = state.mark_address_warm, state.mark_storage_warm
@@ -229,7 +235,7 @@ def _fault_of(made: Any) -> RpcError | None:
 
 
 def reverted(output: bytes) -> RpcError:
-    """How clients expect a refusal of a contract: with what it said, and in words where it is a plain reason or a panic."""
+    """Return the standard error for a revert, with its data and any decoded reason or panic code."""
     reason, kind, rest = "", output[:4].hex(), output[4:]
     if kind == "08c379a0" and len(rest) >= 64:
         length = int.from_bytes(rest[32:64], "big")

@@ -1,9 +1,9 @@
-"""Events of the chain as Ethereum's JSON-RPC asks for them: by a range of blocks, and since somebody last asked.
+"""Log queries and filters for the JSON-RPC API: by block range, or since the last poll.
 
-    filter ── `read_filter` ──→ Wanted ── `found_in` ──→ logs of payloads
-    a head, another one ── `ChainLogs.since` ──→ what the first one's branch had, as removed, and what the other one's has
+    filter ── `read_filter` ──→ criteria ──→ matching logs
+    old head, new head ── `ChainLogs.since` ──→ the old branch's logs marked as removed, then the new branch's
 
-Who asks again after a fork is told of both branches. Source: the Ethereum execution APIs; go-ethereum's limits.
+After a reorganisation, a poll reports both branches. Source: the Ethereum execution APIs; go-ethereum's limits.
 """
 
 import secrets
@@ -17,16 +17,16 @@ from node.chain.execution.index import EmittedLog
 from node.chain.jsonrpc.views import RpcError, as_address, as_hash, as_quantity, data, log_of, quantity
 
 BLOCKS_MAX: Final = 300_000
-"""Of a question: more than a year of slots."""
+"""The maximum block range per query, which is more than a year of slots."""
 LOGS_MAX: Final = 10_000
 FILTERS_MAX: Final = 1_024
 ALTERNATIVES_MAX: Final = 1_000
-"""Addresses, or topics at one place."""
+"""The maximum number of addresses, or of topics in one position."""
 INVALID, REFUSED, TOO_MUCH = -32602, -32000, -32005
 
 
 class Wanted(NamedTuple):
-    """What of logs is wanted: of these addresses, and at each place one of these topics; None is any."""
+    """Log filter criteria: a set of addresses and a set of topics for each position. None matches anything."""
 
     addresses: Collection[Address] | None
     topics: tuple[Collection[Digest] | None, ...]
@@ -34,12 +34,12 @@ class Wanted(NamedTuple):
     last: int | None
 
     def may_be_in(self, row: bytes) -> bool:
-        """Whether a payload's receipts can have any, by their bytes: no need to read most of them."""
+        """Return whether an encoded receipts row may match. This avoids decoding most rows."""
         groups: tuple[Collection[bytes] | None, ...] = (self.addresses, *self.topics)
         return all(group is None or any(one in row for one in group) for group in groups)
 
     def takes(self, log: EmittedLog) -> bool:
-        """Whether a log is wanted."""
+        """Return whether a log matches."""
         return (
             (self.addresses is None or log.address in self.addresses)
             and len(self.topics) <= len(log.topics)
@@ -48,12 +48,12 @@ class Wanted(NamedTuple):
 
 
 def read_filter(said: Any) -> Wanted:
-    """What a filter's object asks for; raises RpcFault."""
+    """Parse a filter object. Raises RpcError."""
     if not isinstance(said, Mapping):
-        raise RpcError(INVALID, "a filter is an object with fromBlock, toBlock or blockHash, address and topics")
+        raise RpcError(INVALID, "a filter must be an object with fromBlock, toBlock or blockHash, address and topics")
     topics = said.get("topics") or []
     if len(topics) > 4:
-        raise RpcError(INVALID, "exceed max topics: a log has four at the most")
+        raise RpcError(INVALID, "exceed max topics: a log has at most four")
     return Wanted(
         _alternatives(said.get("address"), as_address),
         tuple(_alternatives(group, as_hash) for group in topics),
@@ -76,15 +76,15 @@ def _alternatives(said: Any, read: Callable[[Any], Any]) -> frozenset[Any] | Non
 
 
 class ChainLogs:
-    """The events of one tree, and where those who ask for what is new have come to."""
+    """Log queries on one block tree, and the positions of installed filters."""
 
     def __init__(self, evm: Evm, there: Callable[[Any], Digest]) -> None:
         self._evm, self._there = evm, there
         self._filters: dict[int, tuple[Any, Digest]] = {}
-        """By number: what was asked for (None: blocks), and the head up to which it was answered."""
+        """By filter ID: its criteria (None for a block filter) and the head at its last poll."""
 
     def asked(self, said: Any) -> list[Any]:
-        """eth_getLogs; raises RpcFault for what cannot be answered whole."""
+        """Implement eth_getLogs. Raises RpcError instead of returning a partial result."""
         wanted = read_filter(said)
         if said.get("blockHash") is None:
             return self._found_in(self._range(said), wanted)
@@ -101,7 +101,7 @@ class ChainLogs:
             raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")
         head = self._height_of("latest")
         if last > head:
-            raise RpcError(INVALID, f"block range extends beyond current head block: that is {head}")
+            raise RpcError(INVALID, f"block range extends beyond current head block: the head is {head}")
         return self._numbered(first, last)
 
     def _height_of(self, at: Any) -> int:
@@ -110,7 +110,7 @@ class ChainLogs:
 
     def _numbered(self, first: int, last: int) -> list[Digest]:
         if last - first >= BLOCKS_MAX:
-            raise RpcError(TOO_MUCH, f"{last - first + 1} blocks are too many: ask for {BLOCKS_MAX} at a time")
+            raise RpcError(TOO_MUCH, f"{last - first + 1} blocks are too many: request at most {BLOCKS_MAX} at a time")
         return [name for number in range(first, last + 1) if (name := self._evm.numbered(number)) is not None]
 
     def _found_in(self, names: Sequence[Digest], wanted: Wanted, *, removed: bool = False) -> list[Any]:
@@ -120,7 +120,7 @@ class ChainLogs:
             if row is not None and wanted.may_be_in(row):
                 found += self._of(name, row, wanted, removed=removed)
             if len(found) > LOGS_MAX:
-                raise RpcError(TOO_MUCH, f"query returned more than {LOGS_MAX} results: ask for fewer blocks")
+                raise RpcError(TOO_MUCH, f"query returned more than {LOGS_MAX} results: request fewer blocks")
         return found
 
     def _of(self, name: Digest, row: bytes, wanted: Wanted, *, removed: bool) -> list[Any]:
@@ -131,10 +131,13 @@ class ChainLogs:
         header, sent = self._evm.header(name), self._evm.block(name).transactions
         return [log_of(log, name, header, sent[place], place, at) | {"removed": removed} for at, place, log in taken]
 
-    # ------------------------------------------------------------------ what is new
+    # ------------------------------------------------------------------ filters
 
     def since(self, before: Digest, said: Any) -> tuple[list[Any], list[Digest]]:
-        """ChainLogs since another head, those that a fork took back first; and the payloads that came. Of blocks (None) the latter alone."""
+        """Return the logs since the head `before`, removed ones first, and the hashes of the new payloads.
+
+        If `said` is None (a block filter), no logs are returned.
+        """
         gone, at = [], before
         while self._evm.numbered(number := int(self._evm.header(at).block_number)) != at:
             gone.append(at)
@@ -152,12 +155,12 @@ class ChainLogs:
         return bool(wanted.first <= number and (wanted.last is None or number <= wanted.last))
 
     def new_filter(self, said: Any) -> str:
-        """A filter's number; raises RpcFault. The one that was asked least recently makes room."""
+        """Install a filter and return its ID, evicting the least recently polled one if necessary. Raises RpcError."""
         if said is not None:
             wanted = read_filter(said)
             if wanted.last is not None and wanted.first > wanted.last:
                 raise RpcError(INVALID, "invalid block range params: fromBlock is above toBlock")
-        number = secrets.randbits(64)  # after a restart nobody is given the number of another one's
+        number = secrets.randbits(64)  # random, so that an ID from before a restart is not reused
         self._filters[number] = said, self._evm.head
         while len(self._filters) > FILTERS_MAX:
             del self._filters[next(iter(self._filters))]
@@ -170,7 +173,7 @@ class ChainLogs:
         return key, *self._filters[key]
 
     def changes(self, number: Any) -> list[Any]:
-        """eth_getFilterChanges; raises RpcFault, and then what is new stays so."""
+        """Implement eth_getFilterChanges. If it raises RpcError, the filter's position is unchanged."""
         key, said, before = self._filter(number)
         logs, come = self.since(before, said)
         del self._filters[key]
@@ -178,12 +181,12 @@ class ChainLogs:
         return [data(name) for name in come] if said is None else logs
 
     def all_of(self, number: Any) -> list[Any]:
-        """eth_getFilterLogs; raises RpcFault."""
+        """Implement eth_getFilterLogs. Raises RpcError."""
         _, said, _ = self._filter(number)
         if said is None:
-            raise RpcError(REFUSED, "filter not found: this one is of blocks")
+            raise RpcError(REFUSED, "filter not found: this is a block filter")
         return self.asked(said)
 
     def forget(self, number: Any) -> bool:
-        """eth_uninstallFilter: whether there was one."""
+        """Implement eth_uninstallFilter, returning whether the filter existed."""
         return self._filters.pop(as_quantity(number), None) is not None

@@ -1,9 +1,11 @@
-"""Ethereum's JSON-RPC on a tree of payloads: what can be asked without changing anything. Pure but for the filters' memory.
+"""The read-only Ethereum JSON-RPC methods on a payload tree. Installed filters are their only state.
 
-    method, params ── `answer` ──→ what goes into "result", or RpcFault: code, message, data
+    method, params ──→ the value of "result", or RpcError: code, message, data
 
-Tags: latest is the head's payload, safe and finalized are the consensus' own, pending is latest. Quantities are hex without
-leading zeros, data is hex of whole bytes. Source: the Ethereum execution APIs; EIP-1474, EIP-1186.
+The tags "latest" and "pending" mean the head, and "safe" and "finalized" come from the consensus. Quantities are hex
+without leading zeros, and data is hex in whole bytes.
+
+Source: the Ethereum execution APIs; EIP-1474, EIP-1186.
 """
 
 import inspect
@@ -43,13 +45,15 @@ from node.chain.jsonrpc.views import (
 
 HISTORY_MAX: Final = 1_024
 INVALID, REFUSED, TOO_MUCH, NOT_FOUND = -32602, -32000, -32005, -32601
-NO_ACCOUNTS: Final = 'missing trie node: this node does not keep what accounts had after that block; one does with `keep = ""` under [chain]'
+NO_ACCOUNTS: Final = (
+    'missing trie node: this node has pruned the state of that block; use a node with `keep = ""` under [chain]'
+)
 TIP_WEI: Final = 1
 HASH_LETTERS: Final = 66
 
 
 class Ethereum:
-    """The methods, on one tree; `tags` says which payloads the consensus calls safe and finalized."""
+    """The JSON-RPC methods for one block tree. `tags` holds the safe and finalized payloads."""
 
     def __init__(self, evm: Evm, chain_id: int, version: str) -> None:
         self._evm, self._chain_id = evm, chain_id
@@ -87,7 +91,7 @@ class Ethereum:
         }
 
     def _of_blocks(self) -> dict[str, Callable[..., Any]]:
-        """Blocks, transactions, and how these ran."""
+        """Return the methods for blocks, transactions, receipts and traces."""
 
         def by_hash(name: Any) -> Digest | None:
             return self._known(as_hash(name))
@@ -114,7 +118,7 @@ class Ethereum:
         }
 
     def _of_accounts(self) -> dict[str, Callable[..., Any]]:
-        """What accounts have, and what calls of them would answer."""
+        """Return the methods for account state and call simulation."""
 
         def word(who: Any, slot: Any, at: Any = "latest") -> str:
             return data(self._view(at).storage(as_address(who), as_quantity(slot)).to_bytes(32, "big"))
@@ -137,11 +141,15 @@ class Ethereum:
         }
 
     def answer(self, method: str, params: Sequence[Any]) -> Any:
-        """The result of a method; raises RpcFault."""
+        """Run a method and return its result. Raises RpcError."""
         call = self._methods.get(method)
         if call is None:
             signs = method.startswith(("eth_send", "eth_sign", "personal_"))
-            mend = ": this node signs for nobody, sign in your wallet and use eth_sendRawTransaction" if signs else ""
+            mend = (
+                ": this node does not sign transactions; sign in your wallet and use eth_sendRawTransaction"
+                if signs
+                else ""
+            )
             raise RpcError(NOT_FOUND, f"the method {method[:60]} does not exist/is not available{mend}")
         try:
             return call(*params)
@@ -155,7 +163,9 @@ class Ethereum:
     # ------------------------------------------------------------------ blocks
 
     def _capabilities(self) -> Any:
-        """From which block on this node has what: a node that began at a checkpoint has nothing before it."""
+        """Return the oldest available block for each kind of data. There is none before a node's starting
+        checkpoint.
+        """
         head = self._evm.head
         last = int(self._evm.header(head).block_number)
         first = bisect_left(range(last), True, lo=1, key=lambda at: self._evm.numbered(at) is not None) if last else 0
@@ -171,10 +181,10 @@ class Ethereum:
         return name if name in self._evm else None
 
     def _named(self, at: Any) -> Digest | None:
-        """The payload of a tag, of a number on the head's branch, of its hash, or of EIP-1898's object."""
+        """Resolve a tag, a canonical block number, a hash or an EIP-1898 object to a payload hash."""
         if isinstance(at, dict):
             if ("blockHash" in at) == ("blockNumber" in at):
-                raise RpcError(INVALID, "a block is named by blockHash or by blockNumber, one of them")
+                raise RpcError(INVALID, "specify exactly one of blockHash and blockNumber")
             name = self._named(at.get("blockHash", at.get("blockNumber")))
             if name is not None and at.get("requireCanonical") and name != self._numbered_as(name):
                 raise RpcError(REFUSED, "hash is not currently canonical")
@@ -192,7 +202,7 @@ class Ethereum:
                 return self._evm.numbered(as_quantity(at))
 
     def _numbered_as(self, name: Digest) -> Digest | None:
-        """The payload of the head's branch that has the number of another one."""
+        """Return the canonical payload with the same number as `name`."""
         return self._evm.numbered(self._evm.header(name).block_number)
 
     def _there(self, at: Any) -> Digest:
@@ -220,9 +230,9 @@ class Ethereum:
         return () if block is None else block.transactions
 
     def _since(self, before: Any, wanted: Any = None) -> Any:
-        """What is new since a head, for who is told of it as it comes: heads, or logs where a filter says which."""
+        """Return subscription results since the head `before`: new heads, or logs if a filter is given."""
         if before is None:
-            _ = None if wanted is None else read_filter(wanted)  # what is wrong with it is told now
+            _ = None if wanted is None else read_filter(wanted)  # report an invalid filter immediately
             return {"head": data(self._evm.head), "results": []}
         logs, come = self._logs.since(as_hash(before), wanted)
         results = [head_of(name, self._evm.header(name)) for name in come] if wanted is None else logs
@@ -231,7 +241,7 @@ class Ethereum:
     # ------------------------------------------------------------------ transactions
 
     def _transaction(self, wanted: Any, waiting: Any = None) -> Any:
-        """A transaction in its payload; or as it waits, where whoever asks has its bytes."""
+        """Return an included transaction, or else the pending one whose bytes the caller passed as `waiting`."""
         name = as_hash(wanted)
         place = self._evm.place(name)
         if place is not None:
@@ -288,7 +298,7 @@ class Ethereum:
         return steps.told(self._evm.run_again(place.name, place.at, steps.watch), receipt.gas_used)
 
     def _waiting(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, Any]:
-        """Transactions that wait, by account and number; whoever asks has their bytes."""
+        """Format the pending transactions that the caller passed as bytes, by sender and nonce."""
         found: dict[str, Any] = {"pending": {}, "queued": {}}
         for kind, some in zip(found, (ready, queued), strict=True):
             for one in (self._evm.transaction(as_bytes(raw)) for raw in some):
@@ -298,7 +308,7 @@ class Ethereum:
     # ------------------------------------------------------------------ accounts and calls
 
     def _words(self, wanted: Mapping[Any, Any], at: Any = "latest") -> Any:
-        """Words of several accounts' storage at once."""
+        """Return storage words of several accounts."""
         if not 0 < sum(len(slots) for slots in wanted.values()) <= HISTORY_MAX:
             raise RpcError(INVALID, f"empty request, or one with more than {HISTORY_MAX} slots")
         view = self._view(at)
@@ -322,7 +332,10 @@ class Ethereum:
         return quantity(self._simulation(asked, at, accounts, block).estimate(asked))
 
     def _simulation(self, asked: SimulatedCall, at: Any, accounts: Any, block: Any) -> Simulation:
-        """The accounts after a block, in that block; as pending, in one that would follow the head. Who gives nothing for gas finds it free."""
+        """Create a simulation in block `at`, or in a child of the head for "pending".
+
+        The base fee is zero if the call specifies no gas price.
+        """
         name, says = self._there(at), ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
         if at == "pending":
             header = self._evm.header(name)
@@ -342,7 +355,7 @@ class Ethereum:
         headers = [self._evm.header(name) for name in names]
         wanted = [float(one) for one in percentiles or ()]
         if wanted != sorted(wanted) or any(not 0 <= one <= 100 for one in wanted):
-            raise RpcError(REFUSED, "invalid reward percentile: they go up, from 0 to 100")
+            raise RpcError(REFUSED, "invalid reward percentile: the values must be ascending, from 0 to 100")
         fees = [*(one.base_fee_per_gas for one in headers), calculate_expected_base_fee_per_gas(headers[-1])]
         rewards = [
             rewards_of(header, self._taken(name), self._evm.receipts(name), wanted)
@@ -360,7 +373,7 @@ class Ethereum:
 
 
 def _wrong(call: Callable[..., Any], params: Sequence[Any], error: Exception) -> str:
-    """What is wrong with the params of a call."""
+    """Describe why a call's parameters are invalid."""
     wants = [*inspect.signature(call).parameters.values()] if call is not list else []
     needed = sum(one.default is inspect.Parameter.empty for one in wants)
     if len(params) < needed:

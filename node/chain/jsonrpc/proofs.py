@@ -1,4 +1,4 @@
-"""Proofs of accounts and of their storage under a header's state root (EIP-1186), by the library `trie`."""
+"""Account and storage proofs against a state root (EIP-1186), built with the `trie` library."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -13,7 +13,7 @@ from node.chain.jsonrpc.views import data, quantity
 
 
 class _Nodes(dict[bytes, bytes]):
-    """The nodes of the chain as a mapping that reads them when they are needed."""
+    """A mapping that loads trie nodes on demand."""
 
     def __init__(self, get: Get) -> None:
         super().__init__()
@@ -30,7 +30,7 @@ class _Nodes(dict[bytes, bytes]):
 
 
 def _lookup(get: Get, root: bytes, key: bytes) -> tuple[bytes, list[str]]:
-    """What lies under a key, nothing where nothing does, and the nodes that lead there or show that."""
+    """Return a key's value (empty if absent) and the nodes that prove its presence or absence."""
     if root == NO_NODES:
         return b"", []
     made: Any = HexaryTrie(_Nodes(get), root)
@@ -39,7 +39,7 @@ def _lookup(get: Get, root: bytes, key: bytes) -> tuple[bytes, list[str]]:
 
 
 def proof(get: Get, root: bytes, address: Address, slots: Sequence[int]) -> dict[str, Any]:
-    """An account and words of its storage, each with the nodes that lead to it."""
+    """Return an account and some of its storage slots, each with its Merkle proof."""
     found, nodes = _lookup(get, root, address)
     nonce, balance, storage, code = rlp.decode(found) if found else (b"", b"", NO_NODES, NO_CODE)
     words = []

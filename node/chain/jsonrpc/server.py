@@ -1,10 +1,15 @@
-"""Ethereum's JSON-RPC over HTTP and WebSockets, on loopback or an onion: so that viem, ethers, web3.py and wallets work against a node unchanged.
+"""The Ethereum JSON-RPC server, over HTTP and WebSockets, on loopback or an onion service.
 
-    client ── POST, JSON ──→ h11 ── one call, or up to BATCH_MAX ──→ here: send, what waits, syncing     all else: the worker
-           ── Upgrade ──→ rpc_sockets ── the same, and subscriptions
+It lets viem, ethers, web3.py and wallets work with a node unchanged.
 
-Whoever is on this machine, or holds the key of the onion's reader, may ask, and send what others signed; nothing here signs. A web page may where its
-origin is listed: the Host has to be this machine's, and a browser shows no other page an answer. Source: JSON-RPC 2.0; RFC 9112; EIP-1474; Fetch (CORS).
+    client ── POST ──→ h11 ── 1 to BATCH_MAX calls ──→ here: sending, mempool, syncing     all else: the worker
+           ── Upgrade ──→ `sockets` ── the same, plus subscriptions
+
+Any local process, or any holder of the onion service's client key, may query and submit signed transactions. The server
+never signs. A web page has access only if its origin is listed: the Host header must name this machine, and browsers
+withhold responses from other origins.
+
+Source: JSON-RPC 2.0; RFC 9112; EIP-1474; Fetch (CORS).
 """
 
 import json
@@ -31,72 +36,72 @@ from node.net.serving import Serving
 BODY_BYTES_MAX: Final = 5 << 20
 BATCH_MAX: Final = 1_000
 ANSWER_BYTES_MAX: Final = 25_000_000
-"""Of a batch: what is asked after so much is refused."""
+"""The response size limit for a batch. Once it is reached, the remaining calls are rejected."""
 FILTERS_MAX: Final = 64
 CONNECTIONS_MAX: Final = 64
 IDLE_S: Final = 60.0
-"""How long a connection may say nothing, or take over one request."""
+"""The timeout for an idle connection, and for receiving one request."""
 ANSWER_S: Final = 30.0
 HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
 DEPTH_MAX: Final = 64
-"""Of nested arrays and objects, before Python's own parser is given them."""
+"""The maximum nesting of arrays and objects, checked before Python's JSON parser runs."""
 
 _NO_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 
 PARSE, INVALID, INTERNAL, REFUSED, TOO_LARGE = -32700, -32600, -32603, -32000, -32003
 
 Called = Callable[[str, list[Any]], Awaitable[str | None]]
-"""The result of a method as JSON, or None where it is another one's; raises RpcFault."""
+"""Returns a method's result as JSON, or None if it does not handle the method. Raises RpcError."""
 
 
 class AskedChain(WatchedChain, Protocol):
-    """What the server needs of the chain."""
+    """The part of the chain that the server uses."""
 
     async def submit(self, data: bytes) -> Transaction:
-        """Take a transaction in and spread it; raises Malformed, Known."""
+        """Add a transaction to the mempool and gossip it. Raises MalformedError or DuplicateTransactionError."""
 
     async def account_of(self, address: Address) -> tuple[int, int]:
-        """An account's number and coins at the head."""
+        """Return an account's nonce and balance at the head."""
 
     @property
     def catching_up(self) -> tuple[int, int, int] | None:
-        """While the node is: the number of the payload where it began, of its head, and the highest that there may be."""
+        """The starting, current and highest possible block numbers while syncing, and otherwise None."""
 
 
 class RpcServer:
-    """The server of one node."""
+    """A node's JSON-RPC server."""
 
     def __init__(
         self, chain: AskedChain, port: int, log: EventLog | None = None, origins: Collection[str] = ()
     ) -> None:
         self._chain, self._port, self._origins = chain, port, frozenset(origins)
         self._filters: dict[int, int] = {}
-        """Of transactions that arrive: by number, how many had when it was asked last."""
+        """Pending transaction filters: for each ID, the mempool's arrival count at its last poll."""
         self.serving = Serving(log or EventLog(), CONNECTIONS_MAX)
         self._hosts = {*HOSTS}
         self.onion: str | None = None
-        """Where it is met by its reader, once it is."""
+        """The server's onion address, once it has one."""
         self.address: str | None = None
-        """Where it listens, once it does."""
+        """The local listening address, once it is bound."""
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled; raises Unavailable where the port is taken."""
+        """Serve until cancelled. Raises UnavailableError if the port is in use."""
         try:
             (listener,) = await trio.open_tcp_listeners(self._port, host="127.0.0.1", backlog=CONNECTIONS_MAX)
         except OSError as error:
             raise UnavailableError(
-                f"port {self._port} is taken ({error.strerror}): name another one in the setting network.rpc"
+                f"port {self._port} is in use ({error.strerror}): choose another one with the setting network.rpc"
             ) from error
         self.address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
         await self.serving.run(listener, self._serve, task_status=task_status)
 
     def met_at(self, onion: str) -> None:
-        """Answer whoever comes by way of an onion, too."""
+        """Also accept requests addressed to this onion address."""
         self._hosts.add(onion)
         self.onion = onion
 
     async def _serve(self, stream: trio.SocketStream) -> None:
-        with suppress(h11.ProtocolError, trio.BrokenResourceError):  # it spoke no HTTP, or went away
+        with suppress(h11.ProtocolError, trio.BrokenResourceError):  # invalid HTTP, or the client disconnected
             await self._talk(HttpConnection(stream, BODY_BYTES_MAX))
 
     async def _talk(self, connection: HttpConnection) -> None:
@@ -116,12 +121,12 @@ class RpcServer:
                 return
 
     def _refusal(self, headers: Mapping[str, str]) -> bytes | None:
-        """Why whoever asks is not answered: it came by another name than ours, or from a page that is not listed."""
+        """Return the reason for rejecting a request with an unknown Host or unlisted Origin, or None."""
         host, origin = headers.get("host", "").rpartition(":"), headers.get("origin")
         if (host[0] if host[2].isdecimal() else "".join(host)) not in self._hosts:
-            return b"this is a node's own RPC: ask it as 127.0.0.1\n"
+            return b"unknown Host header: connect to this RPC server as 127.0.0.1\n"
         if origin is not None and origin not in self._origins:
-            return f"pages of {origin} are not answered: list it in network.rpc_origins of config.toml\n".encode()
+            return f"the origin {origin} is not allowed: add it to network.rpc_origins in config.toml\n".encode()
         return None
 
     async def _reply(self, request: h11.Request, body: bytes | None) -> tuple[int, bytes]:
@@ -130,12 +135,12 @@ class RpcServer:
         if request.method != b"POST":
             return 405, b'POST JSON-RPC 2.0, as in {"jsonrpc":"2.0","id":1,"method":"eth_chainId","params":[]}\n'
         if body is None:
-            fault = RpcError(INVALID, f"a request has {BODY_BYTES_MAX} bytes at most")
+            fault = RpcError(INVALID, f"the request is larger than {BODY_BYTES_MAX} bytes")
             return 413, json.dumps(_fault(None, fault)).encode()
         return 200, (await self.answer(body)).encode()
 
     async def answer(self, body: bytes, first: Called | None = None) -> str:
-        """The answer to a body, which may be anything; `first` is asked for the result of each call before all else."""
+        """Return the response to an untrusted request body. `first` gets the first chance to handle each call."""
         try:
             asked = _parsed(body)
         except RpcError as fault:
@@ -143,7 +148,7 @@ class RpcServer:
         if not isinstance(asked, list):
             return await self._one(asked, first)
         if not asked or len(asked) > BATCH_MAX:
-            wrong = RpcError(INVALID, f"a batch has 1 to {BATCH_MAX} calls, and this one has {len(asked)}")
+            wrong = RpcError(INVALID, f"a batch must have 1 to {BATCH_MAX} calls, but this one has {len(asked)}")
             return json.dumps(_fault(None, wrong))
         answers, size = list[str](), 0
         for one in asked:
@@ -153,9 +158,11 @@ class RpcServer:
         return f"[{','.join(answers)}]" if answers else ""
 
     async def _one(self, asked: Any, first: Called | None) -> str:
-        """The answer to a call; nothing for a notification."""
+        """Return the response to one call, or "" for a notification."""
         if not isinstance(asked, dict) or not isinstance(asked.get("method"), str) or not _is_id(asked.get("id")):
-            return json.dumps(_fault(None, RpcError(INVALID, "a call is an object with a method, params and an id")))
+            return json.dumps(
+                _fault(None, RpcError(INVALID, "a call must be an object with a method, params and an id"))
+            )
         try:
             method, params = asked["method"], _params(asked)
             with trio.fail_after(ANSWER_S):
@@ -165,7 +172,7 @@ class RpcServer:
             told = json.dumps(_fault(asked.get("id"), fault))
         except trio.TooSlowError:
             told = json.dumps(
-                _fault(asked.get("id"), RpcError(INTERNAL, f"no answer within {ANSWER_S:g} s: the node is busy"))
+                _fault(asked.get("id"), RpcError(INTERNAL, f"timed out after {ANSWER_S:g} s: the node is busy"))
             )
         except Exception as error:
             told = json.dumps(_fault(asked.get("id"), RpcError(INTERNAL, self.serving.failed(asked["method"], error))))
@@ -174,7 +181,7 @@ class RpcServer:
         return told if "id" in asked else ""
 
     async def _called(self, method: str, params: list[Any]) -> str:
-        """The result as JSON; raises RpcFault."""
+        """Run a method and return its result as JSON. Raises RpcError."""
         pool = self._chain.mempool
         match method, params:
             case "eth_sendRawTransaction", _:
@@ -184,12 +191,14 @@ class RpcServer:
                 nonce, _ = await self._chain.account_of(address)
                 return json.dumps(quantity(pool.next_nonce(address, nonce)))
             case "eth_getTransactionByHash", [name] if (raw := pool.get(as_hash(name))) is not None:
-                params = [name, data(raw)]  # the worker takes it apart, unless it is in a block by now
+                params = [name, data(raw)]  # the worker decodes it, unless it is in a block by now
             case "eth_syncing", [] if (heights := self._chain.catching_up) is not None:
                 names = ("startingBlock", "currentBlock", "highestBlock")
                 return json.dumps(dict(zip(names, map(quantity, heights), strict=True)))
             case "eth_subscribe" | "eth_unsubscribe", _:
-                raise RpcError(-32601, f"notifications not supported: {method} takes a WebSocket, at this same address")
+                raise RpcError(
+                    -32601, f"notifications not supported: {method} requires a WebSocket connection to this address"
+                )
             case "txpool_status", []:
                 return json.dumps(
                     dict(zip(("pending", "queued"), [quantity(len(some)) for some in pool.split()], strict=True))
@@ -220,7 +229,7 @@ class RpcServer:
 
     async def _send(self, params: list[Any]) -> str:
         if len(params) != 1:
-            raise RpcError(-32602, "eth_sendRawTransaction takes the bytes of one transaction")
+            raise RpcError(-32602, "eth_sendRawTransaction requires exactly one encoded transaction")
         try:
             return data((await self._chain.submit(as_bytes(params[0]))).hash)
         except DuplicateTransactionError:
@@ -230,22 +239,22 @@ class RpcServer:
 
 
 def _parsed(body: bytes) -> Any:
-    """What a body spells; raises RpcFault."""
+    """Parse a JSON body. Raises RpcError."""
     depth = 0
     for byte in body.translate(None, _NO_BRACKETS):
         depth += (byte in b"[{") - (byte in b"]}")
         if depth > DEPTH_MAX:
-            raise RpcError(PARSE, f"nested deeper than {DEPTH_MAX}")
+            raise RpcError(PARSE, f"the request is nested deeper than {DEPTH_MAX}")
     try:
         return json.loads(body)
     except (ValueError, RecursionError):
-        raise RpcError(PARSE, "this is no JSON") from None
+        raise RpcError(PARSE, "the request is not valid JSON") from None
 
 
 def _params(asked: Mapping[str, Any]) -> list[Any]:
     found = asked.get("params", [])
     if not isinstance(found, list):
-        raise RpcError(-32602, "params are an array")
+        raise RpcError(-32602, "params must be an array")
     return found
 
 
@@ -255,11 +264,11 @@ def _is_id(found: Any) -> bool:
 
 
 async def _too_large(_method: str, _params: list[Any]) -> str:
-    raise RpcError(TOO_LARGE, f"response too large: this batch has {ANSWER_BYTES_MAX} bytes of answers already")
+    raise RpcError(TOO_LARGE, f"response too large: this batch has reached the limit of {ANSWER_BYTES_MAX} bytes")
 
 
 def _allowed(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """What has a browser show its page the answer; the page's origin is listed."""
+    """Return the CORS headers for a request whose origin has already been accepted."""
     if "origin" not in headers:
         return []
     return [

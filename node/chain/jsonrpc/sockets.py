@@ -1,9 +1,10 @@
-"""JSON-RPC over a WebSocket: the same calls, and eth_subscribe, by which a client is told what is new as it comes.
+"""JSON-RPC over a WebSocket: the same methods as over HTTP, plus eth_subscribe.
 
-    head moves ── lucid_since(the last head) ──→ newHeads, logs      transactions arrive ──→ newPendingTransactions
+    head moves ── lucid_since(previous head) ──→ newHeads, logs      transactions arrive ──→ newPendingTransactions
 
-Each subscription waits for its client alone. After a fork the logs of the branch that was left come again as removed.
-Source: go-ethereum's documentation of its subscriptions; RFC 6455 by trio-websocket.
+A slow client delays only its own subscriptions. After a reorganisation, the old branch's logs are resent as removed.
+
+Source: go-ethereum's documentation of subscriptions; RFC 6455, through trio-websocket.
 """
 
 import json
@@ -20,36 +21,36 @@ from node.chain.mempool import Mempool
 from node.net.http import Begun
 
 SUBSCRIPTIONS_MAX: Final = 128
-"""Of one connection."""
+"""The limit per connection."""
 PING_S: Final = 60.0
-"""How often a client that is silent shows that it is there, and how long it may take."""
+"""The ping interval, which is also the timeout for the pong."""
 LOOK_S: Final = 0.5
-"""How often new transactions are looked for."""
+"""The polling interval for new pending transactions."""
 KINDS: Final = ("newHeads", "logs", "newPendingTransactions")
 
 
 class WatchedChain(Protocol):
-    """What subscriptions need of the chain."""
+    """The part of the chain that subscriptions use."""
 
     mempool: Mempool
     head: Digest
 
     async def rpc(self, method: str, params: str) -> list[Any]:
-        """What the worker answers: 0 and JSON, or a code, a message, and data or nothing."""
+        """Run a method in the worker. Return [0, result as JSON, None], or [error code, message, data or None]."""
 
     async def moved(self) -> None:
-        """Wait for another head."""
+        """Wait until the head changes."""
 
 
 class Subscriptions:
-    """What one client has asked to be told."""
+    """One client's subscriptions."""
 
     def __init__(self, chain: WatchedChain, socket: WebSocketConnection, nursery: trio.Nursery) -> None:
         self._chain, self._socket, self._nursery = chain, socket, nursery
         self._scopes: dict[str, trio.CancelScope] = {}
 
     async def called(self, method: str, params: list[Any]) -> str | None:
-        """The result of eth_subscribe or eth_unsubscribe as JSON; None for another method; raises RpcFault."""
+        """Handle eth_subscribe or eth_unsubscribe and return JSON, or None for other methods. Raises RpcError."""
         if method == "eth_unsubscribe":
             scope = self._scopes.pop(str(params[0]) if params else "", None)
             if scope is None:
@@ -60,9 +61,11 @@ class Subscriptions:
             return None
         kind = params[0] if params else None
         if kind not in KINDS:
-            raise RpcError(-32601, f"no {str(kind)[:40]!r} subscription in eth namespace: {', '.join(KINDS)} are here")
+            raise RpcError(
+                -32601, f"no {str(kind)[:40]!r} subscription in eth namespace: use one of {', '.join(KINDS)}"
+            )
         if len(self._scopes) >= SUBSCRIPTIONS_MAX:
-            raise RpcError(-32005, f"a connection has {SUBSCRIPTIONS_MAX} subscriptions at most")
+            raise RpcError(-32005, f"a connection may have at most {SUBSCRIPTIONS_MAX} subscriptions")
         name, asked = hex(secrets.randbits(128)), params[1] if len(params) > 1 else None
         if kind == "newPendingTransactions":
             self._nursery.start_soon(self._tell_waiting, name, asked is True)
@@ -94,7 +97,7 @@ class Subscriptions:
                 seen = self._chain.head
                 try:
                     found = await self._since(head, wanted)
-                except RpcError as fault:  # more than one answer holds: who asks by eth_getLogs gets it in parts
+                except RpcError as fault:  # too many results; the client can fetch them in parts with eth_getLogs
                     await self._socket.aclose(1011, fault.message[:100])
                     return
                 head = found["head"]
@@ -119,11 +122,11 @@ class Subscriptions:
 
 
 Answer = Callable[[bytes, Callable[[str, list[Any]], Awaitable[str | None]]], Awaitable[str]]
-"""Answers a message, with what has the first say of its calls."""
+"""Returns the response to a message. The second argument gets the first chance to handle each call."""
 
 
 async def converse(chain: WatchedChain, stream: trio.SocketStream, read: bytes, answer: Answer, bytes_max: int) -> None:
-    """Answer a client that asked for a WebSocket, whose request was read, until it goes."""
+    """Serve a WebSocket client until it disconnects. `read` is the upgrade request, which has already been read."""
     try:
         async with trio.open_nursery() as nursery:
             asked = await wrap_server_stream(nursery, Begun(stream, read), max_message_size=bytes_max)
@@ -136,11 +139,11 @@ async def converse(chain: WatchedChain, stream: trio.SocketStream, read: bytes, 
                 if told:
                     await socket.send_message(told)
     except* (ConnectionClosed, trio.TooSlowError):
-        pass  # it went away
+        pass  # the client disconnected
 
 
 async def _stay(socket: WebSocketConnection) -> None:
-    """Have a client show that it is there."""
+    """Ping the client periodically, and fail if it does not respond."""
     while True:
         await trio.sleep(PING_S)
         with trio.fail_after(PING_S):

@@ -1,9 +1,11 @@
-"""How a transaction ran, as debug_traceTransaction tells it: by `callTracer` the calls that it made, else each step of the EVM.
+"""Transaction traces for debug_traceTransaction: the call tree with `callTracer`, and otherwise every EVM step.
 
     py-evm's computation ── frame ──→ {type, from, to, gas, gasUsed, input, output, error, calls: [frame …]}
-    py-evm's opcodes, each watched ── `Steps` ──→ {gas, failed, returnValue, structLogs: [{pc, op, gas, gasCost, depth, stack, …} …]}
+    wrapped opcodes ──→ {gas, failed, returnValue, structLogs: [{pc, op, gas, gasCost, depth, stack, …} …]}
 
-Source: go-ethereum's documentation of its built-in tracers; the Ethereum execution APIs. What is called within a static call is static, too, and named so.
+A call made inside a static call is itself static, and is reported as STATICCALL.
+
+Source: go-ethereum's documentation of its built-in tracers; the Ethereum execution APIs.
 """
 
 from collections.abc import Callable, Mapping
@@ -12,21 +14,21 @@ from typing import Any, Final, NamedTuple
 from node.chain.jsonrpc.views import RpcError, data, quantity
 
 STEPS_MAX: Final = 200_000
-"""A transaction that fills a block has some million."""
+"""The step limit for a trace. A transaction that fills a block runs several million steps."""
 INVALID, TOO_MUCH = -32602, -32005
 _OPTIONS: Final = {"enableMemory", "disableStack", "disableStorage", "enableReturnData", "limit", "tracer", "timeout"}
 _STORAGE: Final = {"SLOAD": 1, "SSTORE": 2}
-"""What reads or writes a word, and how much it takes from the stack."""
+"""The storage opcodes and their number of stack operands."""
 
 _NAMES: Final = {"SHA3": "KECCAK256", "DIFFICULTY": "PREVRANDAO"}
-"""Of opcodes that py-evm calls otherwise."""
+"""Standard names for opcodes that py-evm names differently."""
 
 
 class TraceOptions(NamedTuple):
-    """What a trace shall have."""
+    """The options of a trace."""
 
     calls: bool
-    """Calls instead of steps."""
+    """Trace calls instead of steps."""
     is_top: bool
     memory: bool
     stack: bool
@@ -36,14 +38,17 @@ class TraceOptions(NamedTuple):
 
 
 def read_tracer(says: Mapping[str, Any]) -> TraceOptions:
-    """The options of a trace; raises RpcFault for those that are not here: none is passed over."""
+    """Parse trace options. Raises RpcError for an unsupported option instead of ignoring it."""
     config = says.get("tracerConfig") or {}
     lacking = [name for name, value in says.items() if value and name not in {*_OPTIONS, "tracerConfig"}]
     lacking += [f"tracerConfig.{name}" for name, value in config.items() if value and name != "onlyTopCall"]
     if says.get("tracer") not in (None, "", "callTracer"):
         lacking.append(f"the tracer {str(says['tracer'])[:40]!r}")
     if lacking:
-        raise RpcError(INVALID, f"{lacking[0]} is not here: callTracer with onlyTopCall is, and no tracer for steps")
+        raise RpcError(
+            INVALID,
+            f"{lacking[0]} is not supported: use callTracer (optionally with onlyTopCall), or no tracer to trace steps",
+        )
     return TraceOptions(
         bool(says.get("tracer")),
         bool(config.get("onlyTopCall")),
@@ -56,7 +61,7 @@ def read_tracer(says: Mapping[str, Any]) -> TraceOptions:
 
 
 class Steps:
-    """Each opcode of a transaction, before it runs."""
+    """A tracer that records the state before each opcode."""
 
     def __init__(self, options: TraceOptions) -> None:
         self._options = options
@@ -64,7 +69,7 @@ class Steps:
         self._storage: dict[bytes, dict[str, str]] = {}
 
     def watch(self, state: Any) -> None:
-        """Have what a state computes from now on noted."""
+        """Record all further execution on `state`."""
         usual: Any = state.computation_class
         noted = {code: self._noting(run) for code, run in usual.opcodes.items()}
 
@@ -81,7 +86,7 @@ class Steps:
     def _noting(self, run: Any) -> Callable[..., Any]:
         def noted(computation: Any) -> Any:
             if not computation.msg.code:
-                return run(computation=computation)  # nothing runs there
+                return run(computation=computation)  # an account without code
             step = self._step(run.mnemonic, computation)
             computation.returned = 0
             try:
@@ -108,7 +113,8 @@ class Steps:
             return step
         if len(taken) >= STEPS_MAX:
             raise RpcError(
-                TOO_MUCH, f'more than {STEPS_MAX} steps: give a {{"limit": …}}, or {{"tracer": "callTracer"}}'
+                TOO_MUCH,
+                f'the trace has more than {STEPS_MAX} steps: pass {{"limit": …}} or {{"tracer": "callTracer"}}',
             )
         words = [one if isinstance(one, int) else int.from_bytes(one, "big") for one in computation._stack.values]
         if options.stack:
@@ -123,13 +129,13 @@ class Steps:
         return step
 
     def _place(self, name: str, computation: Any) -> int:
-        """Where the opcode is; behind the code there is a STOP, to which py-evm's counter does not move on."""
+        """Return the opcode's offset. py-evm's counter does not advance to the implicit STOP after the code."""
         code, place = computation.code, int(computation.code.program_counter) - 1
         is_there = name != "STOP" or (computation.msg.code[place] == 0 and code.is_valid_opcode(place))
         return place + (not is_there)
 
     def _words_of(self, computation: Any, slot: int, written: int | None) -> dict[str, str]:
-        """The words that a contract has read or written so far, with the one of this step."""
+        """Return the storage slots that a contract has read or written so far, including this step's."""
         where = computation.msg.storage_address
         word = computation.state.get_storage(where, slot) if written is None else written
         known = self._storage.setdefault(where, {})
@@ -137,7 +143,7 @@ class Steps:
         return dict(known)
 
     def told(self, ran: Any, gas_used: int) -> dict[str, Any]:
-        """The trace of a transaction that has run."""
+        """Return the trace of the finished transaction."""
         return {
             "gas": gas_used,
             "failed": bool(ran.is_error),
@@ -147,7 +153,7 @@ class Steps:
 
 
 def frame_of(computation: Any, gas: int, gas_used: int, *, whole: bool = True) -> dict[str, Any]:
-    """A transaction's frame, whose gas and gas used are those of the transaction itself; without its calls unless it is `whole`."""
+    """Return the top call frame, with the transaction's own gas figures. Subcalls are included only if `whole`."""
     found = {**_frame(computation), "gas": quantity(gas), "gasUsed": quantity(gas_used)}
     return found if whole else {name: value for name, value in found.items() if name != "calls"}
 

@@ -1,4 +1,4 @@
-"""Payloads, transactions, receipts and logs as Ethereum's JSON-RPC writes them, and what its params spell.
+"""JSON-RPC parameter parsing, and formatting of blocks, transactions, receipts and logs.
 
 Source: the Ethereum execution APIs; EIP-1474.
 """
@@ -20,7 +20,7 @@ NO_UNCLES: Final = bytes.fromhex("1dcc4de8dec75d7aab85b567b6ccd41ad312451b948a74
 
 
 class RpcError(LucidError):
-    """Why there is no result, as JSON-RPC says it."""
+    """A JSON-RPC error with its code, message and optional data."""
 
     def __init__(self, code: int, message: str, given: str | None = None) -> None:
         super().__init__(message)
@@ -31,35 +31,35 @@ class RpcError(LucidError):
 
 
 def as_quantity(text: Any) -> int:
-    """The number that a hex text spells; raises RpcFault."""
+    """Parse a hex quantity. Raises RpcError."""
     if not isinstance(text, str) or re.fullmatch("0x[0-9a-fA-F]{1,64}", text) is None:
-        raise RpcError(-32602, f"{str(text)[:40]!r} is no quantity: write it as 0x1f")
+        raise RpcError(-32602, f"{str(text)[:40]!r} is not a quantity: use hex such as 0x1f")
     return int(text, 16)
 
 
 def as_bytes(text: Any) -> bytes:
-    """The bytes that a hex text spells; raises RpcFault."""
+    """Parse hex data. Raises RpcError."""
     if not isinstance(text, str) or not text.startswith("0x"):
-        raise RpcError(-32602, f"{str(text)[:40]!r} is no data: write it as 0x00ff")
+        raise RpcError(-32602, f"{str(text)[:40]!r} is not hex data: use whole bytes such as 0x00ff")
     try:
         return bytes.fromhex(text[2:])
     except ValueError:
-        raise RpcError(-32602, f"{text[:40]!r} is no data: write it as 0x00ff") from None
+        raise RpcError(-32602, f"{text[:40]!r} is not hex data: use whole bytes such as 0x00ff") from None
 
 
 def as_address(text: Any) -> Address:
-    """The address that a hex text spells; raises RpcFault."""
+    """Parse a hex address. Raises RpcError."""
     found = as_bytes(text)
     if len(found) != 20:
-        raise RpcError(-32602, f"{text[:60]!r} is no address: it has 20 bytes")
+        raise RpcError(-32602, f"{text[:60]!r} is not an address: expected 20 bytes")
     return Address(found)
 
 
 def as_hash(text: Any) -> Digest:
-    """The hash that a hex text spells; raises RpcFault."""
+    """Parse a hex hash. Raises RpcError."""
     found = as_bytes(text)
     if len(found) != 32:
-        raise RpcError(-32602, f"{text[:80]!r} is no hash: it has 32 bytes")
+        raise RpcError(-32602, f"{text[:80]!r} is not a hash: expected 32 bytes")
     return Digest(found)
 
 
@@ -67,17 +67,17 @@ def as_hash(text: Any) -> Digest:
 
 
 def quantity(number: int) -> str:
-    """A number: hex without leading zeros."""
+    """Format a number as hex without leading zeros."""
     return hex(number)
 
 
 def data(given: bytes) -> str:
-    """Bytes: hex."""
+    """Format bytes as hex."""
     return "0x" + given.hex()
 
 
 def head_of(name: Digest, header: Any) -> dict[str, Any]:
-    """What a payload's header says."""
+    """Format a payload's header."""
     return {
         "number": quantity(header.block_number),
         "hash": data(name),
@@ -105,7 +105,7 @@ def head_of(name: Digest, header: Any) -> dict[str, Any]:
 
 
 def block_of(name: Digest, header: Any, block: Any, *, whole: bool) -> dict[str, Any]:
-    """A payload; its transactions whole or by their hashes. The genesis has no block beside its header."""
+    """Format a payload, with full transactions if `whole` and otherwise their hashes. The genesis has no `block`."""
     taken = () if block is None else block.transactions
     withdrawals = () if block is None else block.withdrawals
     return {
@@ -129,12 +129,12 @@ def block_of(name: Digest, header: Any, block: Any, *, whole: bool) -> dict[str,
 
 
 def raw_block(header: Any, block: Any) -> bytes:
-    """A payload's block in RLP; of the genesis its header with nothing in it."""
+    """Return a block's RLP. For the genesis, this is its header with an empty body."""
     return bytes(rlp.encode([header, [], [], []] if block is None else block))
 
 
 def transaction_of(one: Any, name: Digest | None = None, header: Any = None, at: int | None = None) -> dict[str, Any]:
-    """A transaction in its payload, or one that waits for it."""
+    """Format an included or pending transaction."""
     kind = getattr(one, "type_id", 0) or 0
     found: dict[str, Any] = {
         "blockHash": None if name is None else data(name),
@@ -164,7 +164,7 @@ def transaction_of(one: Any, name: Digest | None = None, header: Any = None, at:
 
 
 def access_of(lists: Sequence[tuple[Address, Sequence[int]]]) -> list[dict[str, Any]]:
-    """An access list."""
+    """Format an access list."""
     return [
         {"address": data(address), "storageKeys": [data(slot.to_bytes(32, "big")) for slot in slots]}
         for address, slots in lists
@@ -172,14 +172,14 @@ def access_of(lists: Sequence[tuple[Address, Sequence[int]]]) -> list[dict[str, 
 
 
 def price_of(one: Any, header: Any) -> int:
-    """What a transaction paid for a unit of gas."""
+    """Return a transaction's effective gas price."""
     return int(min(one.max_fee_per_gas, header.base_fee_per_gas + one.max_priority_fee_per_gas))
 
 
 def rewards_of(
     header: Any, taken: Sequence[Any], receipts: Sequence[TransactionReceipt], percentiles: Sequence[float]
 ) -> list[str]:
-    """What the publisher got for a unit of gas, at shares of the gas that its payload used."""
+    """Return a block's priority fees at the given percentiles of gas used."""
     paid = sorted(
         (price_of(one, header) - header.base_fee_per_gas, receipt.gas_used)
         for one, receipt in zip(taken, receipts, strict=True)
@@ -192,7 +192,7 @@ def rewards_of(
 def receipt_of(
     name: Digest, header: Any, taken: Sequence[Any], receipts: Sequence[TransactionReceipt]
 ) -> list[dict[str, Any]]:
-    """The receipts of a payload, in the order of its transactions."""
+    """Format a payload's receipts, in transaction order."""
     found, gas, logs = [], 0, 0
     for at, (one, receipt) in enumerate(zip(taken, receipts, strict=True)):
         gas += receipt.gas_used
@@ -220,7 +220,7 @@ def receipt_of(
 
 
 def log_of(log: EmittedLog, name: Digest, header: Any, one: Any, place: int, at: int) -> dict[str, Any]:
-    """An event; at is its place among all of its payload's."""
+    """Format a log. `place` is its transaction's index and `at` its own index in the payload."""
     return {
         "address": data(log.address),
         "topics": [data(topic) for topic in log.topics],

@@ -1,1 +1,1 @@
-"""The consensus machine among the peer's parts, its witnesses and its time."""
+"""The overlay's consensus components: the participant's adapter, witnessing and clock comparison."""

@@ -1,11 +1,11 @@
-"""The consensus as a part of a peer: the participant's wishes in the words of the overlay, and blocks for who catches up.
+"""The adapter between the consensus participant and the overlay, including block sync for peers that are behind.
 
-    gossip topics blocks · votes · beacons · admissions ──→ ConsensusParticipant.hear        Spread ──→ Announce
-    Channel.BLOCKS: a question ↔ an answer                                               FetchBlocks ──→ Send
-    timers ("agreement", …)                                                                 Wake ──→ SetTimer
+    gossip topics blocks · votes · beacons · admissions ──→ the participant              Spread ──→ Announce
+    Channel.BLOCKS: request ↔ response                                              FetchBlocks ──→ Send
+    timers ("agreement", …)                                                                Wake ──→ SetTimer
 
-Where the execution layer is a process of its own, its questions are the host's: `Noted(ExecutePayload)`, answered by the
-command `PayloadJudged`, and `Noted(BuildPayload)`, answered by `PayloadBuilt`. In simulations `StandIn` answers at once.
+If the execution layer is a separate process, the host handles its requests: `Noted(ExecutePayload)` is answered by the
+command `PayloadJudged`, and `Noted(BuildPayload)` by `PayloadBuilt`. In simulations a stub answers immediately.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -40,42 +40,42 @@ FRAME_BYTES_MAX: Final = (1 << 20) + 4_096
 ASKED_MAX: Final = 256
 READ_AT_START: Final = frozenset({"blocks", "branches", "journal"})
 READ_LATER: Final = frozenset({"blocks", "chain", "credits", "handovers", "heights", "proof", "snapshot"})
-"""Tables of the participant, all of whose rows it is given, and those of which it reads one when it needs it."""
+"""The participant's tables: those loaded completely at startup, and those read on demand."""
 
 
 class Execution(Protocol):
-    """What the consensus asks of the execution layer."""
+    """The interface that the consensus needs from the execution layer."""
 
     def build(self, terms: PayloadTerms) -> tuple[Digest, bytes]:
-        """A payload that keeps to its terms, and its name."""
+        """Build a payload that satisfies `terms`, and return its hash and bytes."""
 
     def is_valid(self, block: Block, terms: PayloadTerms) -> bool:
-        """Whether a block's payload keeps to its terms."""
+        """Return whether a block's payload satisfies `terms`."""
 
 
 class StandIn:
-    """An execution layer in which nothing happens: payloads are empty or opaque, and named by their BLAKE3."""
+    """A stub execution layer. Payloads are empty or opaque, and are identified by their BLAKE3 hash."""
 
     def build(self, terms: PayloadTerms) -> tuple[Digest, bytes]:
-        """An empty payload."""
+        """Build an empty payload."""
         del terms
         return Digest(blake3(b"").digest()), b""
 
     def is_valid(self, block: Block, terms: PayloadTerms) -> bool:
-        """Whether the header names the payload."""
+        """Return whether the payload matches the hash in the header."""
         del terms
         return block.header.payload == blake3(block.body.payload).digest()
 
 
 class PayloadJudged(NamedTuple):
-    """Command: whether the payload of an `ExecutePayload` is valid and a part of the execution layer's tree; no answer."""
+    """Command without a result: whether the payload of an `ExecutePayload` was valid and has been stored."""
 
     call: int
     valid: bool
 
 
 class PayloadBuilt(NamedTuple):
-    """Command: what a `BuildPayload` asked for; no answer."""
+    """Command without a result: the payload requested by a `BuildPayload`."""
 
     call: int
     name: Digest
@@ -83,27 +83,27 @@ class PayloadBuilt(NamedTuple):
 
 
 class MempoolChanged(NamedTuple):
-    """Command: whether transactions wait for a payload; no answer."""
+    """Command without a result: the mempool has become empty or non-empty."""
 
     is_empty: bool
 
 
 class ProofFound(NamedTuple):
-    """Command: the nonce of a proof of work that a `Prove` asked for; no answer."""
+    """Command without a result: the proof-of-work nonce requested by a `Prove`."""
 
     call: int
     nonce: bytes
 
 
 class TwinSeen(NamedTuple):
-    """Command: another program runs with this node's keys; no answer."""
+    """Command without a result: another process is running with this node's keys."""
 
 
 Order: TypeAlias = PayloadJudged | PayloadBuilt | MempoolChanged | ProofFound | TwinSeen
 
 
 class Agreement:
-    """One node's participant among the parts of a peer."""
+    """Connects one node's consensus participant to the other components of its peer."""
 
     def __init__(
         self,
@@ -117,59 +117,59 @@ class Agreement:
         self._asked: dict[int, NodeId] = {}
         self._up: dict[NodeId, None] = {}
         self._begin_later: set[NodeId] = set()
-        """Peers that keep too little of the chain for this node, as long as they are connected."""
+        """Connected peers that have pruned the blocks this node needs."""
 
     def start(self, now: Millis) -> list[Out]:
-        """The first actions; called once, before anything else."""
+        """Return the initial actions. Call this once, before anything else."""
         return self._done(now, self.participant.start(now))
 
     def on_heard(self, now: Millis, topic: str, peer: NodeId, data: bytes) -> tuple[Acceptance, list[Out]]:
-        """What becomes of a gossip message of one of TOPICS, and what follows; peer is who wrote it."""
+        """Validate a gossip message on one of TOPICS from the author `peer`. Return the verdict and any actions."""
         acceptance, doing = self.participant.hear(now, TOPICS[topic], data, peer)
         if acceptance is Acceptance.REJECT:
-            return acceptance, []  # which gossip notes, once, and of who sent it
+            return acceptance, []  # gossip reports the rejection once, against the sender
         return acceptance, self._done(now, doing)
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """One of our timers."""
+        """Handle one of this component's timers."""
         rest: Any = key[1:]
         return self._done(now, self.participant.wake(now, rest))
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Out]:
-        """A peer is connected: it may have blocks that we lack."""
+        """Handle a new connection. The peer may have blocks that we are missing."""
         self._up[peer] = None
         return self._done(now, self.participant.peer_up(peer))
 
     def on_peer_lost(self, peer: NodeId) -> list[Out]:
-        """A peer is gone, and will answer nothing."""
+        """Forget a disconnected peer and our open requests to it."""
         self._up.pop(peer, None)
         self._begin_later.discard(peer)
         self._asked = {exchange: node for exchange, node in self._asked.items() if node != peer}
         return []
 
     def on_failed(self, exchange: int) -> list[Out]:
-        """An exchange of ours will not be answered."""
+        """Forget a failed request."""
         self._asked.pop(exchange, None)
         return []
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
-        """A question for blocks, or an answer to ours."""
+        """Handle a request for blocks, or a response to ours."""
         if exchange < 0:
             try:
                 return [Send(peer, Channel.BLOCKS, self.participant.answer(frame), exchange)]
             except MalformedError as error:
                 return [Noted(Rejected(peer, str(error)))]
         if self._asked.get(exchange) != peer:
-            return [Noted(Rejected(peer, "blocks that nobody asked for"))]
+            return [Noted(Rejected(peer, "unsolicited blocks"))]
         del self._asked[exchange]
         acceptance, doing = self.participant.answered(now, peer, frame)
         out = self._done(now, doing)
         if acceptance is Acceptance.REJECT:
-            out.append(Noted(Rejected(peer, "an answer with an invalid block")))
+            out.append(Noted(Rejected(peer, "the response contains an invalid block")))
         return out
 
     def on_command(self, now: Millis, order: Order) -> list[Out]:
-        """What the host answers, and says of its own accord."""
+        """Handle a response or notification from the host."""
         match order:
             case PayloadJudged(call, valid):
                 return self._done(now, self.participant.executed(now, call, valid=valid))
@@ -185,11 +185,11 @@ class Agreement:
         return []
 
     def submit(self, now: Millis, signed: SignedReport) -> list[Out]:
-        """A report of our own, for everybody."""
+        """Broadcast this node's own report."""
         return self._done(now, self.participant.submit(signed))
 
     def _done(self, now: Millis, doing: Iterable[Doing]) -> list[Out]:
-        """The participant's wishes, carried out or translated, in their order."""
+        """Carry out the participant's actions or translate them to overlay actions, in order."""
         out: list[Out] = []
         waiting = [*doing]
         while waiting:
@@ -212,12 +212,12 @@ class Agreement:
                     out += self._elsewhere(fact)
                 case Told(fact):
                     out.append(Noted(fact))
-                case _:  # Prove, and what no execution layer is here for, which are the host's
+                case _:  # the host handles Prove, and payloads if there is no execution layer here
                     out.append(Noted(one))
         return out
 
     def _elsewhere(self, fact: BeginsLater) -> list[Out]:
-        """Ask a peer that may keep more of the chain; where there is none the owner has to hear of it, once."""
+        """Try another peer that may keep more history. If there is none, notify the host, once per peer."""
         is_known = fact.peer in self._begin_later
         self._begin_later.add(fact.peer)
         other = next((one for one in self._up if one not in self._begin_later), None)
@@ -226,10 +226,10 @@ class Agreement:
         return [] if is_known else [Noted(fact)]
 
     def _ask(self, peer: NodeId, question: bytes) -> list[Out]:
-        """Ask a peer for blocks, one question at a time.
+        """Request blocks from a peer, with at most one open request per peer.
 
-        In place of one that is not connected, while no question is out, the one is asked that was asked the longest ago:
-        so nobody can leave us behind by answering nothing.
+        If that peer is not connected and no request is open, the least recently used peer is tried instead. A peer
+        therefore cannot hold us back by not responding.
         """
         asked = peer if peer in self._up else next(iter({} if self._asked else self._up), None)
         if asked is None or asked in self._asked.values() or len(self._asked) >= ASKED_MAX:
@@ -241,5 +241,5 @@ class Agreement:
 
 
 def kept(rows: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]) -> dict[Any, bytes]:
-    """The rows of a peer that are the participant's."""
+    """Return the participant's share of a peer's stored rows."""
     return {key: value for key, value in rows.items() if key[0] in READ_AT_START}

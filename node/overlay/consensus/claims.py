@@ -1,9 +1,9 @@
-"""What a node answers for in an HOUR, and what its witnesses stated of it: fixed once, and kept over a restart.
+"""A node's storage claim for each epoch, and its witnesses' statements. Both are immutable and survive a restart.
 
-    claims: hour ──→ Claim          statements: hour, place ──→ Stated          both as they are sent (`witness_frames`)
+    claims: epoch ──→ Claim          statements: epoch, index ──→ Stated        both in wire format (`witness_frames`)
 
-Without the claim that its witnesses attested to a node would earn nothing for the HOUR in which it starts again, and
-without their statements nothing for the one before.
+Without the claim that its witnesses attested, a node would earn nothing for the epoch in which it restarts. Without
+their statements, it would earn nothing for the previous one.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ Rows = Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]
 
 
 class Claims:
-    """The claims of one node."""
+    """One node's claims and the statements about them."""
 
     def __init__(self, network: Network, inventory: Inventory, rows: Rows) -> None:
         self._network, self._inventory = network, inventory
@@ -33,7 +33,7 @@ class Claims:
                 self._recall(key, row)
 
     def _recall(self, key: tuple[int | str | bytes, ...], row: bytes) -> None:
-        """A row that was kept; a damaged one is as none."""
+        """Load a stored row, ignoring it if it is damaged."""
         try:
             match key, read_witness(row):
                 case (int(hour),), Claim() as claim:
@@ -44,7 +44,7 @@ class Claims:
             pass
 
     def fix(self, hour: int) -> list[Persist]:
-        """Have a claim of an HOUR: that which was fixed, or what is held now, which then is to be kept."""
+        """Fix an epoch's claim from the replicas held now, unless it already exists. Return the writes needed."""
         if hour in self._claims:
             return []
         held = self._inventory.held_replicas(ENTRIES_MAX)
@@ -52,39 +52,39 @@ class Claims:
         return [Persist(CLAIMS, (hour,), write_witness(self._claims[hour]))]
 
     def of(self, hour: int) -> Claim | None:
-        """The claim of an HOUR, once it is fixed."""
+        """Return an epoch's claim, or None if it has not been fixed."""
         return self._claims.get(hour)
 
     def root(self, hour: int) -> Digest:
-        """What a report calls it; raises KeyError before it is fixed."""
+        """Return the digest that identifies an epoch's claim in a report. Raises KeyError if it has not been fixed."""
         if hour not in self._roots:
             self._roots[hour] = claim_root(self._claims[hour], self._network)
         return self._roots[hour]
 
     def wanted(self, hour: int, names: tuple[Digest, ...]) -> list[Answerable]:
-        """The replicas of a claim that are asked for, as they are here; those that are gone are left out."""
+        """Return the requested replicas of a claim, omitting any that are no longer stored."""
         claim = self._claims.get(hour)
         claimed = set() if claim is None else {*claim.entries}
         found = [self._inventory.answerable(name) for name in names if name in claimed]
         return [one for one in found if one is not None]
 
     def take(self, hour: int, place: int, statement: bytes) -> list[Persist]:
-        """A witness's statement: its first one counts."""
+        """Store a witness's statement. Only its first statement counts."""
         if place in (said := self._stated.setdefault(hour, {})):
             return []
         said[place] = statement
         return [Persist(STATEMENTS, (hour, place), write_witness(Stated(hour, place, statement)))]
 
     def stated(self, hour: int) -> Mapping[int, bytes]:
-        """What was stated of an HOUR, by the places of the witnesses."""
+        """Return an epoch's statements, by witness index."""
         return self._stated.get(hour, {})
 
     def reported(self, hour: int) -> list[Persist]:
-        """An HOUR's statements are in a report, or will never be."""
+        """Delete an epoch's statements, which have been reported or never will be."""
         return [Persist(STATEMENTS, (hour, place), None) for place in self._stated.pop(hour, {})]
 
     def forget(self, hour: int) -> list[Persist]:
-        """What is of use no more when an HOUR has begun."""
+        """Delete the claims and statements that are obsolete once epoch `hour` has started."""
         gone = [at for at in self._claims if at < hour]
         for at in gone:
             del self._claims[at]

@@ -1,9 +1,10 @@
-"""How far this node's clock is from its peers': asked of them, since NTP is UDP and clearnet.
+"""Measuring this node's clock offset against its peers, because NTP needs UDP and would bypass Tor.
 
-    each ROUND: to at most 16 admitted peers   "" ──→   ←── their time, u64 in ms     offset = theirs − ours − RTT/2
+    each round, to at most 16 admitted peers:   "" ──→   ←── their time, u64 ms     offset = theirs − ours − RTT/2
 
-The median of the answers is what the host turns its clock by, slowly. Of fewer than three answers the Server's rules alone; without
-it, and while the median is over five seconds, this node neither proposes nor votes. A slow answer is none.
+The host slews its clock by the median offset. With fewer than three responses, only the fallback proposer's counts. If
+that is missing too, or the median exceeds five seconds, this node neither proposes nor votes. Slow responses are
+ignored.
 
 Source: docs/protocol.md §6.
 """
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
 FRAME_BYTES: Final = 8
 ROUND_MS: Final = 600_000
-"""Or an HOUR, where that is shorter."""
+"""The interval between rounds, or one epoch if that is shorter."""
 ASKED: Final = 16
 RTT_MS_MAX: Final = 4_000
 ENOUGH: Final = 3
@@ -34,14 +35,14 @@ WEIGH: Final[TimerKey] = ("clocks", "weigh")
 
 
 class ClockOffset(NamedTuple):
-    """Fact: by how many ms the peers' clocks are ahead of ours, as so many of them say; None if too few do."""
+    """Event: how many ms the peers' clocks are ahead of ours (None with too few responses), and the sample count."""
 
     offset: Millis | None
     samples: int
 
 
 class Clocks:
-    """One node's view of its peers' clocks; `offset` is None until it is known."""
+    """One node's estimate of its clock offset. `offset` is None until it is known."""
 
     def __init__(self, me: NodeId, rng: "Random", agreement: Agreement, next_exchange: Callable[[], int]) -> None:
         self._me, self._rng, self._agreement, self._next_exchange = me, rng, agreement, next_exchange
@@ -50,7 +51,7 @@ class Clocks:
         self._samples: dict[NodeId, int] = {}
         self.offset: Millis | None = None
         self.samples = 0
-        """Peers behind the offset."""
+        """The number of peers that the offset is based on."""
         self._judge()
 
     @property
@@ -58,35 +59,35 @@ class Clocks:
         return self._agreement.participant
 
     def start(self, now: Millis) -> list[Out]:
-        """The first actions; called once, before anything else."""
+        """Return the initial actions. Call this once, before anything else."""
         return self._again(now)
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Out]:
-        """A peer is connected: while too few have told their time, it is asked at once."""
+        """Handle a new connection, querying the peer immediately if there are too few samples."""
         self._up[peer] = None
         if self.samples >= ENOUGH or peer not in self._admitted():
             return []
         return [self._ask(now, peer), _weigh_later(now)]
 
     def on_peer_lost(self, peer: NodeId) -> None:
-        """A peer is gone."""
+        """Forget a disconnected peer."""
         self._up.pop(peer, None)
 
     def on_failed(self, exchange: int) -> None:
-        """An exchange of ours will not be answered."""
+        """Forget a failed request."""
         self._asked.pop(exchange, None)
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """It is time to ask, or to make something of the answers."""
+        """Start a round, or evaluate its responses."""
         return self._round(now) if key == ASK else self._weigh()
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
-        """The question for our time, or an answer to ours."""
+        """Handle a request for our time, or a response to ours."""
         if exchange < 0 and not frame:
             return [Send(peer, Channel.CLOCK, now.to_bytes(FRAME_BYTES, "big"), exchange)]
         known = self._asked.get(exchange)
         if known is None or known[0] != peer or len(frame) != FRAME_BYTES:
-            return [Noted(Rejected(peer, "a time that nobody asked for, or none"))]
+            return [Noted(Rejected(peer, "an unsolicited or malformed time"))]
         del self._asked[exchange]
         sent = known[1]
         if now - sent <= RTT_MS_MAX:
@@ -95,11 +96,11 @@ class Clocks:
 
     def _again(self, now: Millis) -> list[Out]:
         params = self._participant.params
-        # Answers have to be weighed before they are forgotten, however short the HOURs are.
+        # Responses must be evaluated before the next round discards them, however short the epochs are.
         return [SetTimer(ASK, Millis(now + max(3 * RTT_MS_MAX, min(ROUND_MS, params.slot_ms * params.hour_slots))))]
 
     def _round(self, now: Millis) -> list[Out]:
-        """Begin anew: what was heard in the last round was of a clock that was turned since."""
+        """Start a round. Earlier samples are discarded because our clock has been adjusted since."""
         self._samples, self._asked = {}, {}
         admitted, server = self._admitted(), self._participant.law.server
         there = [peer for peer in self._up if peer in admitted]
@@ -115,7 +116,7 @@ class Clocks:
         return self._participant.next()[0].checkpoint.registry.members
 
     def _weigh(self) -> list[Out]:
-        """What the answers of this round come to."""
+        """Compute the offset from this round's responses."""
         said, server = self._samples, self._participant.law.server
         if len(said) < ENOUGH:
             said = {node: offset for node, offset in said.items() if node == server}
@@ -125,12 +126,12 @@ class Clocks:
         return [Noted(ClockOffset(self.offset, self.samples))]
 
     def _judge(self) -> None:
-        """Whether this node may propose and vote."""
+        """Notify the participant whether the clock is accurate enough to propose and vote."""
         is_server = self._me == self._participant.law.server
         is_on_time = is_server if self.offset is None else abs(self.offset) <= OFFSET_MS_MAX
         self._participant.clock_compared(is_on_time=is_on_time)
 
 
 def _weigh_later(now: Millis) -> Out:
-    """When every answer that counts is there."""
+    """Return a timer for when all timely responses will have arrived."""
     return SetTimer(WEIGH, Millis(now + RTT_MS_MAX + 1))

@@ -1,9 +1,9 @@
-"""The frames of `Channel.WITNESS`: a tag and a record; what a witness asks of a node, and what it answers.
+"""The frames of `Channel.WITNESS`, each a tag byte and a record: a witness's requests and a node's responses.
 
-    ClaimAsked → Claim          what the node answers for in an HOUR: its replicas' roots and sizes
-    SampleAsked → WitnessSample        for some of them who promised what, and segments that show that the bytes are there
-    NextAsked → Next            the root of what it will answer for in the next HOUR
-    Stated → Taken              the witness's statement of the HOUR
+    ClaimAsked → Claim              the roots and sizes of the replicas that the node claims for an epoch
+    SampleAsked → WitnessSample     receipts, deposits and segments that prove possession of some of them
+    NextAsked → Next                the root of its claim for the next epoch
+    Stated → Taken                  the witness's statement for the epoch
 
 Source: docs/protocol.md §4.
 """
@@ -22,20 +22,20 @@ from consensus.replicas.deposits import DEPOSIT_BYTES_MAX, RECEIPT_BYTES_MAX
 from consensus.signing import digest
 
 ENTRIES_MAX: Final = 8_192
-"""Replicas of a claim: some 100 GB."""
+"""The maximum replicas in a claim, about 100 GB."""
 
 SAMPLES: Final = 16
-"""Replicas that a witness looks into: with four, who claims 5 % more than it has would gain 4 %, with 16 less than 1 %."""
+"""Replicas sampled per witness. Overclaiming by 5 % would gain 4 % with four samples, and under 1 % with 16."""
 
 SEGMENTS: Final = 2
-"""Of each: with nine witnesses 288 in an HOUR."""
+"""Segments per sampled replica. With nine witnesses that makes 288 per epoch."""
 
 FRAME_BYTES_MAX: Final = (1 << 20) - 1
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimAsked:
-    """What do you answer for in this HOUR?"""
+    """A request for the node's claim for an epoch."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -43,9 +43,9 @@ class ClaimAsked:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The replicas by their roots, ascending, and the size of each.
+    """The roots of the claimed replicas in ascending order, and their sizes.
 
-    Not by their receipts: of those a holder can sign any number for one replica.
+    Replicas are not identified by receipt, because a storage node can sign any number of receipts for one replica.
     """
 
     VERSION: ClassVar = 1
@@ -54,13 +54,13 @@ class Claim:
 
     @property
     def entries(self) -> list[Digest]:
-        """The roots."""
+        """The replica roots."""
         return [Digest(self.names[at : at + 32]) for at in range(0, len(self.names), 32)]
 
 
 @dataclass(frozen=True, slots=True)
 class SampleAsked:
-    """Show these, ascending."""
+    """A request to prove possession of these replicas, in ascending order."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -69,7 +69,7 @@ class SampleAsked:
 
 @dataclass(frozen=True, slots=True)
 class ShownSegment:
-    """A segment, with the siblings that lead to the root."""
+    """A segment and its Merkle proof."""
 
     VERSION: ClassVar = 1
     number: int
@@ -79,7 +79,7 @@ class ShownSegment:
 
 @dataclass(frozen=True, slots=True)
 class ShownReplica:
-    """One replica: the receipt, the owner's deposit, and segments."""
+    """The proof for one replica: its receipt, the owner's deposit, and segments."""
 
     VERSION: ClassVar = 1
     receipt: Annotated[bytes, Most(RECEIPT_BYTES_MAX)]
@@ -91,7 +91,7 @@ class ShownReplica:
 
 @dataclass(frozen=True, slots=True)
 class WitnessSample:
-    """The replicas that were asked for, in that order."""
+    """The proofs for the requested replicas, in the same order."""
 
     VERSION: ClassVar = 1
     shown: Annotated[tuple[ShownReplica, ...], Most(SAMPLES)]
@@ -99,7 +99,7 @@ class WitnessSample:
 
 @dataclass(frozen=True, slots=True)
 class NextAsked:
-    """What will you answer for in the HOUR after this?"""
+    """A request for the root of the node's claim for the next epoch."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -107,7 +107,7 @@ class NextAsked:
 
 @dataclass(frozen=True, slots=True)
 class Next:
-    """Its root."""
+    """The root of the next epoch's claim."""
 
     VERSION: ClassVar = 1
     root: Annotated[Digest, Size(32)]
@@ -115,7 +115,7 @@ class Next:
 
 @dataclass(frozen=True, slots=True)
 class Stated:
-    """A witness's statement of the node's HOUR, and its place among the witnesses."""
+    """A witness's statement about the node's epoch, and the witness's index."""
 
     VERSION: ClassVar = 1
     hour: int
@@ -125,7 +125,7 @@ class Stated:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """The statement was right, and is kept."""
+    """An acknowledgement that the statement was valid and has been stored."""
 
     VERSION: ClassVar = 1
 
@@ -134,21 +134,21 @@ KINDS: Final = (ClaimAsked, Claim, SampleAsked, WitnessSample, NextAsked, Next, 
 
 
 def write_witness(record: Any) -> bytes:
-    """The frame of a record."""
+    """Encode a record as a frame."""
     return bytes((KINDS.index(type(record)),)) + pack(record)
 
 
 def read_witness(frame: bytes) -> Any:
-    """The record of a frame; raises Malformed for every other byte string, and for a claim or a question that is none."""
+    """Decode a frame. Raises MalformedError for invalid bytes or an ill-formed claim or request."""
     if len(frame) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a frame of witnesses has at most {FRAME_BYTES_MAX} bytes")
+        raise MalformedError(f"a witness frame has at most {FRAME_BYTES_MAX} bytes")
     if not frame or frame[0] >= len(KINDS):
-        raise MalformedError("not a frame of witnesses")
+        raise MalformedError("not a witness frame")
     record: Any = unpack(KINDS[frame[0]], frame[1:])
     if isinstance(record, Claim) and not (len(record.names) == 32 * len(record.sizes) and _ascend(record.entries)):
-        raise MalformedError("a claim whose replicas are not ascending, one size each")
+        raise MalformedError("a claim's replicas must be ascending, with one size each")
     if isinstance(record, SampleAsked) and not _ascend(record.names):
-        raise MalformedError("a question whose replicas are not ascending")
+        raise MalformedError("a request's replicas must be ascending")
     return record
 
 
@@ -157,5 +157,5 @@ def _ascend(names: Sequence[Digest]) -> bool:
 
 
 def claim_root(claim: Claim, network: Network) -> Digest:
-    """What a report calls a claim: the digest of its packing."""
+    """Return the digest that identifies a claim in a report."""
     return digest("claim", network, pack(claim))

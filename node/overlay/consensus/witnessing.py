@@ -1,13 +1,13 @@
-"""Witnesses and witnessed: each HOUR some nodes look at one and sign what they saw, and it makes its report of that.
+"""Witnessing: in each epoch, selected nodes check a node and sign what they saw, and it reports their statements.
 
-    HOUR begins ── the seed draws the witnesses of every node ── three looks at each of ours, at times of our own:
-      1  its claim of the HOUR, fixed and attested in the HOUR before; then segments of some replicas of it
-      2  the root of its next claim      3  the same root again; then our statement for it, answered or not
-    next HOUR begins ── what our own witnesses stated ──→ HourReport ──→ everybody
+    epoch starts ── the seed selects every node's witnesses ── each witness checks three times, at random moments:
+      1  the claim for this epoch, which was fixed and attested in the previous one; then segments of some replicas
+      2  the root of the next claim      3  the same root again; then the statement is sent, answered or not
+    next epoch starts ── our own witnesses' statements ──→ HourReport ──→ all nodes
 
-What was not answered was not up: a third of the HOUR each. What cannot be shown earns nothing, and is held against nobody.
-Only our own witnesses are answered, and none of them more often than one asks.
-Whether the seed placed a replica where it lies is not judged here (docs/protocol.md §4).
+Each unanswered check counts as a third of the epoch offline. Storage that cannot be proven earns nothing but is not
+penalised. A node answers only its own witnesses, and only as often as the protocol requires. Whether the seed assigned
+a replica to its storage node is not checked here.
 
 Source: docs/protocol.md §4.
 """
@@ -71,44 +71,46 @@ if TYPE_CHECKING:
 
 LOOKS: Final = 3
 WHEN: Final = ((50, 350), (450, 600), (700, 850))
-"""Between which thousandths of the HOUR each look is."""
+"""The window for each check, in thousandths of the epoch."""
 
 LAST: Final = LOOKS - 1
 LATER: Final = LOOKS
-"""The turn of a question that is not a look of its own."""
+"""The turn number of a follow-up request, which is not itself a check."""
 
 TARGETS_MAX: Final = 64
-"""Nodes that are witnessed in an HOUR; nine in the mean."""
+"""The maximum number of nodes witnessed per epoch. The average is nine."""
 
 SERVED_MAX: Final = LOOKS
-"""Questions of a kind that a witness of ours is answered in an HOUR."""
+"""The requests of each kind that are answered per witness and epoch."""
 
 READS_MAX: Final = 32
-"""Samples that the host may owe us: of nine witnesses three each, and some of another branch's."""
+"""The limit for pending sample reads: three for each of nine witnesses, plus a few from another branch."""
 
 ANSWERS: Final = {ClaimAsked: Claim, SampleAsked: WitnessSample, NextAsked: Next, Stated: Taken}
 BEGUN_PER_MILLE: Final = 20
-"""When in an HOUR a node looks up whom it witnesses: the last block of the HOUR before is there."""
+"""When a node determines its targets, in thousandths of the epoch. The previous epoch's last block has arrived by
+then.
+"""
 
 REPORTED_PER_MILLE: Final = 40
-"""When in its HOUR a node reports the one before."""
+"""When a node reports on the previous epoch, in thousandths of the epoch."""
 
 
 class Watched(NamedTuple):
-    """What a witness has seen of a node in an HOUR."""
+    """A witness's observations of one node in an epoch."""
 
     place: int
     answered: int = 0
     storage: int = 0
     shown: int = 0
-    """Bytes of segments."""
+    """The segment bytes received."""
     claim: Claim | None = None
     following: Digest | None = None
-    """The root of the next claim, as it was told first."""
+    """The root of the next claim, as first reported."""
 
 
 class Awaited(NamedTuple):
-    """A question of ours: to whom, in which HOUR, at which of its looks, and what was asked."""
+    """An open request: its target, epoch, check number and content."""
 
     node: NodeId
     hour: int
@@ -117,7 +119,7 @@ class Awaited(NamedTuple):
 
 
 class ReportMade(NamedTuple):
-    """Fact: we reported an HOUR."""
+    """Event: this node has reported on an epoch."""
 
     hour: int
     statements: int
@@ -125,7 +127,7 @@ class ReportMade(NamedTuple):
 
 
 class Witnessed(NamedTuple):
-    """Fact: what we stated of a node."""
+    """Event: this node has issued a statement about another node."""
 
     node: NodeId
     hour: int
@@ -133,7 +135,7 @@ class Witnessed(NamedTuple):
 
 
 class Witnessing:
-    """One node's part in the evidence: what it sees of others, and what others see of it."""
+    """One node's two roles in witnessing: checking others, and being checked."""
 
     def __init__(
         self,
@@ -144,7 +146,7 @@ class Witnessing:
         next_exchange: Callable[[], int],
         rows: Rows,
     ) -> None:
-        """Rows are what was kept in an earlier life, of the tables claims and statements."""
+        """Create the component from the stored `rows` of the claims and statements tables."""
         self.me = me
         self._rng = rng
         self._agreement, self._participant = agreement, agreement.participant
@@ -153,18 +155,18 @@ class Witnessing:
         self._hour = -1
         self._targets: dict[NodeId, Watched] = {}
         self._asked: dict[int, Awaited] = {}
-        """By exchange. What comes after its HOUR tells nothing more, and is nobody's fault."""
+        """Open requests by exchange. A response after the end of its epoch is ignored without penalty."""
         self._served: dict[tuple[NodeId, int, type], int] = {}
-        """How often a witness of ours has asked what in which HOUR."""
+        """Request counts by witness, epoch and kind."""
         self._reading: dict[int, tuple[NodeId, int, list[Answerable]]] = {}
         self._ref = 0
 
     # ------------------------------------------------------------------ time
 
     def start(self, now: Millis) -> list[Out]:
-        """Look at the next HOUR, and report the last one if that is still to be done; called once, before anything else."""
+        """Schedule the next epoch and any outstanding report. Call this once, before anything else."""
         hour = self._hour = self._hour_at(now)
-        soon = Millis(now + self._part(REPORTED_PER_MILLE))  # the chain is there again by then
+        soon = Millis(now + self._part(REPORTED_PER_MILLE))  # the chain has caught up by then
         report = [SetTimer(("witness", "report"), soon)] if self.claims.stated(hour - 1) else []
         return [self._at(hour + 1, BEGUN_PER_MILLE, "hour"), *report, *self.claims.forget(hour)]
 
@@ -172,16 +174,16 @@ class Witnessing:
         return self._participant.slot_at(now) // self._participant.params.hour_slots
 
     def _at(self, hour: int, per_mille: int, *name: str | int | bytes) -> SetTimer:
-        """A timer at a part of an HOUR."""
+        """Return a timer at `per_mille` thousandths into an epoch."""
         start = self._participant.start_of(hour * self._participant.params.hour_slots)
         return SetTimer(("witness", *name), Millis(start + self._part(per_mille)))
 
     def _part(self, per_mille: int) -> int:
-        """So many thousandths of an HOUR, in ms."""
+        """Convert thousandths of an epoch to ms."""
         return self._participant.params.hour_slots * self._participant.params.slot_ms * per_mille // PER_MILLE
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """One of our timers."""
+        """Handle one of this component's timers."""
         match key:
             case (_, "hour"):
                 return self._begin(now)
@@ -193,7 +195,7 @@ class Witnessing:
                 return []
 
     def _begin(self, now: Millis) -> list[Out]:
-        """An HOUR begins: whom we witness in it follows from its seed."""
+        """Start an epoch, deriving the nodes to witness from its seed."""
         hour = self._hour = self._hour_at(now)
         out: list[Out] = [self._at(hour + 1, BEGUN_PER_MILLE, "hour"), self._at(hour, REPORTED_PER_MILLE, "report")]
         self._targets.clear()
@@ -213,7 +215,7 @@ class Witnessing:
         return out
 
     def _checkpoint(self, hour: int) -> Checkpoint | None:
-        """What the branch that we follow knew at the beginning of an HOUR; None where that is not known."""
+        """Return the current branch's checkpoint at the start of an epoch, or None if it is unknown."""
         return at_hour(self._participant.next()[0], hour)
 
     # ------------------------------------------------------------------ as a witness
@@ -229,14 +231,14 @@ class Witnessing:
         return [Send(node, Channel.WITNESS, write_witness(question), exchange)]
 
     def on_failed(self, exchange: int) -> list[Out]:
-        """An exchange of ours will not be answered: it was not up."""
+        """Handle a failed request, which counts as the target being offline."""
         asked = self._asked.pop(exchange, None)
         if asked is None or asked.turn != LAST or asked.hour != self._hour or asked.node not in self._targets:
             return []
         return self._tell(asked.node)
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
-        """A question, or an answer to ours."""
+        """Handle a witness's request, or a response to ours."""
         try:
             record = read_witness(frame)
         except MalformedError as error:
@@ -245,7 +247,7 @@ class Witnessing:
             return self._questioned(now, peer, record, exchange)
         asked = self._asked.get(exchange)
         if asked is None or asked.node != peer or type(record) is not ANSWERS[type(asked.question)]:
-            return [Noted(Rejected(peer, "an answer that no witness waits for"))]
+            return [Noted(Rejected(peer, "an unsolicited witness response"))]
         del self._asked[exchange]
         if asked.hour != self._hour or peer not in self._targets:
             return []
@@ -260,7 +262,7 @@ class Witnessing:
                 return []
 
     def _claimed(self, peer: NodeId, claim: Claim) -> list[Out]:
-        """A claim counts if the node's witnesses of the HOUR before attested to it; then it has to show parts of it."""
+        """Record a claim, and request samples if the previous epoch's witnesses attested it."""
         seen = self._targets[peer]
         self._targets[peer] = seen._replace(answered=seen.answered + 1, claim=claim)
         before = self._participant.pools.reports.get((self._hour - 1, peer))
@@ -270,13 +272,13 @@ class Witnessing:
         return self._ask(peer, LATER, SampleAsked(self._hour, self._drawn(claim)))
 
     def _drawn(self, claim: Claim) -> tuple[Digest, ...]:
-        """Some of a claim's replicas, each with a chance by its size."""
+        """Sample a claim's replicas at random, weighted by size."""
         entries, upto = claim.entries, [*accumulate(claim.sizes)]
         found = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLES))
         return tuple(sorted({entries[at]: None for at in found}))
 
     def _sampled(self, peer: NodeId, names: tuple[Digest, ...], sample: WitnessSample) -> list[Out]:
-        """Segments of a claim: all that was asked for has to be right for it to count."""
+        """Verify a sample. The claim counts only if every requested replica is proven."""
         seen, shown_here = self._targets[peer], sample.shown
         if seen.claim is None or len(shown_here) != len(names):
             return []
@@ -289,7 +291,7 @@ class Witnessing:
         return []
 
     def _is_there(self, peer: NodeId, root: Digest, size: int, one: ShownReplica) -> bool:
-        """Whether a replica of a claim is shown to be there, and promised to an owner who is somebody else."""
+        """Return whether a claimed replica is proven to be stored, for an owner other than the storage node itself."""
         law, at = self._participant.law, self._checkpoint(self._hour)
         verify = self._participant.rules.verify
         try:
@@ -311,7 +313,7 @@ class Witnessing:
         )
 
     def _segments_of(self, hour: int, root: Digest, size: int) -> tuple[int, ...]:
-        """Which segments of a replica are looked at in an HOUR, drawn by its seed; none while that is not known."""
+        """Return the segments that an epoch's seed selects from a replica, or () if the seed is unknown."""
         at = self._checkpoint(hour)
         if at is None:
             return ()
@@ -320,7 +322,7 @@ class Witnessing:
         return drawn[(at.seed[0] + root[0]) % step :: step]
 
     def _promised(self, peer: NodeId, turn: int, root: Digest) -> list[Out]:
-        """The root of the next claim; who tells two is attested neither."""
+        """Record the root of the next claim. A node that gives two different roots gets no statement."""
         seen = self._targets[peer]
         if seen.following not in {None, root}:
             del self._targets[peer]
@@ -329,7 +331,7 @@ class Witnessing:
         return self._tell(peer) if turn == LAST else []
 
     def _tell(self, peer: NodeId) -> list[Out]:
-        """Our statement of the HOUR, after the last look; a node that told no root has nothing that it could be for."""
+        """Issue our statement after the last check. A node that never gave a root gets none."""
         seen, key = self._targets.pop(peer), self._key_of(self._hour)
         if seen.following is None or key is None:
             return []
@@ -338,20 +340,20 @@ class Witnessing:
         fact = Noted(Witnessed(peer, self._hour, work))
         return [fact, *self._ask(peer, LATER, Stated(self._hour, seen.place, statement))]
 
-    # ------------------------------------------------------------------ as one who is witnessed
+    # ------------------------------------------------------------------ as a witnessed node
 
     def _questioned(self, now: Millis, peer: NodeId, record: object, exchange: int) -> list[Out]:
-        """A question: answered to the witnesses of this HOUR."""
+        """Answer a request if it comes from one of this epoch's witnesses."""
         hour = self._hour_at(now)
         at = self._checkpoint(hour)
         if not isinstance(record, ClaimAsked | SampleAsked | NextAsked | Stated) or record.hour != hour or at is None:
-            return [Noted(Rejected(peer, "a question that nobody answers in this HOUR"))]
+            return [Noted(Rejected(peer, "a witness request that is not valid in this epoch"))]
         drawn = self._witnesses(at)
         if peer not in drawn:
-            return [Noted(Rejected(peer, "a question by no witness of ours"))]
+            return [Noted(Rejected(peer, "a request from a node that is not our witness"))]
         asked = peer, hour, type(record)
         if self._served.get(asked, 0) >= SERVED_MAX:
-            return [Noted(Rejected(peer, "more questions than a witness has"))]
+            return [Noted(Rejected(peer, "too many requests from a witness"))]
         self._served[asked] = self._served.get(asked, 0) + 1
         match record:
             case ClaimAsked():
@@ -362,23 +364,23 @@ class Witnessing:
                 return self._show(peer, hour, names, exchange)
             case Stated(_, place, statement):
                 if drawn[place : place + 1] != (peer,):
-                    return [Noted(Rejected(peer, "a statement in another's place"))]
+                    return [Noted(Rejected(peer, "a statement with the wrong witness index"))]
                 return self._take(peer, at, place, statement, exchange)
 
     def _witnesses(self, at: Checkpoint) -> tuple[NodeId, ...]:
-        """Ours of an HOUR; nobody's while we are not registered."""
+        """Return our witnesses for an epoch, or () if this node is not registered."""
         if self.me not in at.registry.members:
             return ()
         network, registry = self._participant.law.network, at.registry
         return witnesses(network, at.seed, at.hour, self.me, registry.entities, registry.order)
 
     def _answer(self, peer: NodeId, hour: int, exchange: int, said: Callable[[int], object]) -> list[Out]:
-        """What is said of the claim of an HOUR, once that is fixed and kept."""
+        """Respond about an epoch's claim, after fixing and storing it."""
         kept = self.claims.fix(hour)
         return [*kept, Send(peer, Channel.WITNESS, write_witness(said(hour)), exchange)]
 
     def _show(self, peer: NodeId, hour: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
-        """Have the host read what is asked for; a replica that is gone leaves the question without an answer."""
+        """Request the segments from the host. If a replica is gone, the witness gets no response."""
         wanted = self.claims.wanted(hour, names)
         if not wanted or len(wanted) != len(names) or len(self._reading) >= READS_MAX:
             return []
@@ -388,7 +390,7 @@ class Witnessing:
         return [Noted(ReadSegments(self._ref, wants))]
 
     def on_read(self, order: SegmentsRead) -> list[Out]:
-        """The host has read segments for a sample."""
+        """Send a sample once the host has read its segments."""
         waiting = self._reading.pop(order.ref, None)
         if waiting is None or any(found is None for found in order.found):
             return []
@@ -400,20 +402,20 @@ class Witnessing:
         return [Send(peer, Channel.WITNESS, write_witness(WitnessSample(tuple(parts))), exchange)]
 
     def _take(self, peer: NodeId, at: Checkpoint, place: int, statement: bytes, exchange: int) -> list[Out]:
-        """A statement about us: kept if a report with it is one that everybody takes."""
+        """Store a statement about this node, provided that other nodes would accept a report containing it."""
         if self.claims.of(at.hour + 1) is None or int.from_bytes(statement[6:8], "big") > PER_MILLE:
-            return [Noted(Rejected(peer, "a statement of more than there is, or of what was never asked"))]
+            return [Noted(Rejected(peer, "a statement with an impossible uptime or about an unrequested claim"))]
         network, root = self._participant.law.network, self.claims.root(at.hour + 1)
         message = statement_signable(network, self.me, at.hour, root, statement[:8])
         if not self._participant.rules.verify(at.registry.members[peer].era_key, statement[8:], message):
-            return [Noted(Rejected(peer, "a statement that its witness has not signed"))]
+            return [Noted(Rejected(peer, "a statement with an invalid witness signature"))]
         return [
             *self.claims.take(at.hour, place, statement),
             Send(peer, Channel.WITNESS, write_witness(Taken()), exchange),
         ]
 
     def _report(self, now: Millis) -> list[Out]:
-        """Our report of the HOUR before, from what our witnesses stated."""
+        """Build and submit our report on the previous epoch from our witnesses' statements."""
         hour = self._hour - 1
         said = dict(self.claims.stated(hour))
         out: list[Out] = [*self.claims.reported(hour)]
@@ -429,7 +431,7 @@ class Witnessing:
         return [*out, *self._agreement.submit(now, signed)]
 
     def _key_of(self, hour: int) -> KeyPair | None:
-        """Our era key of an HOUR's registry."""
+        """Return our era key in an epoch's registry, or None."""
         own, at = self._participant.own, self._checkpoint(hour)
         if own is None or at is None or self.me not in at.registry.members:
             return None

@@ -1,1 +1,1 @@
-"""Signed logs of peers: written by one, reconciled between all."""
+"""Signed logs, each written by one peer and reconciled between all."""

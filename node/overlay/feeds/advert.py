@@ -1,6 +1,8 @@
-"""What a node says of itself in the directory: where it is met, and what it offers.
+"""A node's entry in the peer directory: its addresses and the storage it offers.
 
-Everything else that the network needs to know of a node follows from who signed the entry. Source: docs/architecture.md.
+Everything else that the network needs to know about a node follows from the entry's signer.
+
+Source: docs/architecture.md.
 """
 
 from collections.abc import Iterable
@@ -13,25 +15,25 @@ from consensus.records import Most, pack, unpack
 from consensus.replicas.placement import Registrant
 
 ADDRESSES_MAX = 4
-"""A node has one address, and two while it changes its onion."""
+"""A node has one address, or two while it rotates its onion address."""
 STORAGE_2 = "storage/2"
-"""The word in `program` by which a node says that it lists an owner's replicas, repairs aged deposits and takes revocations.
+"""The flag in `program` for a node that lists an owner's replicas, repairs aged deposits and accepts revocations.
 
-Released nodes refuse an advert with any further field.
+It is not a field of its own because released nodes reject an advert with any extra field.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Advert:
-    """The body of a directory entry."""
+    """The body of a peer directory entry."""
 
     VERSION: ClassVar = 1
     addresses: Annotated[tuple[Annotated[bytes, Most(128)], ...], Most(ADDRESSES_MAX)]
-    """Binary multiaddrs, the newest first."""
+    """Binary multiaddrs, newest first."""
     capacity: int
-    """Bytes of other people's replicas that it would hold; 0: none."""
+    """The bytes offered for other owners' replicas, or 0 for none."""
     program: Annotated[str, Most(32)]
-    """What it runs, followed by the features that it has."""
+    """The software's name, followed by its feature flags."""
 
     @property
     def is_current(self) -> bool:
@@ -40,12 +42,12 @@ class Advert:
 
 
 def write_advert(advert: Advert) -> bytes:
-    """The body to append."""
+    """Encode an advert as an entry body."""
     return pack(advert)
 
 
 def read_advert(body: bytes) -> Advert | None:
-    """The advert in a body; None for anything else, which is another program's business."""
+    """Decode an entry body. Return None if it is not an advert, since other software may write other bodies."""
     try:
         return unpack(Advert, body)
     except MalformedError:
@@ -53,5 +55,5 @@ def read_advert(body: bytes) -> Advert | None:
 
 
 def registry(adverts: Iterable[tuple[NodeId, Advert]]) -> list[Registrant]:
-    """Who may hold replicas, as long as nobody is admitted by more than being listed: each node is its own entity."""
+    """Return the nodes that may hold replicas. While listing is the only requirement, each node is its own entity."""
     return [Registrant(node, node, advert.capacity) for node, advert in adverts if advert.capacity]

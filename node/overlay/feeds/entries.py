@@ -1,18 +1,18 @@
-"""One entry of a per-author log, its canonical bytes, and the law by which a log's entries merge.
+"""Entries of per-author logs: their canonical encoding and their merge rule.
 
     SignedEntry { entry: LogEntry { author, log, epoch, seq, base, part, rest, previous, expiry, body }, signature }
 
-An author numbers its entries (epoch, seq). `base` is the seq from which its log stands by itself: whatever comes before
-is replaced and forgotten. So a snapshot is an entry whose base is its own, a directory is a log of nothing else, and a
-quota needs no counting: seq < base + WINDOW makes an entry that exceeds it invalid by itself, in whatever order entries
-come. A body too long for one entry is cut over several: `part` counts up from 0 while `rest` counts down to 0.
+An author numbers its entries by generation (the field `epoch`) and `seq`. `base` is the seq from which the log is
+self-contained, and everything before it is discarded. A snapshot is an entry that is its own base, and a peer directory
+log consists only of snapshots. The quota needs no counting: an entry that violates seq < base + WINDOW is invalid on
+its own, whatever the arrival order. A long body is split over several entries, with `part` counting up from 0 and
+`rest` counting down to 0.
 
-**The law.** What a node holds of a log is a function of the set of entries it was given: of the highest epoch, the
-entries from the highest base on; at one seq, of those that claim the highest base, the one of the lowest hash. That is a
-join (commutative, associative, idempotent). That a higher base goes before a lower hash is what keeps it one: else a
-fork without the claim could displace the entry that made others go.
-
-`previous` decides nothing, because a decision by it would depend on the order of arrival; it proves forks.
+**Merge rule.** A node's copy of a log depends only on the set of entries it has received. It keeps the highest
+generation, from the highest base onwards. Among entries with the same seq it keeps the one with the highest base, and
+then the lowest hash. This is a join (commutative, associative and idempotent). The base must be compared before the
+hash, or a fork with a lower base could displace the entry that caused others to be discarded. `previous` is used only
+to prove forks, because any decision based on it would depend on arrival order.
 
 Source: docs/architecture.md.
 """
@@ -31,63 +31,63 @@ from consensus.records import Between, Most, Size, pack, unpack
 from consensus.signing import KeyPair, domain
 
 DOMAIN: Final = "entry"
-"""The name under which entries are signed and hashed."""
+"""The domain in which entries are signed and hashed."""
 
 DIRECTORY_BODY_MAX: Final = 512
-"""Bytes of what a node says of itself; 10,000 nodes' make a directory of 8 MB."""
+"""The size limit for a peer directory entry's body. With 10,000 nodes the directory is 8 MB."""
 
 BODY_MAX: Final = 4096
-"""Bytes of an index entry's body; longer ones are cut."""
+"""The size limit for an index entry's body. Longer bodies are split."""
 
 WINDOW: Final = 512
-"""Entries of an index log from its base on: a snapshot of ≤ 1 MiB and as much again in updates after it."""
+"""The maximum entries from an index log's base onwards: a snapshot of ≤ 1 MiB plus as much again in updates."""
 
 PARTS_MAX: Final = 256
-"""Entries over which one body may be cut: 1 MiB."""
+"""The maximum entries per body, which gives 1 MiB."""
 
 LIFETIME: Final = 400 * 86_400_000
-"""The longest an entry may live, ms: nodes that drew the line elsewhere would not converge, so it is no local limit."""
+"""The maximum lifetime of an entry, in ms. It is not configurable, because nodes that differ would not converge."""
 
 ENTRY_BYTES_MAX: Final = BODY_MAX + 512
-"""Bytes of a signed entry: its body and 301 at most for the rest."""
+"""The size limit for a signed entry: its body plus at most 301 bytes."""
 
 MARK: Final = 16
-"""Bytes of a hash by which nodes compare what they hold; finding two entries with one mark takes 2⁶⁴ hashes."""
+"""The length of the truncated hashes ("marks") that nodes compare. Finding a collision takes 2⁶⁴ hashes."""
 
 _COUNT_MAX: Final = (1 << 62) - 1
 
 
 class LogName(IntEnum):
-    """The logs that an author has."""
+    """The logs that each author has."""
 
     DIRECTORY = 1
-    """What a node says of itself; only the latest entry matters; held by every node."""
+    """The node's advert. Only the latest entry matters, and every node stores it."""
     INDEX = 2
-    """Encrypted updates of an owner's session index, append-only; held by some nodes for the owner."""
+    """Encrypted, append-only updates to an owner's session index, which some nodes store for the owner."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogEntry:
-    """What an author adds to one of its logs; see the module for its fields."""
+    """An entry in one of an author's logs. The module docstring explains the fields."""
 
     VERSION: ClassVar = 1
     author: Annotated[NodeId, Size(32)]
     log: LogName
     epoch: Annotated[int, Between(0, _COUNT_MAX)]
-    """Raised by the author when it may have forgotten entries of its own: after a restore from a backup."""
+    """The log's generation. The author raises it if it may have lost entries, as after restoring a backup."""
     seq: Annotated[int, Between(0, _COUNT_MAX)]
     base: Annotated[int, Between(0, _COUNT_MAX)]
     part: Annotated[int, Between(0, PARTS_MAX - 1)]
     rest: Annotated[int, Between(0, PARTS_MAX - 1)]
     previous: Annotated[Digest, Size(32)]
-    """Hash of the author's entry before this one; zeros in its first."""
+    """The hash of the author's previous entry, or zeros for the first."""
     expiry: Millis
     body: Annotated[bytes, Most(BODY_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
 class SignedEntry:
-    """The bytes of a LogEntry and its author's signature over them in the domain "entry"."""
+    """An encoded LogEntry and its author's signature in the domain "entry"."""
 
     VERSION: ClassVar = 1
     entry: Annotated[bytes, Most(ENTRY_BYTES_MAX)]
@@ -95,7 +95,7 @@ class SignedEntry:
 
 
 class LogItem(NamedTuple):
-    """A well-formed entry as nodes hold it: what merging needs, and the bytes; 32-byte digest over all of them."""
+    """A well-formed entry in memory: the fields needed for merging, the raw bytes and their 32-byte digest."""
 
     digest: Digest
     author: NodeId
@@ -109,30 +109,30 @@ class LogItem(NamedTuple):
 
 
 class LogBodies(NamedTuple):
-    """Whole bodies in order, the snapshot first; `gapless` tells that no entry from it to the last is missing or expired."""
+    """A log's complete bodies in order, snapshot first. `gapless` is true if no entry is missing or expired."""
 
     bodies: tuple[bytes, ...]
     gapless: bool
 
 
 Chain: TypeAlias = tuple[LogItem, ...]
-"""What is held of one author's log, by seq; of one epoch."""
+"""The stored entries of one author's log, ordered by seq and all from one generation."""
 
 Opener: TypeAlias = Callable[[bytes], Chain]
-"""From a signed entry's bytes to a chain of it alone, signature unchecked; raises Malformed.
+"""Parses a signed entry into a one-item chain without checking the signature. Raises MalformedError.
 
-A chain of one is all that a directory holds of an author, so where many nodes live in one process and share a memoised
-opener (`functools.lru_cache`), a row of each one's directory costs it pointers and no object.
+The peer directory stores a one-item chain per author. If many nodes in one process share a memoised parser
+(`functools.lru_cache`), each row therefore costs only pointers.
 """
 
 
 def opener(network: Network) -> Opener:
-    """The opener of a network's entries."""
+    """Return the entry parser for a network."""
     prefix = domain(DOMAIN, network)
 
     def open_entry(data: bytes) -> Chain:
         if len(data) > ENTRY_BYTES_MAX:
-            raise MalformedError(f"an entry of {len(data)} bytes; {ENTRY_BYTES_MAX} at most")
+            raise MalformedError(f"an entry of {len(data)} bytes exceeds the limit of {ENTRY_BYTES_MAX}")
         entry = unpack(LogEntry, unpack(SignedEntry, data).entry)
         check_form(entry)
         digest = Digest(blake3(prefix + data).digest())
@@ -143,56 +143,56 @@ def opener(network: Network) -> Opener:
 
 
 def entry_digest(network: Network, data: bytes) -> Digest:
-    """BLAKE3 of a signed entry, signature included, in the domain "entry": its name in `previous` and in roots."""
+    """Return the BLAKE3 hash of a signed entry, including its signature, as used in `previous` and in roots."""
     return Digest(blake3(domain(DOMAIN, network) + data).digest())
 
 
 def check_form(entry: LogEntry) -> None:
-    """Raises Malformed for an entry that breaks the rules of its log, whatever else is held."""
+    """Raise MalformedError if an entry breaks the stateless rules of its log."""
     if entry.log is LogName.DIRECTORY:
         if entry.base != entry.seq or entry.part or entry.rest:
-            raise MalformedError("a directory entry replaces all before it and has no parts")
+            raise MalformedError("a directory entry must replace all earlier ones and have no parts")
         if len(entry.body) > DIRECTORY_BODY_MAX:
-            raise MalformedError(f"a directory entry's body has {DIRECTORY_BODY_MAX} bytes at most")
+            raise MalformedError(f"a directory entry's body is limited to {DIRECTORY_BODY_MAX} bytes")
     elif not entry.base <= entry.seq < entry.base + WINDOW:
-        raise MalformedError(f"an entry outside its log's window of {WINDOW}")
+        raise MalformedError(f"the entry is outside its log's window of {WINDOW}")
 
 
 def seal_entry(entry: LogEntry, keys: KeyPair, network: Network) -> bytes:
-    """The canonical bytes of an entry with its author's signature; raises Malformed for one that nobody would take."""
+    """Sign and encode an entry. Raises MalformedError if it is invalid."""
     check_form(entry)
     body = pack(entry)
     return pack(SignedEntry(body, keys.sign(DOMAIN, network, body)))
 
 
 def signed_parts(item: LogItem) -> tuple[bytes, bytes]:
-    """An item's signature and the bytes it is over, domain excluded.
+    """Return an item's signature and the signed bytes, without the domain prefix.
 
-    Cut out by position, at a tenth of the cost of decoding again: whatever was opened has this one spelling,
-    map of 3 ‖ "v" 1 ‖ "entry" head bytes ‖ "signature" head bytes, and an entry of over 100 bytes a head of 2 or 3.
+    Slicing by position costs a tenth of decoding again. It is safe because the encoding is canonical: map of 3 ‖ "v" 1
+    ‖ "entry" head bytes ‖ "signature" head bytes, where the entry is over 100 bytes and so has a 2- or 3-byte head.
     """
     raw = item.raw
     return raw[-64:], raw[12 if raw[10] == 0x58 else 13 : -76]
 
 
 def written(item: LogItem) -> LogEntry:
-    """The entry itself, with its body."""
+    """Decode an item's full entry, including its body."""
     return unpack(LogEntry, unpack(SignedEntry, item.raw).entry)
 
 
 def floor(chain: Chain) -> int:
-    """The seq from which a log stands by itself: the highest base in a chain that is not empty."""
+    """Return the highest base in a non-empty chain, which is the seq from which the log is self-contained."""
     return chain[0].base if len(chain) == 1 else max(item.base for item in chain)
 
 
 def find(chain: Chain, seq: int) -> LogItem | None:
-    """The item at a seq."""
+    """Return the item with this seq, or None."""
     at = bisect_left(chain, seq, key=_seq)
     return chain[at] if at < len(chain) and chain[at].seq == seq else None
 
 
 def merge(chain: Chain, alone: Chain) -> Chain:
-    """What is held after one more item; the very same chain when that item changes nothing."""
+    """Merge a one-item chain into a chain. Return the same object if nothing changes."""
     item = alone[0]
     if not chain or item.epoch > chain[0].epoch:
         return alone
@@ -211,7 +211,7 @@ def merge(chain: Chain, alone: Chain) -> Chain:
 
 
 def fork(chain: Chain, item: LogItem) -> LogItem | None:
-    """The held item that together with this one proves that their author wrote two histories; None if there is none."""
+    """Return a stored item that, together with `item`, proves that the author forked the log, or None."""
     if not chain or item.epoch != chain[0].epoch:
         return None
     rival = find(chain, item.seq)
@@ -227,7 +227,7 @@ def fork(chain: Chain, item: LogItem) -> LogItem | None:
 
 
 def bodies(chain: Chain, now: Millis) -> LogBodies:
-    """What a log says at a time, as far as it is held."""
+    """Reassemble the bodies in a chain that have not expired at `now`."""
     whole: list[bytes] = []
     parts: list[bytes] = []
     gapless = True
@@ -248,7 +248,7 @@ def bodies(chain: Chain, now: Millis) -> LogBodies:
 
 
 def mark(chain: Chain) -> bytes:
-    """The 16 bytes by which nodes compare what they hold of one log."""
+    """Return the 16-byte fingerprint by which nodes compare their copies of a log."""
     if len(chain) == 1:
         return chain[0].digest[:MARK]
     return blake3(b"".join([item.digest for item in chain])).digest()[:MARK]

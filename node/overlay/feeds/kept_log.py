@@ -1,11 +1,12 @@
-"""Everything a node holds under one log name, ordered by author, with a fingerprint of every range of authors.
+"""All stored logs of one kind, sorted by author, with a fingerprint for any range of authors.
 
-Three columns side by side instead of a dict of objects: the authors (sorted), their chains, and their marks in one
-bytearray, so that a range's fingerprint is one BLAKE3 over a slice. That hash, and not a sum or xor of hashes, because
-sums can be made to collide by an author of a few dozen entries (Wagner's k-tree: 2³² steps for a sum of 256 bits over 128
-chosen items, 2²³ over 1,024), and then a difference would go unseen; the whole of 10,000 costs ~60 µs, once a change.
+The data is held in three parallel columns: sorted authors, their chains, and their marks in one bytearray. A range's
+fingerprint is then one BLAKE3 over a slice, which takes ~60 µs for 10,000 authors, once per change. A sum or xor of
+hashes is not used because an attacker could make it collide and hide a difference (Wagner's k-tree needs 2³² steps for
+a 256-bit sum over 128 chosen items, and 2²³ over 1,024).
 
-Memory: 34 bytes an author (two pointers, a mark, slack) beside authors and entries, which nodes in one process share.
+Memory: 34 bytes per author (two pointers, a mark and slack), plus the authors and entries, which nodes in one process
+share.
 """
 
 from bisect import bisect_left
@@ -24,26 +25,26 @@ NOTHING: Final = blake3(b"").digest()[:MARK]
 
 
 class Shelf:
-    """The chains of one log name; whoever calls bounds the number of authors."""
+    """The chains of one kind of log. The caller limits the number of authors."""
 
     __slots__ = ("_chains", "_marks", "_root", "_whole", "authors", "size")
 
     def __init__(self) -> None:
         self.authors: list[NodeId] = []
         self.size = 0
-        """Bytes of all entries."""
+        """The total size of all entries, in bytes."""
         self._chains: list[Chain] = []
         self._marks = bytearray()
         self._whole: bytes | None = NOTHING
         self._root: tuple[Millis, Digest] | None = None
 
     def chain(self, author: NodeId) -> Chain:
-        """What is held of an author; empty when nothing is."""
+        """Return an author's chain, which is empty if nothing is stored."""
         at = bisect_left(self.authors, author)
         return self._chains[at] if at < len(self.authors) and self.authors[at] == author else ()
 
     def put(self, chain: Chain, author: NodeId) -> None:
-        """Hold this of an author instead of what is held; nothing, for an empty chain."""
+        """Replace an author's chain. An empty chain removes the author."""
         at = bisect_left(self.authors, author)
         known = at < len(self.authors) and self.authors[at] == author
         place = slice(at * MARK, (at + known) * MARK)
@@ -63,12 +64,12 @@ class Shelf:
         self._whole = self._root = None
 
     def span(self, low: bytes, high: bytes | None) -> tuple[int, int]:
-        """The positions from the first author ≥ low up to before the first ≥ high; None is above all."""
+        """Return the index range of the authors with low ≤ author < high. A `high` of None is unbounded."""
         start = bisect_left(self.authors, low)
         return start, len(self.authors) if high is None else bisect_left(self.authors, high, lo=start)
 
     def fingerprint(self, start: int, end: int) -> bytes:
-        """16 bytes that two shelves share exactly when they hold the same in a range of positions."""
+        """Return a 16-byte fingerprint that is equal on two nodes exactly if they store the same in this range."""
         if start == 0 and end == len(self.authors):
             if self._whole is None:
                 self._whole = blake3(self._marks).digest()[:MARK]
@@ -76,28 +77,28 @@ class Shelf:
         return blake3(self._marks[start * MARK : end * MARK]).digest()[:MARK]
 
     def items(self, start: int, end: int) -> Iterator[LogItem]:
-        """The entries in a range of positions, by author and seq; the shelf may not change meanwhile."""
+        """Yield the entries in an index range, by author and seq. Do not modify the logs while iterating."""
         for at in range(start, end):
             yield from self._chains[at]
 
     def chains(self) -> Iterator[tuple[NodeId, Chain]]:
-        """All authors with what is held of them; the shelf may not change meanwhile."""
+        """Iterate over all authors and their chains. Do not modify the logs while iterating."""
         return zip(self.authors, self._chains, strict=True)
 
     def soonest(self) -> list[Millis]:
-        """When the first entry of each author expires, by author."""
+        """Return each author's earliest expiry, in author order."""
         return [chain[0].expiry if len(chain) == 1 else min([item.expiry for item in chain]) for chain in self._chains]
 
     def page(self, after: bytes, most: int) -> list[NodeId]:
-        """At most so many authors, in order, from the first one above `after`."""
+        """Return up to `most` authors that sort after `after`, in order."""
         start = bisect_left(self.authors, after + b"\x00")
         return list(islice(self.authors, start, start + most))
 
     def root(self, at: Millis) -> Digest:
-        """The Merkle root over (author, digest of its latest entry) by author, of what has not expired at a time.
+        """Return the Merkle root over each author's latest entry that has not expired at time `at`.
 
-        A function of the entries and of `at` alone, so that nodes whose clocks differ agree. Leaf = H(00 ‖ author ‖ digest).
-        Costs ~1.5 µs an author; the last one is kept until something changes.
+        It depends only on the entries and `at`, so nodes with different clocks agree. Leaf = H(00 ‖ author ‖ digest).
+        It costs ~1.5 µs per author, and the last result is cached until something changes.
         """
         if self._root is None or self._root[0] != at:
             latest = [chain[-1] for _, chain in self.chains()]

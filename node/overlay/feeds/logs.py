@@ -1,16 +1,16 @@
-"""The logs of all authors that this node holds: what is let in, kept, forgotten, and told.
+"""This node's store of all authors' logs: validation, storage, expiry and announcements.
 
-Whatever brings an entry (gossip, anti-entropy, our own commands) it goes through `check`, which changes nothing, and then
-`admit`. What is held is a function of the set of entries seen (see entries.py), as long as limits of this machine are not
-reached: authors of the directory, and disk space for indexes. They are node-local and turn away new authors only.
+Every entry from gossip or anti-entropy passes through `check`, which has no side effects, and then `admit`. The stored
+state depends only on the set of entries seen (see entries.py), unless a local limit is reached: the number of peer
+directory authors, or disk space for indexes. These limits only reject new authors.
 
-Time enters in two places. An entry of an expiry beyond LIFETIME is refused. Expired ones vanish at whole hours, so that
-nodes compare equal in between although their clocks differ; who reads sees them vanish at once. An author never lowers
-its expiry, so what an expired entry replaced expired before it, and no tombstone is needed: to delete is to append an
-empty body. An index entry lives as long as it says; the author moves its base before its oldest expires.
+Time matters in two ways. An entry that expires beyond LIFETIME is rejected. Expired entries are deleted on the hour, so
+that nodes with different clocks compare equal in between, but they are hidden from readers immediately. An author never
+lowers its expiry, so a replaced entry always expires first and no tombstones are needed: appending an empty body
+deletes. An index entry lives until its expiry, and the author advances its base before the oldest entry expires.
 
-After a restore from a backup our next entry opens a new epoch (own_log). It replaces all of the old one, so the
-restoring owner reads its log back from its peers first and appends it as a snapshot.
+After a restore from backup, our next entry starts a new generation (own_log), which replaces the old one completely. A
+restoring owner therefore first reads its log back from its peers and appends it as a snapshot.
 
 Source: docs/architecture.md.
 """
@@ -60,60 +60,60 @@ SWEEP: TimerKey = ("logs", "sweep")
 
 INDEX_SHARE: Final = 20
 AUTHOR_BYTES: Final = 64 << 10
-"""The least that an index is counted as, so that disk space also bounds the memory for their authors."""
+"""The minimum size charged per index, so that the disk limit also bounds the memory used for authors."""
 
 _UNADMITTED, _UNWANTED, _FULL, _FORKS = "author not admitted", "not kept here", "no room", "loses to its fork"
 
 
 @dataclass(frozen=True, slots=True)
 class LogsLimits:
-    """How much one node holds and lets in."""
+    """One node's storage and admission limits for logs."""
 
     directory_authors: int = 10_000
-    """Beyond it a node that is new is not listed here."""
+    """New nodes beyond this number are not listed."""
     index_bytes: int = 128 << 20
-    """Other owners' indexes may always take this much disk space, and beyond it one part in INDEX_SHARE of what is free."""
+    """Disk space always allowed for other owners' indexes. Beyond it they may use 1/INDEX_SHARE of the free space."""
     sweep_ms: int = 3_600_000
-    """Expired entries vanish at multiples of it: the same on all nodes."""
+    """Expired entries are deleted at multiples of this. It must be the same on all nodes."""
     slack_ms: int = DAY
-    """How far an author's clock may be ahead of ours before its LIFETIME looks absurd."""
+    """How far an author's clock may be ahead of ours before its expiry is considered beyond LIFETIME."""
     declined: int = 1024
-    """Entries of authors not admitted yet that we remember, so as not to be sent them in every exchange."""
+    """How many entries from unadmitted authors are remembered, so that they are not resent in every exchange."""
     changes_window_ms: int = 600_000
     changes: int = 64
-    """Entries of one author that gossip may bring in a window: a fork flood stops here, the latest comes by exchange."""
+    """Entries accepted from gossip per author and window. This stops fork floods, and the latest arrives by sync."""
     snapshot_bytes: int = 1 << 20
-    """Size of our own index log at which a snapshot is due."""
+    """The size of our own index log at which a snapshot is due."""
 
 
 class ReadDirectory(NamedTuple):
-    """Command: an author's latest directory entry; answered by a LogEntry, or None."""
+    """Command: read an author's latest peer directory entry. The result is a LogEntry or None."""
 
     author: NodeId
 
 
 class ReadLog(NamedTuple):
-    """Command: what is held of a log; answered by LogBodies."""
+    """Command: read the stored part of a log. The result is LogBodies."""
 
     author: NodeId
     log: LogName
 
 
 class Announce(NamedTuple):
-    """To the parent: an entry of ours is new. "directory" goes to that gossip topic, "index" to Reconcile.nudge."""
+    """Asks the parent to spread a new entry: "directory" goes to that gossip topic, "index" to Reconcile.nudge."""
 
     topic: str
     data: bytes
 
 
 class Learned(NamedTuple):
-    """Fact: an entry is held that was not."""
+    """Event: a new entry has been stored."""
 
     item: LogItem
 
 
 class Forked(NamedTuple):
-    """Fact, once an author and log: two signed entries that prove it wrote two histories."""
+    """Event, once per author and log: two signed entries that prove a fork."""
 
     author: NodeId
     log: LogName
@@ -122,28 +122,28 @@ class Forked(NamedTuple):
 
 
 class Unadmitted(NamedTuple):
-    """Fact, once an entry: it was declined because its author is not admitted."""
+    """Event, once per entry: it was declined because its author is not admitted."""
 
     peer: NodeId
     author: NodeId
 
 
 class Outrun(NamedTuple):
-    """Fact: an entry signed by us turned up that we did not know; we go on in a new epoch."""
+    """Event: an unknown entry signed with our key has appeared, so we continue in a new generation."""
 
     log: LogName
     epoch: int
 
 
 class SnapshotDue(NamedTuple):
-    """Fact: our own log has grown past what it should hold between snapshots."""
+    """Event: our own log has grown large enough to need a snapshot."""
 
     log: LogName
     size: int
 
 
 class Checked(NamedTuple):
-    """What `check` found, and why it is not ACCEPT."""
+    """The result of `check`, with the reason if it is not ACCEPT."""
 
     acceptance: Acceptance
     chain: Chain = ()
@@ -161,7 +161,7 @@ def _nobody(_author: NodeId) -> bool:
 
 
 class Logs:
-    """The logs of one node; `records` are the keys and values of its Persist actions so far, in any order."""
+    """One node's logs. `records` are the keys and values that it has persisted, in any order."""
 
     def __init__(
         self,
@@ -180,7 +180,7 @@ class Logs:
         rows: RowAccess | None = None,
         has_room: Callable[[int], bool] = lambda _size: True,
     ) -> None:
-        """With `rows` the records are read from there, and indexes stay on disk until they are needed."""
+        """Load the logs. With `rows`, records are read from there, and indexes stay on disk until they are needed."""
         self.me, self._rows, self._has_room = me, rows, has_room
         self._prefix = domain(DOMAIN, network)
         self._verify, self._admitted, self._keeps = verify, admitted, keeps
@@ -205,30 +205,32 @@ class Logs:
             self._resumed += self._pen.resume(log, self.shelf(log).chain(me), restored=restored)
 
     def shelf(self, log: LogName) -> Shelf:
-        """What is held under a log name; for reading."""
+        """Return the stored logs of one kind, for reading only."""
         return self.directory if log is LogName.DIRECTORY else self.index
 
     def wanted(self, log: LogName, author: NodeId) -> bool:
-        """Whether entries of that log of that author are for this node."""
+        """Return whether this node stores that author's log."""
         if author == self.me:
             return True
         return self._admitted(author) and (log is LogName.DIRECTORY or self._keeps(author))
 
     def next_epoch(self, log: LogName) -> int:
-        """The epoch of our next entry; if it is above that of what is held, the entry replaces all of that."""
+        """Return the generation of our next entry. If it is higher than the stored one, the entry replaces that log."""
         return self._pen.epoch(log)
 
     @property
     def keeps_others(self) -> bool:
-        """Whether this node keeps the index of any owner but itself."""
+        """Whether this node stores any other owner's index."""
         return self._keeps is not _nobody
 
     def forked(self, log: LogName, author: NodeId) -> tuple[bytes, bytes] | None:
-        """The two signed entries that prove an author's fork, if it is flagged."""
+        """Return the two signed entries that prove an author's fork, or None."""
         return self._forks.get((log, author))
 
     def declined(self, log: LogName, low: bytes, high: bytes | None) -> list[bytes]:
-        """Marks of the entries of a range of authors that we do not want to be sent again; forgets those admitted since."""
+        """Return the marks of the declined entries in a range of authors, forgetting any whose author is now
+        admitted.
+        """
         marks: list[bytes] = []
         for digest, (name, author) in list(self._declined.items()) if self._declined else ():
             if self._admitted(author):
@@ -237,25 +239,25 @@ class Logs:
                 marks.append(digest[:MARK])
         return marks
 
-    # What the parent calls
+    # Called by the parent
 
     def start(self, now: Millis) -> list[Out]:
-        """The first actions: what expired while we were away is forgotten."""
+        """Return the initial actions, deleting entries that expired while the node was offline."""
         out: list[Out] = [*self._resumed]
         if self._unreadable:
             out.append(Noted(Unreadable(self._unreadable)))
         return out + self._sweep(now, revising=True)
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """Forget what has expired."""
+        """Delete expired entries."""
         return self._sweep(now) if key == SWEEP else []
 
     def on_clock(self, _now: Millis, _delta: int) -> list[Out]:
-        """Nothing: `now` never goes back, and an hour more or less is within the slack of every rule here."""
+        """Do nothing: `now` is monotonic, and every rule here tolerates an hour's difference."""
         return []
 
     def on_command(self, now: Millis, call: int, order: object) -> list[Out]:
-        """Append, ReadDirectory and ReadLog; raises TypeError for an order of another part."""
+        """Handle Append, ReadDirectory or ReadLog. Raises TypeError for any other command."""
         match order:
             case Append():
                 return self._append(now, call, order)
@@ -266,10 +268,10 @@ class Logs:
             case ReadLog(author, log):
                 return [Finished(call, bodies(self.shelf(log).chain(author), now))]
             case _:
-                raise TypeError(f"{type(order).__name__} is no command of the logs")
+                raise TypeError(f"{type(order).__name__} is not a log command")
 
     def on_gossip(self, now: Millis, author_peer: NodeId, data: bytes) -> tuple[Acceptance, list[Out]]:
-        """What gossip is to do with a message of topic "directory", and what follows from it."""
+        """Validate a gossip message on the "directory" topic. Return the verdict and any actions."""
         checked = self.check(now, data)
         if checked.acceptance is Acceptance.REJECT:
             return Acceptance.REJECT, [Noted(Rejected(author_peer, checked.reason))]
@@ -286,13 +288,13 @@ class Logs:
         return checked.acceptance, self.admit(author_peer, checked)
 
     def revise(self, now: Millis) -> list[Out]:
-        """Forget the logs of authors that are admitted no longer; call it when the registry has changed."""
+        """Delete the logs of authors that are no longer admitted. Call this when the registry changes."""
         return self._sweep(now, revising=True)
 
-    # What is let in
+    # Admission
 
     def check(self, now: Millis, data: bytes) -> Checked:
-        """Judge a signed entry; changes nothing. Signatures are checked last, and only where something hangs on them."""
+        """Validate a signed entry without side effects. The signature is checked last, and only if it matters."""
         try:
             alone = self._open(data)
         except MalformedError as error:
@@ -309,7 +311,7 @@ class Logs:
         if item.expiry <= now - now % self._limits.sweep_ms:
             return Checked(Acceptance.IGNORE, alone, "expired")
         if item.expiry > now + LIFETIME + self._limits.slack_ms:
-            return Checked(Acceptance.REJECT, alone, "an expiry in the absurd future")
+            return Checked(Acceptance.REJECT, alone, "the expiry is too far in the future")
         if author != self.me:
             if not self._admitted(author):
                 return Checked(Acceptance.IGNORE, alone, _UNADMITTED)
@@ -319,11 +321,11 @@ class Logs:
                 return Checked(Acceptance.IGNORE, alone, _FULL)
         signature, body = signed_parts(item)
         if not self._verify(author, signature, self._prefix + body):
-            return Checked(Acceptance.REJECT, alone, "an entry that its author did not sign")
+            return Checked(Acceptance.REJECT, alone, "the entry's signature is invalid")
         return Checked(acceptance, alone, reason)
 
     def admit(self, peer: NodeId, checked: Checked) -> list[Out]:
-        """Take what `check` let pass; of entries that were checked together the later ones see the earlier ones."""
+        """Store an entry that passed `check`. Entries that were checked together still take effect in order."""
         if checked.acceptance is not Acceptance.ACCEPT and checked.reason is not _FORKS:
             return self._decline(peer, checked.chain[0]) if checked.reason is _UNADMITTED else []
         item = checked.chain[0]
@@ -347,7 +349,7 @@ class Logs:
         return taken >= self._limits.index_bytes and not self._has_room(taken * INDEX_SHARE)
 
     def _store(self, item: LogItem, value: bytes | None) -> list[Out]:
-        """Write an entry's row, or remove it."""
+        """Write an entry's row, or delete it if `value` is None."""
         if self._rows is None or item.log is not LogName.INDEX:
             return [Persist(TABLE, _key(item), value)]
         return [*self._rows.put(TABLE, _key(item), value)]
@@ -382,7 +384,7 @@ class Logs:
         out.append(Noted(Learned(item)))
         return out + self._schedule(item.expiry)
 
-    # What is forgotten
+    # Expiry
 
     def _schedule(self, expiry: Millis) -> list[Out]:
         step = self._limits.sweep_ms
@@ -421,7 +423,7 @@ class Logs:
             out.append(Persist(TABLE, ("fork", int(log), author), None))
         return out
 
-    # What we write
+    # Our own entries
 
     def _append(self, now: Millis, call: int, order: Append) -> list[Out]:
         log = order.log
@@ -441,7 +443,7 @@ class Logs:
             told.append(Noted(SnapshotDue(log, size)))
         return [*out, *told, Finished(call, position.previous)]
 
-    # What the store gives back
+    # Loading from the store
 
     def _load(self, key: tuple[int | str | bytes, ...], value: bytes) -> None:
         try:
@@ -461,7 +463,7 @@ class Logs:
 
 
 def _key(item: LogItem) -> tuple[str | int | bytes, ...]:
-    """An entry's place in the store: one an author for the directory, one a seq for an index (it is of one epoch)."""
+    """Return an entry's row key: one per author for the directory, and one per seq for a single-generation index."""
     return ("entry", int(item.log), item.author, item.seq if item.log is LogName.INDEX else 0)
 
 

@@ -1,8 +1,10 @@
-"""Our own logs: where the next entry goes, and how a body becomes entries that every node takes.
+"""Writing our own logs: tracking the next position, and splitting a body into valid entries.
 
-A position is made durable with the entry that it follows, and outlives it: an author that forgot where it stood would
-sign two histories. After a restore from a backup, and whenever an entry of ours turns up that we do not know (the disk
-was rolled back, or someone else has the key), the next entry opens a new epoch. Source: docs/architecture.md.
+The position is committed together with the entry before it and outlives that entry, because an author that forgot its
+position would fork its log. The next entry starts a new generation after a restore from backup, and whenever an unknown
+entry with our signature appears (the disk was rolled back, or the key is in use elsewhere).
+
+Source: docs/architecture.md.
 """
 
 from typing import Final, NamedTuple
@@ -28,9 +30,9 @@ from node.overlay.machine import Persist
 
 
 class Append(NamedTuple):
-    """Command: add a body to one of our logs; a snapshot replaces everything before it.
+    """Command: add a body to one of our logs. A snapshot replaces everything before it.
 
-    Answered by the Digest of the last entry made of it, or by AppendRefused.
+    The result is the Digest of the last entry written, or AppendRefused.
     """
 
     log: LogName
@@ -40,13 +42,13 @@ class Append(NamedTuple):
 
 
 class AppendRefused(NamedTuple):
-    """Answer to an Append that would make an entry nobody takes; nothing changed."""
+    """The result of an Append that would create an invalid entry. Nothing has changed."""
 
     reason: str
 
 
 class Position(NamedTuple):
-    """Where an entry of ours goes; expiry is the highest we ever gave."""
+    """The position of our next entry. `expiry` is the highest that we have ever used."""
 
     epoch: int
     seq: int
@@ -58,15 +60,18 @@ START: Final = Position(0, 0, Digest(bytes(32)), Millis(0))
 
 
 class Pen:
-    """The author's side of one node's logs."""
+    """The writer for one node's own logs."""
 
     def __init__(self, me: NodeId, keys: KeyPair, network: Network, table: str, first_epoch: int = 0) -> None:
-        """first_epoch: of a log in which we remember nothing; one that rises from life to life makes forks impossible."""
+        """Create a writer. `first_epoch` is the generation for a log that we have no record of.
+
+        If it increases with every run, forks are impossible.
+        """
         self._me, self._keys, self._network, self._table = me, keys, network, table
         self._next = dict.fromkeys(LogName, START._replace(epoch=first_epoch))
 
     def load(self, log: LogName, value: bytes) -> None:
-        """Take a position back from the store; raises Malformed."""
+        """Restore a stored position. Raises MalformedError."""
         match decode(value):
             case [int(epoch), int(seq), bytes(previous), int(expiry)]:
                 self._next[log] = Position(epoch, seq, Digest(previous), Millis(expiry))
@@ -74,7 +79,7 @@ class Pen:
                 raise MalformedError("not a position")
 
     def resume(self, log: LogName, chain: Chain, *, restored: bool) -> list[Persist]:
-        """Go on after what is held of ours; in a new epoch when it may not be all there was."""
+        """Continue after our stored entries, in a new generation if they were restored and may be incomplete."""
         own = self._next[log]
         if chain and (chain[-1].epoch, chain[-1].seq) >= (own.epoch, own.seq):
             last = chain[-1]
@@ -84,7 +89,7 @@ class Pen:
         return [self.move(log, Position(own.epoch + 1, 0, own.previous, own.expiry))]
 
     def meet(self, item: LogItem, *, rival: bool) -> Persist | None:
-        """Go on in a new epoch if this entry of ours, which came from a peer, is none that we remember writing."""
+        """Start a new generation if a peer has sent an entry of ours that we have no record of writing."""
         own = self._next[item.log]
         if (item.epoch, item.seq) < (own.epoch, own.seq) and not rival:
             return None
@@ -92,27 +97,27 @@ class Pen:
         return self.move(item.log, Position(epoch, 0, item.digest, max(own.expiry, item.expiry)))
 
     def epoch(self, log: LogName) -> int:
-        """The epoch of our next entry."""
+        """Return the generation of our next entry."""
         return self._next[log].epoch
 
     def refusal(self, now: Millis, chain: Chain, order: Append) -> str:
-        """Why an order would make an entry that nobody takes; empty when it would not."""
+        """Return why an Append would create an invalid entry, or "" if it is valid."""
         own = self._next[order.log]
         if not now < order.expiry <= now + LIFETIME:
-            return "an entry expires in the future, within 400 days"
+            return "an entry must expire in the future, within 400 days"
         if order.expiry < own.expiry:
-            return "an author never lowers its expiry: what the entry replaces would outlive it"
+            return "an author never lowers its expiry: the replaced entries would outlive this one"
         if order.log is LogName.DIRECTORY:
             long = len(order.body) > DIRECTORY_BODY_MAX
-            return f"a directory entry's body has {DIRECTORY_BODY_MAX} bytes at most" if long else ""
+            return f"a directory entry's body is limited to {DIRECTORY_BODY_MAX} bytes" if long else ""
         if len(order.body) > PARTS_MAX * BODY_MAX:
-            return f"a body has {PARTS_MAX * BODY_MAX} bytes at most"
+            return f"a body is limited to {PARTS_MAX * BODY_MAX} bytes"
         if not order.snapshot and own.seq + len(_cut(order.body)) > self._base(order.log, chain) + WINDOW:
             return "the log is full: append a snapshot first"
         return ""
 
     def write(self, chain: Chain, order: Append) -> tuple[list[bytes], Position]:
-        """The signed entries of an order that is not refused, and where the next one would go; changes nothing."""
+        """Return the signed entries for a valid Append and the position after them, without changing any state."""
         log = order.log
         own, base = self._next[log], self._base(log, chain)
         entries: list[bytes] = []
@@ -123,7 +128,7 @@ class Pen:
             if log is LogName.DIRECTORY:
                 claim = own.seq
             elif order.snapshot and (rest == 0 or own.seq >= base + WINDOW):
-                claim = own.seq - part  # by the last part if possible, so that no node is ever without both
+                claim = own.seq - part  # in the last part if possible, so every node has the old log or the new
             entry = LogEntry(self._me, log, own.epoch, own.seq, claim, part, rest, own.previous, order.expiry, body)
             data = seal_entry(entry, self._keys, self._network)
             own = Position(own.epoch, own.seq + 1, entry_digest(self._network, data), order.expiry)
@@ -131,7 +136,7 @@ class Pen:
         return entries, own
 
     def move(self, log: LogName, position: Position) -> Persist:
-        """The next entry goes there; to be made durable together with the one before it."""
+        """Set the next position. Commit the result together with the entry before it."""
         self._next[log] = position
         return Persist(self._table, ("own", int(log)), encode(list(position)))
 

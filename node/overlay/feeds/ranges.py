@@ -1,7 +1,7 @@
-"""Comparing what two nodes hold, range by range: what the one says that is asked, and how the other goes on.
+"""Range-based comparison of two nodes' logs: building requests and responses, and interpreting them.
 
-All of it are functions of what a node holds and of one message; nothing is kept from one message to the next. Functions
-that read an answer raise Malformed when it does not fit the question.
+These are stateless functions of the stored logs and one message. Those that read a response raise MalformedError if it
+does not match the request.
 """
 
 from itertools import pairwise
@@ -24,30 +24,30 @@ from node.overlay.feeds.reconcile_frames import (
 )
 
 _SCAN = 1024
-"""Authors of the directory that one look for owners goes through."""
+"""The number of authors examined per scan for index owners."""
 
 
 WHOLE = (Span(LogName.DIRECTORY, b"", None), Span(LogName.INDEX, b"", None))
-"""What a repair begins with: all there is."""
+"""The spans that a sync starts with, which cover everything."""
 
 
 def point(author: NodeId) -> Span:
-    """The span of one author's index."""
+    """Return the span that contains only one author's index."""
     return Span(LogName.INDEX, author, author + b"\x00")
 
 
 def order(span: Span) -> tuple[int, bytes]:
-    """Spans stand in a message by log, then by author."""
+    """Return a span's sort key: by log, then by author."""
     return span.log, span.low
 
 
 def covers(span: Span, item: LogItem) -> bool:
-    """Whether an entry belongs to a span."""
+    """Return whether an entry falls within a span."""
     return item.log is span.log and span.low <= item.author and (span.high is None or item.author < span.high)
 
 
 def ask(logs: Logs, spans: list[Span]) -> AskRanges:
-    """The question whether a peer holds the same in these spans, which are in order."""
+    """Build a request with our fingerprints for the sorted `spans`."""
     marks: list[bytes] = []
     for span in spans:
         shelf = logs.shelf(span.log)
@@ -56,9 +56,9 @@ def ask(logs: Logs, spans: list[Span]) -> AskRanges:
 
 
 def tell(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...], leaf: int) -> TellRanges:
-    """The spans that differ; those of the directory cut if they hold more than `leaf` authors here.
+    """Build the response listing the spans that differ, splitting directory spans with more than `leaf` authors.
 
-    Indexes are compared each by itself: nodes keep different ones. One that is not kept here is no difference.
+    Indexes are compared individually, because nodes store different ones. An index not stored here is not a difference.
     """
     parts: list[tuple[int, Cuts]] = []
     for at, (span, mark) in enumerate(zip(spans, marks, strict=True)):
@@ -80,11 +80,11 @@ def tell(logs: Logs, spans: tuple[Span, ...], marks: tuple[bytes, ...], leaf: in
 
 
 def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list[tuple[Span, int, bytes]]:
-    """What a TellRanges says of each piece of what was asked: count and fingerprint; 0 and nothing, of a span not cut."""
+    """Return each sub-span of a TellRanges with its count and fingerprint, which are 0 and b"" for an unsplit span."""
     found: list[tuple[Span, int, bytes]] = []
     for at, cuts in parts:
         if at >= len(spans):
-            raise MalformedError("an answer for a range that was not asked")
+            raise MalformedError("the response covers a range that was not requested")
         log, low, high = spans[at]
         if not cuts.counts:
             found.append((spans[at], 0, b""))
@@ -92,14 +92,14 @@ def pieces(spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> list
         below = low
         for bound, count, mark in zip((*cuts.bounds, high), cuts.counts, cuts.marks, strict=True):
             if bound is not high and not (bound is not None and below < bound and (high is None or bound < high)):
-                raise MalformedError("cuts outside the range that was asked")
+                raise MalformedError("the response splits outside the requested range")
             found.append((Span(log, below, bound), count, mark))
             below = bound or b""
     return found
 
 
 def finer(shelf: Shelf, span: Span, start: int, end: int) -> list[Span]:
-    """A span, which is the positions from start to end, in at most 16 pieces of as many authors each."""
+    """Split a span, which covers indexes `start` to `end`, into at most 16 parts with equal numbers of authors."""
     places = _places(start, end)
     bounds = [_between(shelf.authors[place - 1], shelf.authors[place]) for place in places[1:-1]]
     edges = zip([span.low, *bounds], [*bounds, span.high], strict=True)
@@ -107,7 +107,7 @@ def finer(shelf: Shelf, span: Span, start: int, end: int) -> list[Span]:
 
 
 def give(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...], size: int) -> GiveEntries:
-    """Entries that the asker lacks, ≤ size bytes and a frame's worth of them, and which of its own are lacked here."""
+    """Return the entries that the requester is missing, up to `size` bytes and one frame, and flag those we need."""
     size = min(size, ENTRIES_BYTES_MAX)
     entries: list[bytes] = []
     reached: list[bytes | None] = []
@@ -132,26 +132,26 @@ def give(logs: Logs, spans: tuple[Span, ...], haves: tuple[bytes, ...], size: in
 
 
 def left_over(fetch: FetchEntries, given: GiveEntries) -> tuple[list[Span], bool]:
-    """What is still to be fetched after an answer, and whether the answer got anywhere."""
+    """Return the spans still to fetch after a response, and whether the response made progress."""
     if len(given.reached) != len(fetch.spans):
-        raise MalformedError("an answer for other ranges")
+        raise MalformedError("the response is for other ranges")
     rest: list[Span] = []
     advanced = False
     for span, reached, haves, bits in zip(fetch.spans, given.reached, fetch.haves, given.lacks, strict=True):
         marks = len(haves) // MARK
         if len(bits) != (marks + 7) // 8 or int.from_bytes(bits, "little") >> marks:
-            raise MalformedError("lacks other than what we have")
+            raise MalformedError("the response's bitmap does not match the entries we listed")
         if reached is None:
             continue
         if reached < span.low or (span.high is not None and reached >= span.high):
-            raise MalformedError("an answer that goes beyond its range")
+            raise MalformedError("the response extends beyond its range")
         advanced |= reached > span.low
         rest.append(Span(span.log, reached, span.high))
     return rest, advanced
 
 
 def owners(logs: Logs, after: bytes, most: int) -> tuple[list[NodeId], bytes]:
-    """The next owners whose index is kept here, held or only listed in the directory, and where to go on; b"" anew."""
+    """Return the next owners whose index this node should store, and the cursor to continue from (b"" to restart)."""
     pages = [logs.index.page(after, _SCAN)]
     if logs.keeps_others:
         pages.append(logs.directory.page(after, _SCAN))
@@ -183,14 +183,14 @@ def _lacked(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
 
 
 def _places(start: int, end: int) -> list[int]:
-    """The positions that cut a range into 16 pieces, or into its authors when they are fewer; both ends included."""
+    """Return the indexes that split a range into 16 parts, or one per author if fewer. Both ends are included."""
     count = end - start
     cuts = max(1, min(CUTS_MAX, count))
     return [start + count * cut // cuts for cut in range(cuts + 1)]
 
 
 def _between(below: bytes, above: bytes) -> bytes:
-    """The shortest bound that is above one author and not above the next."""
+    """Return the shortest bound that is greater than `below` and not greater than `above`."""
     for size in range(1, len(above)):
         if above[:size] > below:
             return above[:size]

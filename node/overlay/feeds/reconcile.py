@@ -1,25 +1,26 @@
-"""Anti-entropy: every node keeps comparing what it holds with one peer after another, and both get what they lack.
+"""Anti-entropy: each node syncs its logs with one peer after another, and both sides receive what they are missing.
 
-Push gossip alone misses nodes even without loss. So each interval a node opens a *repair* with the connected
-peer that waited longest; ties go by the rng. Only who opens it drives it, who answers keeps nothing between two frames:
+Push gossip alone misses nodes even without loss. In each interval a node therefore starts a sync (a "repair" in the
+code) with the connected peer that has waited longest, breaking ties at random. The initiator drives it, and the
+responder keeps no state between frames:
 
-    1  is all of yours as mine?         two fingerprints; if equal, as nearly always, it is over: 51 bytes there, 4 back
-    2  cut the directory, by turns      16 pieces each, so two levels a round trip, until ≤ 64 authors are left
-    3  fetch                            our marks of that range; the answer holds what we lack and says what the peer lacks
-    4  push                             what the peer lacks
-    5  the same for index logs          a page of owners we keep, each on its own: nodes keep different ones
+    1  compare everything      two fingerprints; if equal, as is usual, the sync ends: 51 bytes out, 4 back
+    2  split the directory     alternately, 16 parts each (two levels per round trip), until ≤ 64 authors remain
+    3  fetch                   send our marks for a range; the response has what we miss and flags what the peer misses
+    4  push                    send what the peer is missing
+    5  repeat for index logs   a page of owners, each compared separately because nodes store different ones
 
-Ranges by rank, not per-author vectors: a vector of 10,000 authors is 160 KB each time, this finds k differences in
-O(k log n). Not a prefix tree: authors choose their ids, and could make one branch hold everything.
+Ranges are split by rank, which finds k differences in O(k log n). A per-author vector would cost 160 KB each time for
+10,000 authors. A prefix tree is unsuitable because authors choose their IDs and could crowd into one branch.
 
-**Convergence.** One completed repair leaves both partners with the join of their directories, and of the indexes that
-both keep and that the opener holds or finds in its directory (of a directory of 10,000, a tenth a repair). A node opens
-one with each of its d partners in d rounds, and so do they. So after faults end, all nodes of a connected network hold
-the same after at most d × diameter rounds, whatever the rng; on average after O(log n).
+**Convergence.** A completed sync leaves both nodes with the join of their peer directories. The same holds for indexes
+that both store and that the initiator has or finds in its directory (a tenth of a 10,000-node directory per sync). A
+node syncs with each of its d peers within d rounds. Once faults stop, a connected network therefore converges within d
+× diameter rounds for any random choices, and in O(log n) on average.
 
-**Nothing is believed.** Entries go through Logs.check; a frame with one bad entry is refused whole. Counts and
-fingerprints only steer; a liar wastes STEPS exchanges of ours at the most, one repair at a time, and then waits its turn.
-An exchange that nobody answers ends with the next round, and what was learned until then stays learned.
+**Trust.** All entries are validated, and a frame with one invalid entry is rejected entirely. Counts and fingerprints
+only guide the search, so a lying peer can waste at most `steps` exchanges, one sync at a time, before it must wait its
+turn. An unanswered exchange is abandoned in the next round, and entries already received are kept.
 
 Source: docs/architecture.md.
 """
@@ -64,37 +65,39 @@ _MINUTE: Final = 60_000
 
 @dataclass(frozen=True, slots=True)
 class ReconcileLimits:
-    """How often and how much; the defaults are for Tor."""
+    """Intervals and limits for anti-entropy. The defaults suit Tor."""
 
     interval_ms: int = 60_000
-    """Between two rounds, ± a quarter; an idle round costs 55 bytes of payload."""
+    """The time between rounds, ± 25 %. An idle round costs 55 bytes of payload."""
     retry_ms: int = 5_000
-    """After a repair that did not end well; doubles up to the interval. Likewise until"""
+    """The delay after a failed sync. It doubles up to `interval_ms`."""
     compared: int = 2
-    """so many peers were compared with: an owner who lost his disk writes nothing before (node/sessions/index/index_log.py)."""
+    """`retry_ms` also applies until this many peers have been synced with. An owner that has lost its disk writes
+    nothing before then (node/sessions/index/index_log.py).
+    """
     wait_ms: int = 45_000
-    """For an answer: a peer is taken for dead after as much."""
+    """The response timeout, which equals the time after which a silent peer is considered lost."""
     repair_ms: int = 600_000
-    """A whole repair; a newcomer's takes 160 exchanges for 10,000 entries, ~4 minutes over Tor."""
+    """The timeout for a whole sync. A new node needs 160 exchanges for 10,000 entries, ~4 minutes over Tor."""
     repairs: int = 2
-    """At a time: a second one lest a silent peer stops all, no more because they would fetch the same."""
+    """Concurrent syncs. A second keeps a silent peer from blocking everything, and more would fetch the same data."""
     steps: int = 512
-    """Exchanges of one repair."""
+    """The maximum exchanges per sync."""
     pending: int = 1024
-    """Spans and entries that wait within one repair; what is beyond is left to the next."""
+    """The maximum spans and entries queued in one sync. The rest is left for the next."""
     leaf: int = 64
-    """Authors in a range that is not cut any more."""
+    """A range with at most this many authors is not split further."""
     owners: int = 256
-    """Index logs that one repair compares, 70 bytes each, where the two nodes do not keep just the same."""
+    """Index logs compared per sync, at 70 bytes each, if the two nodes' sets differ."""
     partners: int = 256
     requests: int = 600
-    """Of one peer in a minute."""
+    """The limit per peer and minute."""
     bytes: int = 8 << 20
-    """Of entries to and from one peer in a minute: its whole directory."""
+    """Entry bytes exchanged per peer and minute, enough for its whole directory."""
 
 
 class Reconciled(NamedTuple):
-    """Fact: a repair found a difference, or did not end well."""
+    """Event: a sync found a difference or did not complete."""
 
     peer: NodeId
     complete: bool
@@ -110,12 +113,12 @@ class _Repair:
     ends: Millis
     asked: Message
     indexes: bool = False
-    """Whether index logs are still to be compared, owner by owner."""
+    """Whether index logs still have to be compared individually."""
     asks: list[Span] = field(default_factory=list)
     fetches: list[Span] = field(default_factory=list)
     pushes: list[LogItem] = field(default_factory=list)
     haves: list[list[LogItem]] = field(default_factory=list)
-    """What stands behind the marks of the FetchEntries that is out, a list each span."""
+    """The items behind the marks in the outstanding FetchEntries, one list per span."""
     steps: int = 1
     learned: int = 0
     pushed: int = 0
@@ -132,7 +135,7 @@ class _Partner:
 
 
 class Reconcile:
-    """The anti-entropy of one node over its Logs."""
+    """One node's anti-entropy protocol for its logs."""
 
     def __init__(
         self,
@@ -147,17 +150,17 @@ class Reconcile:
         self._round = 1
         self._running = 0
         self.compared: dict[NodeId, None] = {}
-        """Peers with whom a repair has ended well, the first of them: what they kept of ours is here."""
+        """The first peers with which a sync has completed. Any entries of ours that they stored have been received."""
         self._failures = 0
         self._owner = b""
         self._opening: tuple[tuple[bytes, bytes], bytes] = ((b"", b""), b"")
 
     def start(self, _now: Millis) -> list[Out]:
-        """Nothing: rounds begin with the first peer."""
+        """Do nothing: rounds start with the first peer."""
         return []
 
     def on_peer_up(self, now: Millis, peer: NodeId, dialled: bool) -> list[Out]:
-        """Who dialled compares at once if it is not comparing already; who was dialled in its turn."""
+        """Add a peer. If we dialled it and no sync is running, sync immediately instead of waiting for its turn."""
         if peer in self._partners or len(self._partners) >= self._limits.partners:
             return []
         partner = self._partners[peer] = _Partner()
@@ -167,7 +170,7 @@ class Reconcile:
         return out
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Out]:
-        """A repair with that peer is over."""
+        """Remove a peer, aborting any sync with it."""
         partner = self._partners.pop(peer, None)
         if partner is None:
             return []
@@ -175,14 +178,14 @@ class Reconcile:
         return out if self._partners else [*out, CancelTimer(ROUND)]
 
     def on_failed(self, now: Millis, peer: NodeId, exchange: int) -> list[Out]:
-        """A repair that waits for that exchange is over; another partner's turn comes soon."""
+        """Abort the sync that is waiting for this exchange, and schedule an early round."""
         partner = self._partners.get(peer)
         if partner is None or partner.repair is None or partner.repair.exchange != exchange:
             return []
         return [*self._close(peer, partner, complete=False), self._arm(now)]
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
-        """A round: repairs that nobody answers end, the partner that waited longest is next."""
+        """Run a round: abort timed-out syncs and start one with the peer that has waited longest."""
         if key != ROUND or not self._partners:
             return []
         out: list[Out] = []
@@ -207,7 +210,7 @@ class Reconcile:
         return out
 
     def nudge(self, now: Millis, author: NodeId, peers: int = 3) -> list[Out]:
-        """Compare one owner's index with some partners now; for the parent, when Logs announced an entry of "index"."""
+        """Sync one owner's index with a few peers now. The parent calls this for a new "index" entry."""
         idle = [peer for peer, partner in self._partners.items() if partner.repair is None]
         out: list[Out] = []
         for peer in self._rng.sample(idle, min(peers, len(idle), self._limits.repairs - self._running)):
@@ -215,7 +218,7 @@ class Reconcile:
         return out
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
-        """An answer to us (exchange above 0) or a question (below)."""
+        """Handle a response (positive exchange) or a request (negative)."""
         partner = self._partners.get(peer)
         if partner is None or exchange == 0:
             return [Noted(Rejected(peer, "a frame outside a connection or an exchange"))]
@@ -227,9 +230,9 @@ class Reconcile:
                 return self._hear(now, peer, partner, repair, frame)
         except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
-        return [Noted(Rejected(peer, "an answer to no open exchange"))]
+        return [Noted(Rejected(peer, "a response to no open exchange"))]
 
-    # Who opens
+    # Initiator
 
     def _arm(self, now: Millis) -> SetTimer:
         limits = self._limits
@@ -241,7 +244,7 @@ class Reconcile:
         return SetTimer(ROUND, Millis(now + delay * 3 // 4 + self._rng.randrange(delay // 2 + 1)))
 
     def _open(self, now: Millis, peer: NodeId, partner: _Partner, owner: NodeId | None) -> list[Out]:
-        """Begin with everything, or with one owner's index."""
+        """Start a sync of everything, or of one owner's index."""
         if owner is None:
             frame = self._opening_frame()
             partner.visited = self._round
@@ -250,7 +253,7 @@ class Reconcile:
         spans = WHOLE if owner is None else (point(owner),)
         limits = self._limits
         deadline, ends = Millis(now + limits.wait_ms), Millis(now + limits.repair_ms)
-        # An answer is checked against the spans alone, so the question's fingerprints are not kept.
+        # A response is checked only against the spans, so the request's fingerprints are not kept.
         repair = partner.repair = _Repair(self._next_exchange(), deadline, ends, AskRanges(spans, ()))
         self._running += 1
         return [Send(peer, Channel.LOGS, frame, repair.exchange)]
@@ -284,7 +287,7 @@ class Reconcile:
                 case PushEntries(entries), TookEntries(taken) if taken <= len(entries):
                     repair.pushed += taken
                 case _:
-                    raise MalformedError("an answer to another question")
+                    raise MalformedError("the response does not match the request")
         question = self._question(repair)
         if question is None or repair.steps >= self._limits.steps:
             complete = question is None and not repair.cut_short
@@ -298,7 +301,9 @@ class Reconcile:
         return out
 
     def _question(self, repair: _Repair) -> Message | None:
-        """What to ask next; None when all is done. Asks go first, which saves round trips, while fetches do not pile up."""
+        """Return the next request, or None when done. Comparisons go first to save round trips, unless fetches pile
+        up.
+        """
         if repair.fetches and not (repair.asks and len(repair.fetches) <= self._limits.pending // 2):
             return self._fetch(repair)
         if repair.pushes and not repair.asks:
@@ -316,7 +321,7 @@ class Reconcile:
         return [point(owner) for owner in page]
 
     def _refine(self, repair: _Repair, spans: tuple[Span, ...], parts: tuple[tuple[int, Cuts], ...]) -> None:
-        """Go on with the ranges that differ; changes nothing before all parts are found to fit the question."""
+        """Queue the ranges that differ. Nothing changes unless the whole response matches the request."""
         for span, count, mark in pieces(spans, parts):
             if span == WHOLE[1]:
                 repair.indexes = True
@@ -361,12 +366,12 @@ class Reconcile:
     def _receive(
         self, now: Millis, peer: NodeId, repair: _Repair, fetch: FetchEntries, given: GiveEntries
     ) -> list[Out]:
-        """Take what a peer gives; changes nothing before all of it is found to be an answer to the question."""
+        """Store the entries in a response. Nothing changes unless the whole response matches the request."""
         rest, advanced = left_over(fetch, given)
         checked = self._check_all(now, given.entries)
         for one in checked:
             if not any(covers(span, one.chain[0]) for span in fetch.spans):
-                raise MalformedError("an entry that was not asked for")
+                raise MalformedError("an entry that was not requested")
         out = self._admit_all(peer, checked)
         learned = _learned(out)
         repair.learned += learned
@@ -385,13 +390,13 @@ class Reconcile:
         repair.haves = []
         return out
 
-    # Who answers
+    # Responder
 
     def _answer(self, now: Millis, peer: NodeId, partner: _Partner, frame: bytes, exchange: int) -> list[Out]:
         minute = now // _MINUTE
         requests, size = (partner.requests, partner.bytes) if minute == partner.minute else (0, 0)
         if requests >= self._limits.requests:
-            raise MalformedError(f"more than {self._limits.requests} questions in a minute")
+            raise MalformedError(f"more than {self._limits.requests} requests in a minute")
         out: list[Out] = []
         answer = EQUAL
         if frame != self._opening_frame():
@@ -409,13 +414,13 @@ class Reconcile:
                     out = self._admit_all(peer, self._check_all(now, entries))
                     answer = write_frame(TookEntries(_learned(out)))
                 case _:
-                    raise MalformedError("an answer where a question was due")
+                    raise MalformedError("a response where a request was expected")
         partner.minute, partner.requests, partner.bytes = minute, requests + 1, size
         out.append(Send(peer, Channel.LOGS, answer, exchange))
         return out
 
     def _check_all(self, now: Millis, entries: tuple[bytes, ...]) -> list[Checked]:
-        """Judge the entries of a frame; one that is invalid makes the whole frame so."""
+        """Validate a frame's entries. One invalid entry invalidates the whole frame."""
         checked = [self._logs.check(now, entry) for entry in entries]
         for one in checked:
             if one.acceptance is Acceptance.REJECT:

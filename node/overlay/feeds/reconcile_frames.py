@@ -1,16 +1,18 @@
-"""The messages of anti-entropy: what two nodes say to each other to find what one of them lacks, and to carry it over.
+"""The wire format of anti-entropy, by which two nodes find and transfer missing entries.
 
-A frame is a version byte and one canonical CBOR array, its first item the kind. One exchange is one of three pairs:
+A frame is a version byte and a canonical CBOR array whose first item is the kind. There are three kinds of exchange:
 
-    AskRanges     is your fingerprint of these ranges of authors mine too?
-      TellRanges    of those that differ: cut here, with these counts and fingerprints; or no cuts: few, fetch them
-    FetchEntries  of these ranges I have the entries of these marks: give me the others
-      GiveEntries   some of them, how far they reach, and which of yours I lack
-    PushEntries   entries for you
-      TookEntries   so many were new
+    AskRanges     the requester's fingerprints for some ranges of authors
+      TellRanges    for each that differs: split points, counts and fingerprints; or no split if small enough to fetch
+    FetchEntries  the marks of the entries that the requester has in some ranges
+      GiveEntries   some of the other entries, how far they reach, and which listed entries the responder is missing
+    PushEntries   entries for the responder
+      TookEntries   how many of them were new
 
-Every field has a cap, ranges in one message are in order and disjoint, so that answering costs one pass at most over
-what is held. Decoding raises Malformed. Source: docs/architecture.md; range-based set reconciliation (Meyer, arXiv 2212.13567).
+Every field is bounded, and the ranges in a message are sorted and disjoint, so a response takes at most one pass over
+the stored logs. Decoding raises MalformedError.
+
+Source: docs/architecture.md; range-based set reconciliation (Meyer, arXiv 2212.13567).
 """
 
 from collections.abc import Callable
@@ -22,22 +24,22 @@ from node.overlay.feeds.entries import ENTRY_BYTES_MAX, MARK, LogName
 
 VERSION: Final = 1
 FRAME_BYTES_MAX: Final = 160 << 10
-"""Under the 256 KB that may be in flight on one stream."""
+"""This is below the 256 KB that may be in flight on one stream."""
 RANGES_MAX: Final = 32
 CUTS_MAX: Final = 16
 HAVES_MAX: Final = 1024
-"""Marks in one FetchEntries, all ranges together."""
+"""The maximum marks in one FetchEntries, over all ranges."""
 ENTRIES_MAX: Final = 64
-"""Entries in one frame: 64 signatures take 4 ms to check."""
+"""The maximum entries per frame. Verifying 64 signatures takes 4 ms."""
 ENTRIES_BYTES_MAX: Final = 128 << 10
-"""Bytes of entries that we put in one frame."""
+"""The maximum entry bytes that we put in one frame."""
 BOUND_MAX: Final = 33
-"""Bytes of a bound: an author and a zero byte is the first thing above that author."""
+"""The maximum length of a bound. An author ID plus a zero byte is the smallest bound above that author."""
 _COUNT_MAX: Final = 1 << 20
 
 
 class Span(NamedTuple):
-    """The authors from low up to before high under one log name; high None is above all."""
+    """The authors with low ≤ author < high in one kind of log. A `high` of None is unbounded."""
 
     log: LogName
     low: bytes
@@ -45,14 +47,14 @@ class Span(NamedTuple):
 
 
 class AskRanges(NamedTuple):
-    """≤ 32 spans, each with the asker's fingerprint."""
+    """Up to 32 spans, each with the requester's fingerprint."""
 
     spans: tuple[Span, ...]
     marks: tuple[bytes, ...]
 
 
 class Cuts(NamedTuple):
-    """A span in ≤ 16 pieces: the bounds between them, and each one's count of authors and fingerprint; or no pieces."""
+    """A span split into at most 16 parts: the bounds, and each part's author count and fingerprint. May be empty."""
 
     bounds: tuple[bytes, ...]
     counts: tuple[int, ...]
@@ -60,21 +62,21 @@ class Cuts(NamedTuple):
 
 
 class TellRanges(NamedTuple):
-    """Of the spans that differ: their positions in the question, and their cuts."""
+    """The spans that differ: their indexes in the request, and their splits."""
 
     parts: tuple[tuple[int, Cuts], ...]
 
 
 class FetchEntries(NamedTuple):
-    """≤ 32 spans, each with the marks of what the asker has of it, in order; ≤ 1,024 marks."""
+    """Up to 32 spans, each with the ordered marks of the requester's entries, at most 1,024 in all."""
 
     spans: tuple[Span, ...]
     haves: tuple[bytes, ...]
-    """The marks of one span in one byte string."""
+    """Each span's marks, concatenated."""
 
 
 class GiveEntries(NamedTuple):
-    """For each span: the bound from which to go on, None when it is done; a bit for each have, set when it is lacked."""
+    """Entries, plus for each span the bound to continue from (None if done) and a bitmap of missing marks."""
 
     reached: tuple[bytes | None, ...]
     lacks: tuple[bytes, ...]
@@ -82,7 +84,7 @@ class GiveEntries(NamedTuple):
 
 
 class PushEntries(NamedTuple):
-    """≤ 64 signed entries."""
+    """Up to 64 signed entries."""
 
     entries: tuple[bytes, ...]
 
@@ -97,7 +99,7 @@ Message: TypeAlias = AskRanges | TellRanges | FetchEntries | GiveEntries | PushE
 
 
 def write_frame(message: Message) -> bytes:
-    """The frame of a message."""
+    """Encode a message as a frame."""
     body: list[Value]
     match message:
         case AskRanges(spans, marks):
@@ -116,9 +118,9 @@ def write_frame(message: Message) -> bytes:
 
 
 def read_frame(frame: bytes) -> Message:
-    """The message that a frame spells; raises Malformed for every other."""
+    """Decode a frame. Raises MalformedError."""
     if len(frame) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a frame of {len(frame)} bytes; {FRAME_BYTES_MAX} at most")
+        raise MalformedError(f"a frame of {len(frame)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     if not frame or frame[0] != VERSION:
         raise MalformedError(
             f"a frame of version {frame[0] if frame else 'none'}; this program reads version {VERSION}"
@@ -127,7 +129,7 @@ def read_frame(frame: bytes) -> Message:
         case [int(kind), *fields] if type(kind) is int and 0 <= kind < len(_READERS):
             return _READERS[kind](fields)
         case _:
-            raise MalformedError("no message of anti-entropy")
+            raise MalformedError("not an anti-entropy message")
 
 
 def _read_spans(value: Value) -> tuple[tuple[Span, ...], tuple[bytes, ...]]:
@@ -139,21 +141,21 @@ def _read_spans(value: Value) -> tuple[tuple[Span, ...], tuple[bytes, ...]]:
                 spans.append(Span(_LOGS[log], low, high))
                 held.append(marks)
             case _:
-                raise MalformedError("no span")
+                raise MalformedError("invalid span")
         if len(low) > BOUND_MAX or (high is not None and (len(high) > BOUND_MAX or high <= low)):
             raise MalformedError("bounds out of order or too long")
     for before, after in pairwise(spans):
         if (before.log, before.high or b"\xff" * 34) > (after.log, after.low):
             raise MalformedError("spans out of order")
     if not spans:
-        raise MalformedError("a question about nothing")
+        raise MalformedError("a request without spans")
     return tuple(spans), tuple(held)
 
 
 def _read_ask(fields: list[Value]) -> Message:
     spans, marks = _read_spans(_only(fields))
     if any(len(mark) != MARK for mark in marks):
-        raise MalformedError("a fingerprint of another size")
+        raise MalformedError("a fingerprint has the wrong size")
     return AskRanges(spans, marks)
 
 
@@ -164,7 +166,7 @@ def _read_tell(fields: list[Value]) -> Message:
             case [int(at), list(bounds), list(counts), bytes(marks)]:
                 parts.append((_number(at, RANGES_MAX - 1), _read_cuts(bounds, counts, marks)))
             case _:
-                raise MalformedError("no cuts of a span")
+                raise MalformedError("invalid split of a span")
     if any(before[0] >= after[0] for before, after in pairwise(parts)):
         raise MalformedError("parts out of order")
     return TellRanges(tuple(parts))
@@ -173,7 +175,7 @@ def _read_tell(fields: list[Value]) -> Message:
 def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
     pieces = len(counts)
     if pieces > CUTS_MAX or len(marks) != pieces * MARK or len(bounds) != max(0, pieces - 1):
-        raise MalformedError("cuts that do not fit each other")
+        raise MalformedError("a split has inconsistent lengths")
     return Cuts(
         tuple(_bytes(bound, BOUND_MAX) for bound in bounds),
         tuple(_number(count, _COUNT_MAX) for count in counts),
@@ -184,7 +186,7 @@ def _read_cuts(bounds: list[Value], counts: list[Value], marks: bytes) -> Cuts:
 def _read_fetch(fields: list[Value]) -> Message:
     spans, haves = _read_spans(_only(fields))
     if any(len(held) % MARK for held in haves) or sum(map(len, haves)) > HAVES_MAX * MARK:
-        raise MalformedError("marks of another size, or too many")
+        raise MalformedError("marks have the wrong size, or there are too many")
     return FetchEntries(spans, haves)
 
 
@@ -193,7 +195,7 @@ def _read_give(fields: list[Value]) -> Message:
         case [list(parts), list(entries)]:
             pass
         case _:
-            raise MalformedError("nothing given")
+            raise MalformedError("invalid GiveEntries message")
     reached: list[bytes | None] = []
     lacks: list[bytes] = []
     for item in _items(parts, RANGES_MAX):
@@ -202,7 +204,7 @@ def _read_give(fields: list[Value]) -> Message:
                 reached.append(None if bound is None else _bytes(bound, BOUND_MAX))
                 lacks.append(_bytes(bits, HAVES_MAX // 8))
             case _:
-                raise MalformedError("no answer for a span")
+                raise MalformedError("invalid response for a span")
     return GiveEntries(tuple(reached), tuple(lacks), _read_entries(entries))
 
 
@@ -220,25 +222,25 @@ def _read_entries(value: Value) -> tuple[bytes, ...]:
 
 def _only(fields: list[Value]) -> Value:
     if len(fields) != 1:
-        raise MalformedError("more or fewer fields than the message has")
+        raise MalformedError("wrong number of fields")
     return fields[0]
 
 
 def _items(value: Value, most: int) -> list[Value]:
     if not isinstance(value, list) or len(value) > most:
-        raise MalformedError(f"no list of {most} at most")
+        raise MalformedError(f"expected a list of at most {most} items")
     return value
 
 
 def _bytes(value: Value, most: int) -> bytes:
     if not isinstance(value, bytes) or len(value) > most:
-        raise MalformedError(f"no {most} bytes at most")
+        raise MalformedError(f"expected at most {most} bytes")
     return value
 
 
 def _number(value: Value, most: int) -> int:
     if type(value) is not int or not 0 <= value <= most:
-        raise MalformedError(f"no number from 0 to {most}")
+        raise MalformedError(f"expected a number from 0 to {most}")
     return value
 
 

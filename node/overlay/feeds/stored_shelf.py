@@ -1,4 +1,4 @@
-"""The index logs of other owners, on disk. Memory holds a summary of each, and the few logs that were used last."""
+"""Other owners' index logs, stored on disk. Memory holds a summary of each, and the most recently used logs."""
 
 from bisect import bisect_left
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ from node.overlay.feeds.kept_log import Shelf
 from node.overlay.rows import RowAccess, walk
 
 CACHED: Final = 8
-"""Logs in memory, of at most 2 MiB each."""
+"""The number of logs cached in memory, each of at most 2 MiB."""
 
 
 class _Summary(NamedTuple):
@@ -24,7 +24,7 @@ class _Summary(NamedTuple):
 
 
 class StoredShelf(Shelf):
-    """A shelf of index logs whose entries are rows. The caller of `put` writes the rows in the same step."""
+    """Index logs whose entries are stored as rows. The caller of `put` must write the rows in the same step."""
 
     __slots__ = ("_cache", "_open", "_rows", "_summaries", "_table")
 
@@ -76,7 +76,7 @@ class StoredShelf(Shelf):
         return [summary.soonest for summary in self._summaries]
 
     def _parse(self, raw: bytes) -> Chain:
-        with suppress(MalformedError):  # peers bring a damaged entry again
+        with suppress(MalformedError):  # peers will resend a damaged entry
             return self._open(raw)
         return ()
 

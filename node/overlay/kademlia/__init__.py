@@ -1,1 +1,1 @@
-"""The DHT: routing table, look-ups, and values that are kept for others."""
+"""The Kademlia DHT: routing table, lookups, and values stored for other nodes."""

@@ -1,11 +1,11 @@
-"""What the DHT answers to peers: from the table, the values and the provisions that it keeps, within quotas.
+"""The DHT's server side: responses from the routing table, stored values and provider records, within rate limits.
 
-Each request is answered in the step in which it comes, so no exchange of a peer's is ever open here (the stock server
-stops at twelve idle streams; how long a stream may idle is the transport's affair). What bounds a peer is a rate: its
-own and that of all together. A request that is refused or invalid changes nothing and is not charged.
+Each request is answered in the step in which it arrives, so no inbound exchange is ever left open. (The stock server
+stops at twelve idle streams. Here idle streams are the transport's concern.) Requests are rate-limited per peer and in
+total. A refused or invalid request changes nothing and is not charged.
 
-The contacts in an answer are spliced in from bytes that were made once: protobuf lets encodings of one message be
-concatenated, and making twenty anew is two thirds of the cost of an answer.
+The contacts in a response are spliced in from cached bytes. Protobuf allows encodings of a message to be concatenated,
+and encoding twenty contacts would be two thirds of the cost of a response.
 
 Source: libp2p specs, kad-dht ("RPC messages"); docs/architecture.md.
 """
@@ -22,30 +22,30 @@ from node.overlay.kademlia.stored_values import Provisions, Stowed, Values
 from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad, peer_id
 
 PING_FRAME: Final = encode_kad(KadMessage(KadType.PING))
-_FIND_HEAD: Final = bytes((0x08, KadType.FIND_NODE, 0x12))  # its type, and the head of a key of fewer than 128 bytes
-_TYPE_BYTES: Final = len(PING_FRAME)  # the field that each frame begins with
+_FIND_HEAD: Final = bytes((0x08, KadType.FIND_NODE, 0x12))  # the type, and the header of a key under 128 bytes
+_TYPE_BYTES: Final = len(PING_FRAME)  # the length of the field that starts every frame
 
 
 @lru_cache(maxsize=1 << 14)
 def _spelled(node: NodeId, addresses: tuple[bytes, ...]) -> bytes:
-    """The field of a frame that names a node among those closer."""
+    """Return the encoded "closer peers" field for a node."""
     named = KadPeer(peer_id(node), addresses[:ADDRESSES_MAX])
     return encode_kad(KadMessage(KadType.PING, closer=(named,)))[_TYPE_BYTES:]
 
 
 @dataclass(frozen=True, slots=True)
 class QuotaLimits:
-    """How fast peers may ask."""
+    """Rate limits for inbound requests."""
 
     request_ms: int = 50  # 20 requests a second from one peer …
-    burst_ms: int = 5_000  # … after a burst of 100: a look-up asks one peer once
+    burst_ms: int = 5_000  # … after a burst of 100; a lookup queries each peer once
     request_ms_all: int = 2  # 500 a second from all: 5 % of a core
-    burst_ms_all: int = 4_000  # 2,000
-    peers: int = 4_096  # remembered before those that have been quiet are forgotten
+    burst_ms_all: int = 4_000  # a burst of 2,000
+    peers: int = 4_096  # peers tracked before idle ones are forgotten
 
 
 class Quota:
-    """Token buckets: each is the time until which it is spent, at most a burst ahead of now (GCRA, ITU-T I.371)."""
+    """Token buckets, each stored as the time until which it is spent (GCRA, ITU-T I.371)."""
 
     def __init__(self, limits: QuotaLimits) -> None:
         self._limits = limits
@@ -56,7 +56,7 @@ class Quota:
         return len(self._spent)
 
     def allows(self, now: Millis, peer: NodeId) -> bool:
-        """Whether a peer may ask once more now."""
+        """Return whether a peer may make another request now."""
         limits = self._limits
         return (
             self._spent.get(peer, 0) + limits.request_ms <= now + limits.burst_ms
@@ -64,7 +64,7 @@ class Quota:
         )
 
     def charge(self, now: Millis, peer: NodeId) -> None:
-        """Count one request. What is remembered stays bounded, because all together can spend only so fast."""
+        """Count a request. Memory stays bounded because the total rate is limited."""
         self._spent[peer] = max(self._spent.get(peer, 0), now) + self._limits.request_ms
         self._spent_all = max(self._spent_all, now) + self._limits.request_ms_all
         if len(self._spent) > self._limits.peers:
@@ -72,7 +72,7 @@ class Quota:
 
 
 class Answers:
-    """The serving side; `provided` are the keys that we provide ourselves."""
+    """The DHT's request handlers. `provided` holds the keys that this node provides."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class Answers:
         }
 
     def answer(self, now: Millis, peer: NodeId, asked: KadMessage) -> bytes | str | None:
-        """The frame that answers a request, none where the protocol has none; or, as text, why it is refused."""
+        """Return the response frame, None if the protocol has no response, or a string with the reason for refusing."""
         if not asked.key and asked.type is not KadType.PING:
             return "a request without a key"
         return self._serve[asked.type](now, peer, asked)
@@ -118,15 +118,15 @@ class Answers:
         return encode_kad(KadMessage(KadType.GET_VALUE, asked.key, record)) + self._closer(peer, asked.key)
 
     def _put(self, now: Millis, peer: NodeId, asked: KadMessage) -> bytes | str:
-        """The record that is held now: the same as was put, or the newer one that stands in its way."""
+        """Store a value and return the current record: the one just stored, or a newer one that was already there."""
         record = asked.record
         if record is None or record.key != asked.key:
-            return "a value that is not of its key"
+            return "a record whose key differs from the request's"
         value = self._values.judge(now, asked.key, record.value)
         if value is None:
             return "a value that no validator accepts"
         if self._values.put(now, asked.key, value, peer) is Stowed.FULL:
-            return "no room for one more value of this peer's"
+            return "no space for another value from this peer"
         held = self._values.get(now, asked.key)
         return encode_kad(put_message(asked.key, value if held is None else held))
 
@@ -138,12 +138,14 @@ class Answers:
         return encode_kad(message) + self._closer(peer, asked.key)
 
     def _provide(self, now: Millis, peer: NodeId, asked: KadMessage) -> str | None:
-        """Other peers than the sender may be named; they are passed over, as the specification has it."""
+        """Store the sender's provider record. Any other peers that it names are ignored, as the specification
+        requires.
+        """
         itself = next((each for each in asked.providers if each.id == peer_id(peer)), None)
         if itself is None:
-            return "a provision that is not the sender's own"
+            return "a provider record that is not the sender's own"
         kept = self._provisions.add(now, asked.key, peer, itself.addresses)
-        return None if kept else "no room for one more provision"
+        return None if kept else "no space for another provider record"
 
     def _ping(self, _now: Millis, _peer: NodeId, _asked: KadMessage) -> bytes:
         return PING_FRAME

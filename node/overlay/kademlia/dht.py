@@ -1,11 +1,13 @@
-"""The part that speaks libp2p's kad-dht: has what peers ask answered, asks on the host's behalf, keeps the table filled.
+"""The kad-dht component: serves peers' requests, runs lookups for the host, and maintains the routing table.
 
-Who gets into the table is told in routing.py. A stranger that connects or asks is pinged if there is room for it, so
-that a new node becomes known by its own first look-up; a bounded number of such pings is out at a time. A failure counts
-against a contact only if somebody answered since it was asked: while our own link is down, nobody is to blame.
+routing.py describes admission to the table. An unknown peer that connects or sends a request is pinged if there is
+space for it, so a new node becomes known through its own first lookup. The number of concurrent pings is bounded. A
+failure counts against a contact only if some peer has responded since the request was sent, so that our own outage is
+not blamed on others.
 
-Exchanges end by an answer, a failure, or one sweeping timer that is armed only while something is open. A second timer
-does the upkeep: expiry, own values and provisions put again, stale buckets refreshed, one such routine at a time.
+An exchange ends with a response, a failure, or a timeout from a single sweep timer that runs only while something is
+open. A second timer drives maintenance: expiry, republishing our values and provider records, and refreshing stale
+buckets, one task at a time.
 
 Source: libp2p specs, kad-dht; Kademlia §2.3, §2.5; docs/architecture.md.
 """
@@ -52,7 +54,7 @@ SWEEP: Final = ("dht", "sweep")
 UPKEEP: Final = ("dht", "upkeep")
 
 _KINDS: Final[dict[type[Order], tuple[str, str, KadType]]] = {
-    # what LookedUp calls it when the host asks, and when it is our own routine; what its look-up asks
+    # The LookedUp kind for a host command, the kind for a maintenance task, and the request type of the lookup.
     FindNode: ("find_node", "refresh", KadType.FIND_NODE),
     PutValue: ("put_value", "republish", KadType.FIND_NODE),
     GetValue: ("get_value", "get_value", KadType.GET_VALUE),
@@ -65,24 +67,24 @@ _PING: Final = KadMessage(KadType.PING)
 
 @dataclass(frozen=True, slots=True)
 class DhtLimits:
-    """Bounds of the part, and those of its table, look-ups and holdings."""
+    """Limits for the DHT, including its table, lookups and storage."""
 
     routing: RoutingLimits = field(default_factory=RoutingLimits)
     lookup: LookupLimits = field(default_factory=LookupLimits)
     stored: StoredLimits = field(default_factory=StoredLimits)
     quota: QuotaLimits = field(default_factory=QuotaLimits)
     ours: OursLimits = field(default_factory=OursLimits)
-    timeout_ms: int = 20_000  # an exchange's: a circuit and a round trip in 99 of 100 cases
-    calls: int = 32  # of the host's at a time; each has some tens of exchanges open
+    timeout_ms: int = 20_000  # per exchange; covers a circuit and a round trip in 99 % of cases
+    calls: int = 32  # concurrent host commands, each with tens of open exchanges
     seeds: int = 64  # peers taken from one Bootstrap
-    quorum: int = 5  # valid answers that a GET waits for: with 20 % liars, 3 in 10,000 see only old values
-    repairs: int = 8  # peers put right after one GET
-    providers: int = 20  # found before a look-up for providers ends
+    quorum: int = 5  # valid responses that a GET waits for; with 20 % liars, 3 in 10,000 see only old values
+    repairs: int = 8  # outdated peers corrected after one GET
+    providers: int = 20  # a provider lookup ends after finding this many
     upkeep_ms: int = 600_000
 
 
 class _Question(NamedTuple):
-    """An exchange of ours that waits for its answer; call: none for a ping or a repair."""
+    """An outbound exchange awaiting its response. `call` is None for a ping or a correction."""
 
     peer: NodeId
     kind: KadType
@@ -92,7 +94,7 @@ class _Question(NamedTuple):
 
 
 class Dht:
-    """The DHT of one node. `locate` tells the binary multiaddrs known of a node, our own included."""
+    """One node's DHT. `locate` returns the known binary multiaddrs of any node, including this one."""
 
     def __init__(
         self,
@@ -115,9 +117,9 @@ class Dht:
         self._values = Values(validators, limits.stored)
         self._provisions = Provisions(limits.stored)
         self._ours = Ours(rng, limits.ours, kept)
-        self._open: dict[int, _Question] = {}  # by exchange, the oldest first
+        self._open: dict[int, _Question] = {}  # by exchange, oldest first
         self._calls: dict[Errand, None] = {}
-        self._routines: dict[tuple[str, bytes], Order] = {}  # of our own, to be called one after the other
+        self._routines: dict[tuple[str, bytes], Order] = {}  # maintenance tasks, run one at a time
         self._strangers = Strangers(self.table, limits.routing)
         self._up: dict[NodeId, None] = {}
         self._quota = Quota(limits.quota)
@@ -125,13 +127,13 @@ class Dht:
             me, self.table, self._values, self._provisions, self._ours.provided, locate, limits.lookup.k
         )
         self._armed: Millis | None = None  # when the sweep is due
-        self._answered_at = Millis(0)  # when anybody did
+        self._answered_at = Millis(0)  # time of the last response from any peer
         self._is_running = False
 
     # ---- events ----
 
     def start(self, now: Millis) -> list[Action]:
-        """Arm the upkeep; look ourselves up through the seeds, if there are any."""
+        """Schedule maintenance, and look up our own ID through the seed nodes, if there are any."""
         self._ours.start(now)
         actions: list[Action] = [SetTimer(UPKEEP, Millis(now + self._rng.randrange(1, self._limits.upkeep_ms)))]
         if self._seeds:
@@ -140,17 +142,17 @@ class Dht:
         return actions
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Action]:
-        """Take a frame: an answer if the exchange is ours, else a request."""
+        """Handle a response to one of our exchanges, or a request."""
         if exchange > 0:
             return self._on_answer(now, peer, frame, exchange)
         if not self._quota.allows(now, peer):
-            return [Noted(Rejected(peer, "more requests than its quota"))]
+            return [Noted(Rejected(peer, "request rate limit exceeded"))]
         try:
             message = decode_kad(frame)
         except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         if not exchange and message.type != KadType.ADD_PROVIDER:
-            return [Noted(Rejected(peer, "a request on the stream of notices"))]
+            return [Noted(Rejected(peer, "a request on a one-way stream"))]
         answer = self._answers.answer(now, peer, message)
         if isinstance(answer, str):
             return [Noted(Rejected(peer, answer))]
@@ -162,7 +164,7 @@ class Dht:
         return actions
 
     def on_failed(self, now: Millis, peer: NodeId, exchange: int) -> list[Action]:
-        """Take note that an exchange of ours will not be answered."""
+        """Handle the failure of one of our exchanges."""
         waiting = self._open.get(exchange)
         if waiting is None or waiting.peer != peer:
             return []
@@ -172,7 +174,7 @@ class Dht:
         return actions
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        """Give up what is overdue, or do the upkeep."""
+        """Time out overdue exchanges, or run maintenance."""
         actions: list[Action] = []
         if key == UPKEEP:
             self._upkeep(now, actions)
@@ -182,34 +184,36 @@ class Dht:
         return actions
 
     def on_peer_up(self, now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
-        """Get to know a peer that is connected, if the table has room for it."""
+        """Ping a newly connected peer if the table has space for it."""
         self._up[peer] = None
         actions: list[Action] = []
         self._court(now, peer, actions)
         return actions
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
-        """Take note that a peer has gone; exchanges with it fail by themselves, and it stays in the table until it fails."""
+        """Record a disconnection. Its exchanges fail separately, and it stays in the table until it fails to
+        respond.
+        """
         self._up.pop(peer, None)
         return []
 
     def on_command(self, now: Millis, call: int, order: Order) -> list[Action]:
-        """Carry out one of the commands of calls.py."""
+        """Handle one of the commands in queries.py."""
         most = self._limits.calls
         if len(self._calls) >= most:
-            return [Finished(call, Declined(f"{most} look-ups are under way; ask again when one is done"))]
+            return [Finished(call, Declined(f"{most} lookups are already in progress: retry when one has finished"))]
         if not isinstance(order, Bootstrap):
             key = order.target if isinstance(order, FindNode) else order.key
             if not 0 < len(key) <= KAD_LIMITS.key_bytes_max:
-                return [Finished(call, Declined(f"a key has 1 to {KAD_LIMITS.key_bytes_max} bytes"))]
+                return [Finished(call, Declined(f"a key must have 1 to {KAD_LIMITS.key_bytes_max} bytes"))]
         return self._carry_out(now, call, order)
 
-    # ---- what comes of our own exchanges ----
+    # ---- results of our own exchanges ----
 
     def _on_answer(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Action]:
         waiting = self._open.get(exchange)
         if waiting is None or waiting.peer != peer:
-            return [Noted(Rejected(peer, "an answer to nothing that is open"))]
+            return [Noted(Rejected(peer, "a response to no open exchange"))]
         try:
             message = decode_kad(frame)
         except MalformedError as error:
@@ -217,11 +221,11 @@ class Dht:
         record = message.record
         value = None
         if message.type != waiting.kind or len(message.closer) > self._limits.lookup.k:
-            return [Noted(Rejected(peer, "not an answer to what it was asked"))]
+            return [Noted(Rejected(peer, "the response does not match the request"))]
         if record is not None and waiting.call is not None:
             value = self._judge(now, waiting, record)
             if value is None:
-                return [Noted(Rejected(peer, "an answer with a value that no validator accepts"))]
+                return [Noted(Rejected(peer, "a response with a value that no validator accepts"))]
         del self._open[exchange]
         self._answered_at = now
         self._strangers.answered(peer)
@@ -245,7 +249,9 @@ class Dht:
         return actions
 
     def _judge(self, now: Millis, waiting: _Question, record: KadRecord) -> Judged | None:
-        """The value of an answer, if it is a valid one; twenty holders show the same, which is judged once."""
+        """Return a response's value if it is valid. Twenty peers return the same value, so it is validated only
+        once.
+        """
         if waiting.call is not None:
             for known in (waiting.call.value, waiting.call.shown):
                 if known is not None and record.value == known.value and known.freshness.expires > now:
@@ -305,7 +311,7 @@ class Dht:
             self._armed = at
             actions.append(SetTimer(SWEEP, at))
 
-    # ---- asking ----
+    # ---- sending requests ----
 
     def _send(self, now: Millis, peer: NodeId, asked: KadMessage, frame: bytes, call: Errand | None) -> Send:
         exchange = self._next_exchange()
@@ -313,7 +319,7 @@ class Dht:
         return Send(peer, Channel.DHT, frame, exchange)
 
     def _court(self, now: Millis, peer: NodeId, actions: list[Action]) -> None:
-        """Ping a stranger for whom there is room."""
+        """Ping an unknown peer if the table has space for it."""
         if self._strangers.is_worth_a_ping(now, peer):
             self._ping(now, peer, actions)
 
@@ -345,7 +351,7 @@ class Dht:
         return actions
 
     def _ask(self, now: Millis, call: Errand, actions: list[Action]) -> None:
-        """Put the questions that are due, or go on to what follows the look-up."""
+        """Send the requests that are due, or continue to the next stage if the lookup has finished."""
         lookup = call.lookup
         asked = KadMessage(call.request, call.key)
         for node in lookup.due(now):
@@ -359,7 +365,7 @@ class Dht:
             self._arm(lookup.wake(), actions)
 
     def _arrive(self, now: Millis, call: Errand, actions: list[Action]) -> None:
-        """Do what the call's look-up was for, with the peers that it found."""
+        """Complete a call using the peers that its lookup found."""
         nearest = call.lookup.nearest()
         effort = call.effort(now)
         match call.order:
@@ -384,7 +390,7 @@ class Dht:
                 self._finish(now, call, TableFilled(len(self.table), effort), bool(nearest), actions)
 
     def _repair(self, now: Millis, call: Errand, actions: list[Action]) -> ValueFound:
-        """Put the newest value back to those who hold an older one, a bounded number of them."""
+        """Send the newest value to a bounded number of the peers that returned an older one."""
         best = call.best()
         if best is None:
             return call.value_found(now, 0)
@@ -400,7 +406,7 @@ class Dht:
         return call.value_found(now, len(outdated))
 
     def _tell(self, now: Millis, call: Errand, value: Judged, nearest: list[NodeId], actions: list[Action]) -> None:
-        """Put a value to the k nearest; to ourselves too if we are one of them."""
+        """Store a value on the k nearest nodes, including this one if it is among them."""
         target = point(call.key)
         k = self._limits.lookup.k
         if len(nearest) < k or place(self._me) ^ target < place(nearest[-1]) ^ target:
@@ -453,8 +459,8 @@ class Dht:
                         self._full(call) if noted is None else noted + self._begin(now, call, order, key, value=value)
                     )
                 if call is not None:
-                    return [Finished(call, Declined("no validator accepts this value under this key, now"))]
-                return self._ours.withdraw(key)  # it has expired since
+                    return [Finished(call, Declined("no validator currently accepts this value for this key"))]
+                return self._ours.withdraw(key)  # it has expired in the meantime
             case Withdraw(key):
                 for kind in ("PutValue", "Provide"):
                     self._routines.pop((kind, key), None)
@@ -463,9 +469,13 @@ class Dht:
 
     def _full(self, call: int | None) -> list[Action]:
         most = self._limits.ours.entries
-        return [] if call is None else [Finished(call, Declined(f"{most} are put again already; withdraw one"))]
+        return (
+            []
+            if call is None
+            else [Finished(call, Declined(f"{most} keys are already being republished: withdraw one"))]
+        )
 
-    # ---- upkeep ----
+    # ---- maintenance ----
 
     def _upkeep(self, now: Millis, actions: list[Action]) -> None:
         self._values.sweep(now)
@@ -486,7 +496,7 @@ class Dht:
                 self._routines["refresh", index.to_bytes(2, "big")] = FindNode(node)
 
     def _run_routines(self, now: Millis, actions: list[Action]) -> None:
-        """Start the next of our own calls unless one is under way; one may end where it starts, hence the loop."""
+        """Start the next maintenance task unless one is running. A task may finish immediately, hence the loop."""
         if self._is_running:
             return
         self._is_running = True

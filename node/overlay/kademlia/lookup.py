@@ -1,29 +1,30 @@
-"""One iterative look-up: whom to ask next on the way to the k peers nearest to a point, until nothing nearer is left.
+"""One iterative lookup for the k peers nearest to a point, independent of the wire format.
 
-It knows no frames: `due` names peers to be asked, `answered`, `failed` and `expire` say what became of it. Built for
-Tor, where a question takes a second, now and then ten, and dead peers are common:
+`due` returns the peers to query, and `answered`, `failed` and `expire` report the outcomes. The design suits Tor, where
+a query takes a second, occasionally ten, and dead peers are common:
 
-* No rounds. Whenever fewer than alpha questions are being waited for, the next nearest candidate is asked. A question
-  that is overdue (patience) is no longer waited for, nor is its peer counted among the nearest until it does answer, so
-  one slow peer holds nobody up; its answer still counts when it comes.
-* d disjoint paths (S/Kademlia §4.4): the start is dealt out to d lists of candidates; who is asked on one path is not
-  asked on another, and what it tells goes to its own path alone. A liar misleads the path that it is on. Each path goes
-  on until the k nearest of its own list have answered.
-* A peer whose tales prove false loses the rest of them: when three of the candidates that it named have failed or are
-  overdue, and more so than answered, those known through no one else are passed over. Else twenty invented ids beside
-  the target cost twenty time-outs.
-* Peers far off cost nothing: they are asked only while nobody nearer is known. An answer with more than k peers is no
-  answer of an honest peer; none of it is taken.
+* There are no rounds. Whenever fewer than alpha queries are pending, the next nearest candidate is queried. An overdue
+  query (`patience_ms`) stops counting as pending, and its peer does not count among the nearest until it responds. A
+  slow peer therefore delays nothing, but its late response is still used.
+* There are d disjoint paths (S/Kademlia §4.4). The seeds are dealt into d candidate lists. A peer is queried on only
+  one path, and its results go only to that path, so a liar misleads just its own. Each path continues until the k
+  nearest in its list have responded.
+* Unreliable referrals are discounted. Once three of a peer's referrals have failed or are overdue, and they outnumber
+  those that responded, candidates known only through that peer are skipped. Otherwise twenty invented IDs near the
+  target would cost twenty timeouts.
+* Distant peers cost nothing, since they are queried only while no nearer one is known. A response with more than k
+  peers cannot be honest, and its referrals are ignored.
 
-It ends always: questions, candidates and the whole time are bounded. In a network that answers truly, and whose tables
-hold for each bucket what exists of it up to k, it finds the true k nearest (law in the tests). Against ids ground for
-one key nothing here helps; that is why nothing safety-relevant needs the DHT.
+A lookup always terminates, because queries, candidates and total time are bounded. In an honest network whose buckets
+hold up to k of the existing nodes, it finds the true k nearest (a property test checks this). It has no defence against
+IDs ground for one key, which is why nothing safety-critical depends on the DHT.
 
-Measured with a round trip of log-normal 1 s (σ 0.5), 2.5 s more to build a circuit to four of five peers, 10 % of peers dead,
-1,000 nodes, patience 4 s; and, in brackets, with built circuits and 5 % dead. The last rows: 20 % of 1,000 nodes answer
-with invented peers beside the target, the k nearest are the honest ones.
+The table was measured with 1,000 nodes, a log-normal round trip of 1 s (σ 0.5), 2.5 s extra to build a circuit to four
+in five peers, 10 % dead peers and a patience of 4 s (3 s for alpha = 3). Figures in brackets are with circuits already
+built and 5 % dead. In the last rows, 20 % of the nodes return invented peers near the target, and "k nearest" means the
+honest ones.
 
-    alpha  d   median       95 %         questions    of the k nearest found
+    alpha  d   median       95 %         queries      of the k nearest found
       3    2   23.5 (9.8) s 29.0 (13.7)  27.8 (23.2)  97.0 (99.6) %
       8    2   14.0 (6.2)   19.0 (9.4)   32.1 (27.6)  96.9 (99.6)
      10    1   11.7 (5.9)   13.8 (8.6)   31.6 (28.6)  95.2 (99.8)
@@ -33,8 +34,8 @@ with invented peers beside the target, the k nearest are the honest ones.
      10    2   liars 21.0   30.7         69.7         100.0
      10    4   liars 19.7   29.8         68.0         100.0
 
-So alpha = 10 and d = 2: a second path costs 5 % of time and questions and is what holds against liars; more do not buy more.
-Without disbelief d = 2 found 87 % and took 41.7 s. (The row of alpha 3 was measured with patience 3 s.)
+Hence alpha = 10 and d = 2: a second path costs 5 % in time and queries and defeats the liars, and more paths add
+nothing. Without discounting referrals, d = 2 found 87 % and took 41.7 s.
 
 Source: Kademlia §2.3; Baumgart and Mies, S/Kademlia (2007) §4.4; libp2p specs, kad-dht; docs/architecture.md.
 """
@@ -56,44 +57,43 @@ FAILED: Final = 5
 
 _ASKED: Final = (WAITING, OVERDUE, LONG)
 _LATE: Final = (OVERDUE, LONG)
-_INTRODUCERS_MAX: Final = 4  # remembered of one candidate: enough that one of them is honest
+_INTRODUCERS_MAX: Final = 4  # referrers remembered per candidate; enough for one to be honest
 
 
 @dataclass(frozen=True, slots=True)
 class LookupLimits:
-    """Bounds of one look-up: at most `queries` × `k` candidates of some 300 bytes, 0.7 MB."""
+    """Limits for one lookup. It holds at most `queries` × `k` candidates of about 300 bytes, or 0.7 MB."""
 
-    k: int = 20  # peers looked for; also the most that one answer may name
-    alpha: int = 10  # questions waited for at a time, on all paths together
-    paths: int = 2  # disjoint ones
-    patience_ms: int = (
-        4_000  # 99 % of questions over a built circuit are answered by then, half of those that build one
-    )
-    whole_ms: int = 60_000  # then it ends with what it has
-    queries: int = 120  # four times what 10,000 honest nodes take
-    candidates: int = 128  # nearest ones kept, a path
-    lies: int = 3  # named peers that failed before one who named them may be disbelieved
+    k: int = 20  # peers to find; also the most that one response may name
+    alpha: int = 10  # concurrent queries over all paths
+    paths: int = 2  # disjoint paths
+    # Covers 99 % of queries over an existing circuit, and half of those that must build one.
+    patience_ms: int = 4_000
+    whole_ms: int = 60_000  # the lookup then ends with its current result
+    queries: int = 120  # four times what a network of 10,000 honest nodes needs
+    candidates: int = 128  # nearest candidates kept per path
+    lies: int = 3  # failed referrals before a peer's other referrals may be skipped
 
 
 class _Candidate:
-    """A peer that was named, and what became of asking it."""
+    """A referred peer and the state of our query to it."""
 
     __slots__ = ("broken", "depth", "distance", "introducers", "kept", "listed", "node", "path", "state")
 
     def __init__(self, node: NodeId, distance: int, depth: int, introducers: "tuple[_Candidate, ...]") -> None:
         self.node = node
         self.distance = distance
-        self.depth = depth  # questions on the way to it, its own included
-        self.introducers = introducers  # none: it came from our own table
-        self.path = 0  # which asked it
-        self.listed = 0  # a bit for each path that has it
+        self.depth = depth  # queries on the path to it, including its own
+        self.introducers = introducers  # empty if it came from our own table
+        self.path = 0  # the path that queried it
+        self.listed = 0  # one bit for each path that lists it
         self.state = NEW
-        self.kept = 0  # peers it named that answered
-        self.broken = 0  # … that failed
+        self.kept = 0  # its referrals that responded
+        self.broken = 0  # its referrals that failed
 
 
 class _Path:
-    """The candidates of one path, nearest first, and beside them their distances, which alone can be bisected quickly."""
+    """One path's candidates, nearest first, with their distances in a parallel list for fast bisection."""
 
     __slots__ = ("bit", "candidates", "distances")
 
@@ -106,7 +106,7 @@ class _Path:
         return len(self.candidates)
 
     def enlist(self, candidate: _Candidate, most: int) -> None:
-        """Take in one that is not here, if it is among so many nearest."""
+        """Insert a new candidate if it is among the `most` nearest."""
         distances, candidates = self.distances, self.candidates
         at = bisect_left(distances, candidate.distance)
         if at == most:
@@ -119,14 +119,14 @@ class _Path:
             candidates.pop().listed &= ~self.bit
 
     def remove(self, candidate: _Candidate) -> None:
-        """Take out one that is here."""
+        """Remove a listed candidate."""
         at = bisect_left(self.distances, candidate.distance)
         del self.distances[at], self.candidates[at]
         candidate.listed &= ~self.bit
 
 
 class Lookup:
-    """A look-up under way. `done` is final; `nearest` is its result."""
+    """A lookup in progress. Once `done` is set it stays set, and `nearest` returns the result."""
 
     __slots__ = (
         *(
@@ -151,20 +151,20 @@ class Lookup:
         self._due_at = now + limits.whole_ms
         self._candidates: dict[NodeId, _Candidate] = {}
         self._paths = tuple([_Path(number) for number in range(limits.paths)])
-        self._flight: dict[_Candidate, int] = {}  # questions waited for: when they were asked, the oldest first
-        self._overdue: dict[_Candidate, int] = {}  # those for which there is a little more time
-        self._turn = 0  # the path that asked last
-        self._asked_again = False  # the target itself, after a failure
+        self._flight: dict[_Candidate, int] = {}  # pending queries and their send times, oldest first
+        self._overdue: dict[_Candidate, int] = {}  # overdue queries that get a little more time
+        self._turn = 0  # the path that queried last
+        self._asked_again = False  # whether the target itself has been retried
         self.done = False
         self.queries = 0
-        self.rounds = 0  # the longest chain of questions that had to wait for each other
+        self.rounds = 0  # the longest chain of dependent queries
         for turn, node in enumerate(seeds):
             if node != me and node not in self._candidates:
                 candidate = self._candidates[node] = _Candidate(node, place(node) ^ target, 1, ())
                 self._paths[turn % limits.paths].enlist(candidate, limits.candidates)
 
     def due(self, now: Millis) -> list[NodeId]:
-        """Whom to ask now; sets `done` instead when there is nothing left to ask or to wait for."""
+        """Return the peers to query now. Set `done` if there is nothing left to query or wait for."""
         if self.done:
             return []
         room = min(self._limits.alpha - len(self._flight), self._limits.queries - self.queries)
@@ -174,7 +174,7 @@ class Lookup:
             path = self._turn = (self._turn + 1) % len(wanted)
             if wanted[path]:
                 candidate = wanted[path].pop()
-                if candidate.state == NEW:  # else another path was quicker
+                if candidate.state == NEW:  # otherwise another path got there first
                     candidate.state = WAITING
                     candidate.path = path
                     self._flight[candidate] = now
@@ -186,7 +186,7 @@ class Lookup:
         return asked
 
     def answered(self, node: NodeId, closer: Sequence[NodeId]) -> None:
-        """Take an answer, also one that is overdue; from a peer that was not asked it changes nothing."""
+        """Process a response, even an overdue one. A response from a peer that was not queried is ignored."""
         candidates = self._candidates
         candidate = candidates.get(node)
         if candidate is None or candidate.state not in _ASKED:
@@ -202,7 +202,7 @@ class Lookup:
         depth = candidate.depth
         self.rounds = max(self.rounds, depth)
         if not candidate.distance:
-            self.done = True  # the very node that was looked for
+            self.done = True  # the target itself has responded
         limits = self._limits
         if len(closer) > limits.k:
             return
@@ -223,21 +223,21 @@ class Lookup:
                 path.enlist(known, limits.candidates)
 
     def failed(self, node: NodeId) -> None:
-        """Take note that a peer will not answer."""
+        """Record that a peer will not respond."""
         candidate = self._candidates.get(node)
         if candidate is None or candidate.state not in _ASKED:
             return
         if self._flight.pop(candidate, None) is None:
             self._overdue.pop(candidate, None)
         if not candidate.distance and not self._asked_again:
-            # One dial in twenty fails over Tor; of all peers the one that is looked for has no substitute.
+            # One dial in twenty fails over Tor, and no other peer can substitute for the target, so retry once.
             self._asked_again = True
             candidate.state = NEW
             return
         self._fail(candidate)
 
     def expire(self, now: Millis) -> None:
-        """Stop waiting for what is overdue; end when the whole takes too long."""
+        """Stop waiting for overdue queries, and end the lookup if its total time is up."""
         patience = self._limits.patience_ms
         for waiting, late, state in (
             (self._flight, now - patience, OVERDUE),
@@ -257,7 +257,7 @@ class Lookup:
             self.done = True
 
     def wake(self) -> Millis:
-        """When `expire` has something to do next, if nothing else happens before."""
+        """Return when `expire` should next be called, if nothing else happens first."""
         at, patience = self._due_at, self._limits.patience_ms
         for asked in self._flight.values():
             at = min(at, asked + patience)
@@ -268,23 +268,23 @@ class Lookup:
         return Millis(at)
 
     def nearest(self) -> list[NodeId]:
-        """The peers that answered, nearest first, k at most."""
+        """Return up to k peers that responded, nearest first."""
         answered = [candidate for candidate in self._candidates.values() if candidate.state == ANSWERED]
         answered.sort(key=_distance)
         return [candidate.node for candidate in answered[: self._limits.k]]
 
     def hops(self) -> int:
-        """Questions on the way to the nearest peer that answered; 0 without any."""
+        """Return the number of queries on the path to the nearest responding peer, or 0 if none responded."""
         answered = [candidate for candidate in self._candidates.values() if candidate.state == ANSWERED]
         return min(answered, key=_distance).depth if answered else 0
 
     def introducer(self, node: NodeId) -> NodeId | None:
-        """Who named a peer first in this look-up; none for one of the start."""
+        """Return the peer that first referred us to `node`, or None for a seed."""
         candidate = self._candidates.get(node)
         return candidate.introducers[0].node if candidate is not None and candidate.introducers else None
 
     def _wanted(self, path: _Path) -> list[_Candidate]:
-        """Those of a path's k nearest that nobody has asked yet, the nearest last."""
+        """Return the unqueried candidates among a path's k nearest, with the nearest last."""
         wanted: list[_Candidate] = []
         count, k, lies = 0, self._limits.k, self._limits.lies
         for candidate in path.candidates:
@@ -303,7 +303,7 @@ class Lookup:
         return wanted
 
     def _is_exhausted(self, path: _Path) -> bool:
-        """Whether a path's k nearest have answered, or all that it knows and that did not take too long."""
+        """Return whether a path's k nearest have responded, or all its candidates have that did not time out."""
         count = 0
         overdue = long = False
         for candidate in path.candidates:
@@ -313,16 +313,15 @@ class Lookup:
                 if count == self._limits.k:
                     return True
             elif not candidate.distance and state in _ASKED:
-                return False  # no other peer can stand in for the target: its circuit may take its whole time
+                return False  # nothing can replace the target, so its circuit gets the full timeout
             elif state == OVERDUE:
                 overdue = True
             elif state == LONG:
                 long = True
             elif state == WAITING or self._is_credible(candidate):
                 return False
-        return not (
-            overdue or (long and not self.rounds)
-        )  # while nobody at all has answered, what is late is all there is
+        # Until some peer has responded, keep waiting even for very late queries.
+        return not (overdue or (long and not self.rounds))
 
     def _is_credible(self, candidate: _Candidate) -> bool:
         introducers = candidate.introducers

@@ -1,6 +1,6 @@
-"""What this node itself puts into the DHT and provides, kept across restarts, and when each is to be put again.
+"""The values and provider records that this node publishes, with their republishing schedule.
 
-Rows of "dht" under ("value", key), the value, and ("provided", key), nothing; to be given back at the next start.
+They are stored in the "dht" table under ("value", key) and ("provided", key), and reloaded at the next start.
 
 Source: Kademlia §2.5; libp2p specs, kad-dht ("Content routing").
 """
@@ -25,15 +25,15 @@ _HOUR_MS: Final = 3_600_000
 
 @dataclass(frozen=True, slots=True)
 class OursLimits:
-    """How much, and how often: 1,024 × 16 KiB at most, 16 MiB."""
+    """Limits and intervals for publishing. Values take at most 1,024 × 16 KiB, or 16 MiB."""
 
     entries: int = 1_024  # of each kind
-    republish_ms: int = 6 * _HOUR_MS  # a fourth of a provision's life: nodes are away for hours
-    start_ms: int = 600_000  # after a start, everything is put again within this time
+    republish_ms: int = 6 * _HOUR_MS  # a quarter of a provider record's lifetime, since nodes go offline for hours
+    start_ms: int = 600_000  # everything is republished within this time after startup
 
 
 class Ours:
-    """Values and provisions of our own, by key."""
+    """This node's own values and provider records, by key."""
 
     def __init__(self, rng: "random.Random", limits: OursLimits, kept: Iterable[Persist]) -> None:
         self._rng = rng
@@ -48,16 +48,16 @@ class Ours:
                 case ("provided", bytes() as key):
                     self.provided[key] = None
                 case _:
-                    raise ValueError(f"{row.key!r} is no key of the table {TABLE}")
+                    raise ValueError(f"{row.key!r} is not a valid key in the table {TABLE}")
 
     def start(self, now: Millis) -> None:
-        """Let everything that was kept be put again soon, not all at once."""
+        """Schedule all stored records for republishing soon, spread over time."""
         names = [(VALUE, key) for key in self._values] + [(PROVIDED, key) for key in self.provided]
         for name in names:
             self._again[name] = Millis(now + self._rng.randrange(self._limits.start_ms))
 
     def put(self, now: Millis, key: bytes, value: bytes) -> list[Action] | None:
-        """Put a value from now on; none if there is no room for one more."""
+        """Start publishing a value. Return None if the limit has been reached."""
         held = self._values.get(key)
         if held is None and len(self._values) >= self._limits.entries:
             return None
@@ -66,7 +66,7 @@ class Ours:
         return [] if held == value else [Persist(TABLE, (VALUE, key), value)]
 
     def provide(self, now: Millis, key: bytes) -> list[Action] | None:
-        """Provide a key from now on; none if there is no room for one more."""
+        """Start providing a key. Return None if the limit has been reached."""
         known = key in self.provided
         if not known and len(self.provided) >= self._limits.entries:
             return None
@@ -75,7 +75,7 @@ class Ours:
         return [] if known else [Persist(TABLE, (PROVIDED, key), b"")]
 
     def withdraw(self, key: bytes) -> list[Action]:
-        """Put and provide it no more."""
+        """Stop publishing and providing a key."""
         actions: list[Action] = []
         if self._values.pop(key, None) is not None:
             del self._again[VALUE, key]
@@ -86,11 +86,12 @@ class Ours:
         return actions
 
     def due(self, now: Millis) -> Iterator[PutValue | Provide]:
-        """What is to be put again by now."""
+        """Yield the commands for the records that are due for republishing."""
         for (kind, key), at in self._again.items():
             if at <= now:
                 yield PutValue(key, self._values[key]) if kind == VALUE else Provide(key)
 
     def _postpone(self, now: Millis, name: tuple[str, bytes]) -> None:
-        early = self._rng.randrange(self._limits.republish_ms // 8)  # so that what began together spreads
+        # jitter spreads out records that were added together
+        early = self._rng.randrange(self._limits.republish_ms // 8)
         self._again[name] = Millis(now + self._limits.republish_ms - early)

@@ -1,8 +1,8 @@
-"""What can be asked of the DHT, what comes of it, and how far one such call has got.
+"""The DHT's commands and results, and the state of a call in progress.
 
-A call is a look-up whose questions are of one kind, and for some a second stage that tells the peers found. GET takes
-the newest of a quorum of answers, not the first, for one liar may hold an old value; who answered with an older one is
-put right (libp2p specs, kad-dht, "Entry correction").
+A call is a lookup with one request type, and for some commands a second stage that writes to the peers found. GET
+returns the newest value from a quorum of responses instead of the first, because one dishonest peer could return an old
+value. Peers with an older value are then corrected (libp2p specs, kad-dht, "Entry correction").
 """
 
 from collections.abc import Sequence
@@ -17,20 +17,20 @@ from node.overlay.kademlia.stored_values import Judged
 from node.overlay.wire import KadMessage, KadPeer, KadRecord, KadType, encode_kad, node_id, peer_id
 
 ADDRESSES_MAX = 4
-"""Remembered of one peer: an honest one has a single onion, two while it rotates; a liar may add others."""
+"""Addresses remembered per peer. An honest one has one, or two during rotation, but a liar may add others."""
 
 
 @dataclass(frozen=True, slots=True)
 class FindNode:
-    """Find the peers nearest to a node or key; answered by NodesFound."""
+    """Command: find the peers nearest to a node or key. The result is NodesFound."""
 
     target: NodeId | bytes
-    is_key: bool = False  # of another kind than a node's
+    is_key: bool = False  # the target is a key, not a node ID
 
 
 @dataclass(frozen=True, slots=True)
 class PutValue:
-    """Keep a signed value in the DHT until it expires, putting it again now and then; answered by ValuePut."""
+    """Command: publish a signed value, and republish it until it expires. The result is ValuePut."""
 
     key: bytes
     value: bytes
@@ -38,35 +38,35 @@ class PutValue:
 
 @dataclass(frozen=True, slots=True)
 class GetValue:
-    """Find the newest value under a key; answered by ValueFound."""
+    """Command: find the newest value for a key. The result is ValueFound."""
 
     key: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Provide:
-    """Say that we provide what a key names, until Withdraw; answered by ProvisionTold."""
+    """Command: announce this node as a provider of a key until it is withdrawn. The result is ProvisionTold."""
 
     key: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Withdraw:
-    """Put a value no more, provide a key no more: what others hold expires; answered by None."""
+    """Command: stop publishing and providing a key, letting other nodes' copies expire. The result is None."""
 
     key: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class FindProviders:
-    """Find who provides what a key names; answered by ProvidersFound."""
+    """Command: find the providers of a key. The result is ProvidersFound."""
 
     key: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """Join through peers, or anew through those known, and fill the table; answered by TableFilled."""
+    """Command: join through `peers`, or rejoin through known peers, and fill the table. The result is TableFilled."""
 
     peers: tuple[NodeId, ...] = ()
 
@@ -75,76 +75,76 @@ Order: TypeAlias = FindNode | PutValue | GetValue | Provide | Withdraw | FindPro
 
 
 class Effort(NamedTuple):
-    """What a call took."""
+    """The cost of a call."""
 
     hops: int
-    """Questions on the way to the nearest peer, 0 when nobody answered."""
+    """The queries on the path to the nearest peer, or 0 if none responded."""
     queries: int
     rounds: int
-    """The longest chain of questions that had to wait for each other."""
+    """The longest chain of dependent queries."""
     ms: int
 
 
 class NodesFound(NamedTuple):
-    """The peers nearest to a target that answered, nearest first; fewer if the target itself answered before they did."""
+    """The responding peers nearest to a target, nearest first. There are fewer if the target itself responded early."""
 
     nodes: tuple[NodeId, ...]
     found: bool
-    """Whether the target itself is among them; for a key, whether anybody is."""
+    """Whether the target is among them. For a key, whether any peer responded."""
     effort: Effort
 
 
 class ValuePut(NamedTuple):
-    """How many of how many peers said that they keep the value."""
+    """The result of a PUT: `stored` of the `told` peers confirmed the value."""
 
     stored: int
     told: int
     newer: bytes | None
-    """A newer value that one of them showed instead."""
+    """A newer value that a peer returned instead, if any."""
     effort: Effort
 
 
 class ValueFound(NamedTuple):
-    """The newest value of those that were found."""
+    """The result of a GET, with the newest value found."""
 
     value: bytes | None
     sequence: int | None
     found: int
-    """Peers that answered with a valid value, we included."""
+    """The number of nodes with a valid value, including this one."""
     repaired: int
-    """Of them, those that were put right because they held an older one."""
+    """How many of them had an older value and were corrected."""
     effort: Effort
 
 
 class ProvisionTold(NamedTuple):
-    """How many peers were told; the protocol has no answer to this."""
+    """The number of peers that were sent a provider record. The protocol has no acknowledgement."""
 
     told: int
     effort: Effort
 
 
 class ProvidersFound(NamedTuple):
-    """Who is said to provide a key, with addresses; nothing here is signed."""
+    """The reported providers of a key and their addresses. None of this is signed."""
 
     providers: tuple[tuple[NodeId, tuple[bytes, ...]], ...]
     effort: Effort
 
 
 class TableFilled(NamedTuple):
-    """How many contacts the table has after joining; refreshes of its buckets follow."""
+    """The number of contacts after joining. Bucket refreshes follow."""
 
     contacts: int
     effort: Effort
 
 
 class Declined(NamedTuple):
-    """A command that was not carried out, and why."""
+    """The result of a rejected command, with the reason."""
 
     reason: str
 
 
 class LookedUp(NamedTuple):
-    """A call came to its end; the host's and our own (kinds join, refresh, republish)."""
+    """Event: a call has finished, either for the host or for maintenance (kinds join, refresh and republish)."""
 
     kind: str
     target: bytes
@@ -155,14 +155,16 @@ class LookedUp(NamedTuple):
 
 
 class Located(NamedTuple):
-    """Addresses that others gave of a peer whom we are about to ask; unproven until the transport has met it there."""
+    """Event: reported addresses of a peer that we are about to query. They are unverified until a connection
+    succeeds.
+    """
 
     peer: NodeId
     addresses: tuple[bytes, ...]
 
 
 class Errand:
-    """One call under way: its look-up, and what its answers brought."""
+    """A call in progress: its lookup and the results collected so far."""
 
     __slots__ = (
         *("addresses", "frame", "held", "key", "lookup", "newer", "number", "order", "pending", "providers", "request"),
@@ -172,30 +174,30 @@ class Errand:
     def __init__(
         self, now: Millis, number: int | None, order: Order, routine: str, key: bytes, request: KadType, lookup: Lookup
     ) -> None:
-        self.number = number  # the host's; none for our own upkeep
+        self.number = number  # the host's call number; None for maintenance
         self.order = order
-        self.routine = routine  # the kind that LookedUp tells
+        self.routine = routine  # the kind reported in LookedUp
         self.key = key
         self.request = request
         self.frame = encode_kad(KadMessage(request, key))
         self.lookup = lookup
         self.started = now
-        self.addresses: dict[NodeId, tuple[bytes, ...]] = {}  # of peers named to us
-        self.held: dict[NodeId, Judged] = {}  # by whom
+        self.addresses: dict[NodeId, tuple[bytes, ...]] = {}  # addresses of referred peers
+        self.held: dict[NodeId, Judged] = {}  # the value that each peer returned
         self.providers: dict[NodeId, tuple[bytes, ...]] = {}
-        self.value: Judged | None = None  # the one to be told
-        self.shown: Judged | None = None  # the last one that an answer brought
+        self.value: Judged | None = None  # the value to store
+        self.shown: Judged | None = None  # the value in the latest response
         self.newer: Judged | None = None
-        self.pending: dict[int, None] | None = None  # exchanges of the second stage
+        self.pending: dict[int, None] | None = None  # open exchanges of the second stage
         self.stored = 0
         self.told = 0
 
     def effort(self, now: Millis) -> Effort:
-        """What it has taken so far."""
+        """Return the cost so far."""
         return Effort(self.lookup.hops(), self.lookup.queries, self.lookup.rounds, now - self.started)
 
     def learn(self, peers: Sequence[KadPeer]) -> list[NodeId]:
-        """The nodes among peers that were named; others speak no Ed25519 and are not for us."""
+        """Record the referred peers' addresses and return their node IDs, skipping any without an Ed25519 key."""
         nodes = []
         for peer, addresses, _ in peers:
             node = _node_of(peer)
@@ -210,28 +212,28 @@ class Errand:
         return nodes
 
     def best(self) -> Judged | None:
-        """The newest value of those that answers brought."""
+        """Return the newest value received."""
         return max(self.held.values(), default=None)
 
     def outdated(self, most: int) -> list[NodeId]:
-        """Peers that answered with another value than the newest, the first of them."""
+        """Return up to `most` peers whose value differs from the newest."""
         best = self.best()
         return [node for node, value in self.held.items() if value != best][:most]
 
     def value_found(self, now: Millis, repaired: int) -> ValueFound:
-        """The result of a GET."""
+        """Return the result of a GET."""
         best = self.best()
         value, sequence = (None, None) if best is None else (best.value, best.freshness.sequence)
         return ValueFound(value, sequence, len(self.held), repaired, self.effort(now))
 
     def value_put(self, now: Millis) -> ValuePut:
-        """The result of a PUT."""
+        """Return the result of a PUT."""
         return ValuePut(self.stored, self.told, self.newer.value if self.newer else None, self.effort(now))
 
 
 @lru_cache(maxsize=1 << 14)
 def _node_of(peer: bytes) -> NodeId | None:
-    """The node of a peer id, one object for all who are named again and again; none if it speaks no Ed25519."""
+    """Return the node for a peer ID, or None if it is not Ed25519. Cached so that repeated IDs share one object."""
     try:
         return node_id(peer)
     except MalformedError:
@@ -239,10 +241,10 @@ def _node_of(peer: bytes) -> NodeId | None:
 
 
 def put_message(key: bytes, value: Judged) -> KadMessage:
-    """The request to keep a value; the same bytes are the answer of who keeps it."""
+    """Build a request to store a value. A peer that stores it responds with the same bytes."""
     return KadMessage(KadType.PUT_VALUE, key, KadRecord(key, value.value))
 
 
 def provide_message(key: bytes, me: NodeId, addresses: Sequence[bytes]) -> KadMessage:
-    """The notice that we provide a key; libp2p has no answer to it."""
+    """Build the notice that we provide a key. libp2p defines no response to it."""
     return KadMessage(KadType.ADD_PROVIDER, key, providers=(KadPeer(peer_id(me), tuple(addresses)),))

@@ -1,6 +1,7 @@
-"""Where a shared session is met, as its host says in the DHT and as a guest's node asks: a named value of an hour.
+"""Finding the host of a shared session through the DHT, using a signed value that lasts one hour.
 
-Whoever knows both ids learns an address of the host, as all nodes do from the directory, and nothing of the session.
+Anyone who knows both IDs learns the host's addresses, which the peer directory lists anyway, and nothing about the
+session.
 """
 
 from collections.abc import Sequence
@@ -16,18 +17,18 @@ from node.overlay.kademlia.values import NamedValue, SignedValue, key_of, write
 
 LIFE_MS: Final = 3_600_000
 LOOK_MS: Final = 15_000
-"""How often a host looks whether it has to say it anew."""
+"""How often a host checks whether it must republish."""
 SOUGHT_MS: Final = 30_000
-"""So long does a guest's node not look again: a page tries every second."""
+"""The minimum time between a guest node's lookups. The viewer retries every second."""
 
 
 @dataclass(frozen=True, slots=True)
 class MeetingPlace:
-    """What a host says of a session that it shares."""
+    """The value that a host publishes for a shared session."""
 
     VERSION: ClassVar = 1
     addresses: Annotated[tuple[Annotated[bytes, Most(256)], ...], Most(4)]
-    """Binary multiaddrs of its node."""
+    """The binary multiaddrs of the host's node."""
 
 
 def _named(session: SessionId) -> bytes:
@@ -35,7 +36,7 @@ def _named(session: SessionId) -> bytes:
 
 
 def told(keys: KeyPair, network: Network, session: SessionId, addresses: Sequence[bytes], now: Millis) -> PutValue:
-    """What a host puts into the DHT."""
+    """Return the command that publishes a host's addresses for a session."""
     name, body = _named(session), pack(MeetingPlace(tuple(addresses)))
     host = NodeId(keys.public)
     value = NamedValue(host, name, now, Millis(now + LIFE_MS), body)
@@ -43,20 +44,20 @@ def told(keys: KeyPair, network: Network, session: SessionId, addresses: Sequenc
 
 
 def is_due(said: tuple[Sequence[bytes], Millis] | None, addresses: Sequence[bytes], now: Millis) -> bool:
-    """Whether a host has to say it anew that said these addresses then."""
+    """Return whether to republish, given the previously published addresses and time in `said`."""
     return said is None or said[0] != addresses or now - said[1] >= LIFE_MS // 2
 
 
 def sought(host: NodeId, session: SessionId) -> GetValue:
-    """What a guest's node asks."""
+    """Return the command that looks up a session's host."""
     return GetValue(key_of(host, _named(session)))
 
 
 def found(answer: object) -> Sequence[bytes]:
-    """The addresses that came of it, which the DHT's validator has found to be signed; none where nobody has said any."""
+    """Return the addresses in a lookup result, or () if there are none. The DHT has verified the signature."""
     if isinstance(answer, ValueFound) and answer.value is not None:
         try:
             return unpack(MeetingPlace, unpack(NamedValue, unpack(SignedValue, answer.value).value).body).addresses
-        except MalformedError:  # a later release's
+        except MalformedError:  # written by a later release
             pass
     return ()

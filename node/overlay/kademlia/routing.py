@@ -1,20 +1,19 @@
-"""The Kademlia table: which peers we know, and exactly which k of them are nearest to a point.
+"""The Kademlia routing table, which returns exactly the k known peers nearest to a point.
 
-Points are 256-bit: SHA-256 of a peer id or key, as libp2p's DHT has it, so that a stock node measures the same distance
-(XOR). Bucket i holds contacts whose distance from us has i bits. Seen from a target at distance d from us, all contacts
-of a bucket whose bit is set in d are nearer than we are, and nearer the higher the bit; all others are farther, and
-farther the higher the bit. So the buckets are already in order, one or two of them are sorted for an answer, and it is
-exact. The package kademlia walks outwards from the target's own bucket, and misses 2-3 % of the nearest.
+Points are the SHA-256 of a peer ID or key, as in libp2p's DHT, so a stock node computes the same XOR distance. Bucket i
+holds the contacts whose distance from us has i bits. For a target at distance d from us, the contacts in buckets whose
+bit is set in d are nearer than we are, and higher bits are nearer. All others are farther, and higher bits are farther.
+The buckets are therefore already ordered, and an exact result needs only one or two of them sorted. (The `kademlia`
+package walks outwards from the target's bucket and misses 2-3 % of the nearest.)
 
-Who gets in: a peer that answered us, never one that was only told of. Who stays: the longest known, as long as it
-answers (Kademlia §2.2, §4.1). A full bucket's head, the contact not heard of for longest, is to be pinged; newcomers wait
-in a bounded cache and the latest of them takes its place only if it fails.
+Only peers that have responded to us are admitted, never those merely referred. The longest-known contacts stay as long
+as they respond (Kademlia §2.2, §4.1). If a bucket is full, its head (the least recently seen contact) is pinged. New
+peers wait in a bounded replacement cache, and the latest takes the head's place only if the ping fails.
 
-Who told us of a contact matters: at most half of a bucket comes through one introducer. A single liar met early could
-otherwise fill all buckets with answering peers of its own before anybody else is asked, and a long-lived contact is
-never pushed out again. A contact beyond the share waits in the cache until it is met through another peer or comes to us
-itself, which honest ones do within their first look-ups. Identities that connect by themselves are not bounded by this:
-what an identity costs is (docs/protocol.md §3).
+At most half of a bucket may come from one introducer. Otherwise a single liar met early could fill every bucket with
+its own nodes, which would never be evicted. A contact over that share waits in the cache until another peer refers it
+or it contacts us directly, as honest nodes do in their first lookups. This does not limit identities that connect
+directly. The cost of an identity does (docs/protocol.md §3).
 
 Source: Maymounkov and Mazières, Kademlia (2002); libp2p specs, kad-dht; docs/architecture.md.
 """
@@ -35,44 +34,42 @@ BITS: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class RoutingLimits:
-    """Bounds of a table: 256 buckets × (bucket + spare) contacts of some 300 bytes, 3 MB if every bucket could be full."""
+    """Limits for a table: 256 buckets × (bucket + spare) contacts of about 300 bytes, or 3 MB if all were full."""
 
-    bucket: int = 20  # contacts: Kademlia's k, libp2p's too
-    spare: int = 20  # contacts that wait for a place, a bucket
-    introduced: int = 10  # contacts of one bucket through one introducer
-    strikes: int = 3  # failures in a row before a contact that nobody waits to replace is forgotten: Tor fails often
-    fresh_ms: int = 600_000  # a head heard of since then is not pinged for a newcomer's sake
-    pinged: int = 16  # strangers being pinged at a time; besides, one head a bucket
-    silent: int = 1_024  # strangers remembered that did not answer: those who ask and do not serve …
-    silent_ms: int = 600_000  # … are not pinged again for so long
-    stale_ms: int = (
-        4 * 3_600_000
-    )  # without a look-up in its range, a bucket is refreshed: 25 circuits each over Tor, so not hourly
-    refreshed: int = (
-        10  # farthest buckets that are refreshed one by one: 20 × 2¹⁰ nodes; the self look-up does the rest
-    )
+    bucket: int = 20  # contacts per bucket: k in Kademlia and libp2p
+    spare: int = 20  # size of each bucket's replacement cache
+    introduced: int = 10  # contacts per bucket from one introducer
+    strikes: int = 3  # consecutive failures before a contact is dropped without a replacement; Tor fails often
+    fresh_ms: int = 600_000  # a head seen within this time is not pinged to make space
+    pinged: int = 16  # concurrent pings of unknown peers, in addition to one head per bucket
+    silent: int = 1_024  # unresponsive peers remembered: those that send requests but serve none …
+    silent_ms: int = 600_000  # … are not pinged again for this long
+    # A bucket is refreshed after this long without a lookup. Not hourly, because each refresh takes 25 circuits.
+    stale_ms: int = 4 * 3_600_000
+    # The farthest buckets, refreshed individually, cover 20 × 2¹⁰ nodes. The self-lookup covers the rest.
+    refreshed: int = 10
 
 
 def point(key: bytes) -> int:
-    """Where a key, or a peer by its libp2p id, lies in the key space: 0 ≤ point < 2²⁵⁶."""
+    """Return the position of a key or libp2p peer ID in the key space: 0 ≤ point < 2²⁵⁶."""
     return int.from_bytes(sha256(key).digest(), "big")
 
 
 @lru_cache(maxsize=1 << 16)
 def place(node: NodeId) -> int:
-    """Where a node lies in the key space; kept, since each answer names twenty nodes that were named before."""
+    """Return a node's position in the key space. Cached because each response names twenty mostly known nodes."""
     return point(peer_id(node))
 
 
 class Contact(NamedTuple):
-    """A peer that answered, and the peer that first told us of it; none if it came by itself."""
+    """A peer that has responded, and the peer that first referred it (None if it contacted us directly)."""
 
     node: NodeId
     introducer: NodeId | None
 
 
 class _Bucket:
-    """Contacts of one distance, by place; the least recently seen first."""
+    """The contacts in one distance range, by position, least recently seen first."""
 
     __slots__ = ("live", "probed", "spare")
 
@@ -86,17 +83,17 @@ class _Bucket:
 
 
 class Table:
-    """Contacts by their distance from one node."""
+    """One node's contacts, grouped by distance."""
 
     def __init__(self, me: NodeId, limits: RoutingLimits) -> None:
         self._me = place(me)
         self._limits = limits
         self._buckets: dict[int, _Bucket] = {}
         self._filled = 0  # bit i - 1 is set while bucket i has contacts
-        self._nodes: dict[int, NodeId] = {}  # of all buckets, by place
-        self._heard: dict[int, Millis] = {}  # when each of them last answered
-        self._strikes: dict[int, int] = {}  # failures in a row, of contacts that have any
-        self._touched: dict[int, Millis] = {}  # the last look-up in a bucket's range
+        self._nodes: dict[int, NodeId] = {}  # all contacts, by position
+        self._heard: dict[int, Millis] = {}  # time of each contact's last response
+        self._strikes: dict[int, int] = {}  # consecutive failures, for contacts that have any
+        self._touched: dict[int, Millis] = {}  # time of the last lookup in each bucket's range
 
     def __len__(self) -> int:
         return len(self._nodes)
@@ -105,7 +102,7 @@ class Table:
         return place(node) in self._nodes
 
     def has_room(self, node: NodeId) -> bool:
-        """Whether a stranger would find a place, if only a place to wait."""
+        """Return whether a new peer would fit into its bucket or that bucket's replacement cache."""
         at = place(node)
         if at in self._nodes or at == self._me:
             return False
@@ -115,7 +112,7 @@ class Table:
         return at not in bucket.spare and len(bucket.spare) < self._limits.spare
 
     def seen(self, now: Millis, node: NodeId, introducer: NodeId | None = None) -> NodeId | None:
-        """Take note that a peer answered; the head of its full bucket if that is now to be pinged."""
+        """Record a response from a peer. Return the head of its full bucket if that should now be pinged."""
         at = place(node)
         if at == self._me:
             return None
@@ -150,9 +147,9 @@ class Table:
         return live[head].node
 
     def failed(self, node: NodeId, *, is_blamed: bool = True) -> None:
-        """Take note that a peer did not answer: a pinged head makes room at once, others after some failures in a row.
+        """Record that a peer did not respond. A pinged head is replaced immediately, others after repeated failures.
 
-        One that is not to blame, because nobody answers, stays; it can be pinged again.
+        If `is_blamed` is false because no peer is responding, the contact stays and can be pinged again.
         """
         at = place(node)
         index = (at ^ self._me).bit_length()
@@ -183,7 +180,7 @@ class Table:
             self._filled &= ~(1 << (index - 1))
 
     def closest(self, target: int, count: int) -> list[NodeId]:
-        """The contacts nearest to a point, nearest first, all of them or count."""
+        """Return up to `count` contacts nearest to a point, nearest first."""
         nearer = self._filled & (target ^ self._me)
         farther = self._filled ^ nearer
         places: list[int] = []
@@ -199,11 +196,11 @@ class Table:
         return [nodes[at] for at in places[:count]]
 
     def touch(self, now: Millis, target: int) -> None:
-        """Take note of a look-up towards a point: its bucket is fresh."""
+        """Record a lookup for a point, which marks its bucket as fresh."""
         self._touched[(target ^ self._me).bit_length()] = now
 
     def stale(self, now: Millis) -> list[int]:
-        """The buckets due for a refresh, farthest first: of those beyond our nearest contact, the others have nobody."""
+        """Return the buckets that need a refresh, farthest first. Those nearer than our nearest contact are skipped."""
         if not self._filled:
             return []
         nearest = max((self._filled & -self._filled).bit_length(), BITS - self._limits.refreshed + 1)
@@ -211,9 +208,10 @@ class Table:
         return [index for index in range(BITS, nearest - 1, -1) if self._touched.get(index, fresh) <= fresh]
 
     def somewhere(self, index: int, rng: "random.Random") -> NodeId | None:
-        """A made-up node that lies in a bucket, to be looked up for its refresh; none if luck did not find one.
+        """Return a random node ID that falls into a bucket, for refreshing it, or None if none was found.
 
-        A point cannot be inverted, so this tries some 2^(257 - index) ids at 1-2 µs each: 1-2 ms for the tenth bucket.
+        The hash cannot be inverted, so this tries about 2^(257 - index) IDs at 1-2 µs each: 1-2 ms for the tenth
+        bucket.
         """
         seed = rng.getrandbits(BITS)
         for step in range(8 << (BITS + 1 - index)):
@@ -230,16 +228,16 @@ class Table:
 
 
 class Strangers:
-    """Peers that came to us and may become contacts, once they answer a ping; a flood of them is let pass by."""
+    """Unknown peers that contacted us and become contacts if they answer a ping. A flood of them is ignored."""
 
     def __init__(self, table: Table, limits: RoutingLimits) -> None:
         self._table = table
         self._limits = limits
         self._pinged: dict[NodeId, None] = {}
-        self._silent: dict[NodeId, Millis] = {}  # who did not answer, and when
+        self._silent: dict[NodeId, Millis] = {}  # unresponsive peers and when they failed
 
     def is_worth_a_ping(self, now: Millis, node: NodeId) -> bool:
-        """Whether to ping a peer now; it then counts as pinged until it answered or failed."""
+        """Return whether to ping a peer now. If so, it counts as pinged until it responds or fails."""
         if not self._table.has_room(node) or node in self._pinged or len(self._pinged) >= self._limits.pinged:
             return False
         silent = self._silent.get(node)
@@ -249,11 +247,11 @@ class Strangers:
         return True
 
     def answered(self, node: NodeId) -> None:
-        """Take note that a peer answered anything."""
+        """Record any response from a peer."""
         self._pinged.pop(node, None)
 
     def failed(self, now: Millis, node: NodeId) -> None:
-        """Take note that a peer did not answer; forgets the one that is silent for longest to remember this one."""
+        """Record that a pinged peer did not respond, evicting the oldest such record if necessary."""
         if node in self._pinged:
             del self._pinged[node]
             self._silent.pop(node, None)

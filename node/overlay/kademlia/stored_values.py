@@ -1,11 +1,12 @@
-"""What a node keeps in the DHT for others: signed values under their keys, and who provides what; bounded, until it expires.
+"""The DHT's bounded, expiring storage for other nodes: signed values and provider records.
 
-A value is kept only if the validator of its key's namespace (`/namespace/…`) accepts it and says its sequence and expiry;
-of two the newer stays: higher sequence, then later expiry, then larger bytes, so that all holders of the same two agree.
-Nothing lives longer here than `value_ms` without being put again. When all places are taken, the value that would be
-kept longest goes first: a flood asks for as long as it can. (One that asks for less is bounded by its quota a peer.)
+A value is stored only if the validator for its key's namespace (`/namespace/…`) accepts it and returns its sequence
+number and expiry. Of two values the newer wins, compared by sequence, then expiry, then bytes, so that all nodes agree.
+Nothing is kept longer than `value_ms` unless it is republished. When the store is full, the value with the latest
+expiry is evicted first, because a flood asks for the longest lifetime. (One that asks for less is bounded by the
+per-peer quota.)
 
-A peer can say of itself only that it provides something, and when all places are taken those who renew keep theirs.
+A peer can announce only itself as a provider. When that store is full, existing providers can still renew.
 
 Source: libp2p specs, kad-dht ("Entry validation", "Content routing"); docs/architecture.md.
 """
@@ -22,36 +23,36 @@ _HOUR_MS = 3_600_000
 
 
 class Freshness(NamedTuple):
-    """What a validator says of a value that it accepts."""
+    """The sequence number and expiry that a validator reads from a valid value."""
 
     sequence: int
     expires: Millis
 
 
 class Validator(Protocol):
-    """Judges the values of one namespace; pure, since it runs for every value that anybody sends."""
+    """Validates the values of one namespace. It must be pure, because it runs on every value that any peer sends."""
 
     def __call__(self, key: bytes, value: bytes, now: Millis, /) -> Freshness | None:
-        """The value's freshness; none if it is not what its key demands, signature included."""
+        """Return the value's freshness, or None if it is not valid for its key or its signature is wrong."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredLimits:
-    """Bounds of what is kept: at most 2,048 × 16 KiB of values and 8,192 × 4 × 256 B of providers, 40 MiB."""
+    """Storage limits: at most 2,048 × 16 KiB of values and 8,192 × 4 × 256 B of providers, 40 MiB in all."""
 
     values: int = 2_048
-    values_per_peer: int = 128  # new keys from one peer; who republishes for others spreads them over its neighbours
+    values_per_peer: int = 128  # new keys per peer; one that republishes for others spreads them over its neighbours
     value_bytes: int = 16_384
-    value_ms: int = 48 * _HOUR_MS  # libp2p's
+    value_ms: int = 48 * _HOUR_MS  # as in libp2p
     provisions: int = 8_192  # pairs of key and provider
     provisions_per_key: int = 20
     provisions_per_peer: int = 256
     provision_ms: int = 24 * _HOUR_MS  # libp2p specs, "Content routing"
-    addresses: int = 4  # kept of a provider
+    addresses: int = 4  # addresses kept per provider
 
 
 class Stowed(Enum):
-    """What became of a value."""
+    """The outcome of storing a value."""
 
     YES = "kept"
     OLDER = "older than what is held"
@@ -59,7 +60,7 @@ class Stowed(Enum):
 
 
 class Judged(NamedTuple):
-    """A value with its freshness; the greater of two is the one to keep."""
+    """A validated value and its freshness. Of two, the greater is kept."""
 
     freshness: Freshness
     value: bytes
@@ -68,24 +69,24 @@ class Judged(NamedTuple):
 class _Held(NamedTuple):
     best: Judged
     until: Millis
-    sender: NodeId  # who brought the key
+    sender: NodeId  # the peer that first stored the key
 
 
 class Values:
-    """Values by key."""
+    """The stored values, by key."""
 
     def __init__(self, validators: Mapping[str, Validator], limits: StoredLimits) -> None:
         self._validators = validators
         self._limits = limits
         self._held: dict[bytes, _Held] = {}
-        self._order: list[tuple[Millis, bytes]] = []  # the first to expire first
+        self._order: list[tuple[Millis, bytes]] = []  # earliest expiry first
         self._counts: dict[NodeId, int] = {}
 
     def __len__(self) -> int:
         return len(self._held)
 
     def judge(self, now: Millis, key: bytes, value: bytes) -> Judged | None:
-        """The value with its freshness; none if it is too long, expired, of no namespace, or its validator refuses it."""
+        """Validate a value. Return None if it is too long, expired, in an unknown namespace or rejected."""
         if len(value) > self._limits.value_bytes or not key.startswith(b"/"):
             return None
         validator = self._validators.get(key[1:].partition(b"/")[0].decode("ascii", "replace"))
@@ -93,12 +94,12 @@ class Values:
         return None if freshness is None or freshness.expires <= now else Judged(freshness, value)
 
     def get(self, now: Millis, key: bytes) -> Judged | None:
-        """What is held under a key and has not expired."""
+        """Return the unexpired value for a key, or None."""
         held = self._held.get(key)
         return held.best if held is not None and held.until > now else None
 
     def put(self, now: Millis, key: bytes, value: Judged, sender: NodeId) -> Stowed:
-        """Keep a value that was judged, unless a newer one is held or there is no room."""
+        """Store a validated value, unless a newer one is stored or there is no space."""
         held = self._held.get(key)
         if held is not None and held.until > now and held.best > value:
             return Stowed.OLDER
@@ -119,7 +120,7 @@ class Values:
         return Stowed.YES
 
     def sweep(self, now: Millis) -> None:
-        """Forget what has expired."""
+        """Delete expired values."""
         while self._order and self._order[0][0] <= now:
             self._drop(self._order[0][1])
 
@@ -139,7 +140,7 @@ class _Provider(NamedTuple):
 
 
 class Provisions:
-    """Who says that they provide what, by key."""
+    """The stored provider records, by key."""
 
     def __init__(self, limits: StoredLimits) -> None:
         self._limits = limits
@@ -151,7 +152,7 @@ class Provisions:
         return self._total
 
     def add(self, now: Millis, key: bytes, node: NodeId, addresses: tuple[bytes, ...]) -> bool:
-        """Keep that a node says it provides a key; False when there is no room for one more."""
+        """Record that a node provides a key. Return False if there is no space."""
         limits = self._limits
         provider = _Provider(Millis(now + limits.provision_ms), addresses[: limits.addresses])
         providers = self._providers.get(key, {})
@@ -170,12 +171,12 @@ class Provisions:
         return True
 
     def of(self, now: Millis, key: bytes) -> list[tuple[NodeId, tuple[bytes, ...]]]:
-        """The providers of a key that have not expired, with the addresses that they gave."""
+        """Return a key's unexpired providers and the addresses they gave."""
         providers = self._providers.get(key, {})
         return [(node, provider.addresses) for node, provider in providers.items() if provider.until > now]
 
     def sweep(self, now: Millis) -> None:
-        """Forget who has not said so again in time."""
+        """Delete provider records that were not renewed in time."""
         for key, providers in list(self._providers.items()):
             for node in [node for node, provider in providers.items() if provider.until <= now]:
                 del providers[node]

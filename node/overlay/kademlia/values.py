@@ -1,7 +1,7 @@
-"""Signed values of the DHT: what a node says under a name of its own, with a sequence and an expiry.
+"""Signed DHT values, which a node publishes under its own names with a sequence number and an expiry.
 
-key = "/signed/" ‖ author 32 B ‖ name. The newest sequence counts; of two with one sequence the greater bytes, so that
-all holders agree. Nothing that must be true depends on this: the directory is the fallback for every look-up.
+The key is "/signed/" ‖ author (32 B) ‖ name. The highest sequence wins, and ties go to the greater bytes, so that all
+nodes agree. Correctness never depends on these values, because every lookup can fall back on the peer directory.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ _DOMAIN: Final = "value"
 
 @dataclass(frozen=True, slots=True)
 class NamedValue:
-    """What the author signs."""
+    """The signed content of a value."""
 
     VERSION: ClassVar = 1
     author: Annotated[NodeId, Size(32)]
@@ -33,7 +33,7 @@ class NamedValue:
 
 @dataclass(frozen=True, slots=True)
 class SignedValue:
-    """A value as it travels."""
+    """A value with its signature, as sent on the wire."""
 
     VERSION: ClassVar = 1
     value: Annotated[bytes, Most(9000)]
@@ -41,18 +41,18 @@ class SignedValue:
 
 
 def key_of(author: NodeId, name: bytes) -> bytes:
-    """Where an author's value of a name lies."""
+    """Return the DHT key for an author's named value."""
     return b"/signed/" + author + name
 
 
 def write(keys: KeyPair, network: Network, value: NamedValue) -> bytes:
-    """The signed bytes of a value."""
+    """Sign and encode a value."""
     body = pack(value)
     return pack(SignedValue(body, keys.sign(_DOMAIN, network, body)))
 
 
 def validators(network: Network, verify: Verify) -> Mapping[str, Validator]:
-    """The DHT's namespaces and their rules."""
+    """Return the validator for each DHT namespace."""
     prefix = domain(_DOMAIN, network)
 
     def judge(key: bytes, data: bytes, _now: Millis, /) -> Freshness | None:

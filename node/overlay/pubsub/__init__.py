@@ -1,1 +1,1 @@
-"""gossipsub: meshes, scores, and messages that are passed on once."""
+"""gossipsub: meshes, peer scoring and deduplicated message forwarding."""

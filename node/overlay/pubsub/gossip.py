@@ -1,27 +1,29 @@
-"""Who gets which message: the gossipsub 1.2 router, with StrictSign.
+"""The gossipsub 1.2 router, with StrictSign.
 
-A node keeps a mesh of about D peers in every topic it is in (meshes) and passes each new message on to them at once. Every
-heartbeat it tells some of the others which messages it has, and who misses one asks for it (lazy_push). So a loss on a mesh link
-costs a delay and no message.
+A node keeps a mesh of about D peers for each subscribed topic (meshes) and forwards every new message to them
+immediately. On each heartbeat it advertises recent messages to some other peers, which request any they have missed
+(lazy_push). A loss on a mesh link therefore delays a message but does not lose it.
 
     frame → graylisted? → decode → subscriptions → messages → GRAFT, PRUNE → IHAVE, IWANT
-    message → seen? ours? → old, over budget? → signature → validator → deliver, keep, pass on
+    message → seen? ours? → old, over budget? → signature → validator → deliver, cache, forward
 
-Rules beyond the specification's:
+Rules beyond the specification:
 
-* What is invalid changes nothing but its sender's score, and ends the frame it stands in: after a forged signature (62 µs)
-  nothing of that frame is worth checking. An honest peer checks before it passes on, so it never loses by this.
-* A frame is built once for all who get it, and a message in it is the bytes that came (wire.compact takes out what the
-  signature does not cover). Bursts leave in batches (pacing).
-* Whoever gets a long message says so to its mesh by IDONTWANT before its rules are looked at, and after its signature is: else a
-  forged message would keep the true one of the same id away. A very long one goes to few at a time (turns).
-* Heartbeats are rare while nothing is kept, promised or missing; what changes that calls one.
-* Replays: an author's floor refuses them (scoring). After a restart the floors are unknown and an old message passes once:
-  it is the validators, which know when their records expire, who refuse it.
-* Whether a mesh is mixed up is judged, where messages pass, by what its peers brought and not by how long they were in it:
-  a free rider sits still and earns the time.
-* Our sequence numbers are Unix nanoseconds, so that they rise across restarts. A clock that is set back between two runs
-  by more than `seen_ms` mutes us until it has caught up.
+* An invalid message changes only its sender's score, and the rest of its frame is skipped. After a forged signature (62
+  µs to check), nothing in that frame is worth checking. Honest peers validate before forwarding, so they are
+  unaffected.
+* A frame is built once for all recipients, and messages are forwarded as received (wire.compact removes unsigned
+  fields). Bursts are sent in batches (pacing).
+* A node that receives a long message sends IDONTWANT to its mesh before validating it, but after checking its
+  signature. Otherwise a forgery could suppress the real message with that ID. A very long message goes to a few peers
+  at a time (large_messages).
+* Heartbeats are infrequent while nothing is cached, promised or missing. Any change to that schedules one.
+* Replays are rejected by the author's sequence floor (scoring). Floors are lost on restart, so an old message can pass
+  once. The validators, which know when their records expire, must reject it.
+* On an active topic, opportunistic grafting judges mesh peers by their deliveries and not by their time in the mesh,
+  which a free rider earns by doing nothing.
+* Our sequence numbers are Unix nanoseconds, so they increase across restarts. If the clock is set back by more than
+  `seen_ms` between runs, our messages are ignored until it has caught up.
 
 Source: gossipsub-v1.0.md, gossipsub-v1.1.md, gossipsub-v1.2.md, pubsub/README.md in libp2p/specs; docs/architecture.md.
 """
@@ -71,7 +73,7 @@ TURN: Final[TimerKey] = ("gossip", "turn")
 
 
 class _Fanout:
-    """The peers that get what we publish in a topic without being in it."""
+    """The peers that receive our messages on a topic that we do not subscribe to."""
 
     __slots__ = ("last", "peers")
 
@@ -81,7 +83,7 @@ class _Fanout:
 
 
 class Gossip:
-    """The gossip part of a peer: Channel.GOSSIP, timers ("gossip", …), commands Subscribe, Unsubscribe, Publish."""
+    """A peer's gossip component: Channel.GOSSIP, ("gossip", …) timers, and Subscribe, Unsubscribe and Publish."""
 
     def __init__(
         self,
@@ -94,7 +96,7 @@ class Gossip:
         scores: ScoreLimits | None = None,
         authors: AuthorLimits | None = None,
     ) -> None:
-        """sign: plain Ed25519 of me's key over the bytes as they are; validators: the topics there are, and their rules."""
+        """Create a router. `sign` is plain Ed25519 with our key, and `validators` defines the known topics."""
         self._me = me
         self._sign = sign
         self._rng = rng
@@ -120,10 +122,10 @@ class Gossip:
         self._next_flush: Millis | None = None
         self._next_mix = Millis(0)
         self._taken = 0
-        """Messages of others since meshes were last mixed."""
+        """Messages accepted from others since the last opportunistic grafting."""
 
     def mesh(self, topic: str) -> tuple[NodeId, ...]:
-        """The peers in our mesh of a topic."""
+        """Return the peers in our mesh for a topic."""
         return tuple(self._meshes.of.get(topic, ()))
 
     @property
@@ -132,24 +134,24 @@ class Gossip:
         return {peer for mesh in self._meshes.of.values() for peer in mesh}
 
     def waiting(self) -> tuple[int, int]:
-        """How many messages wait for their turn to leave, ours and others'."""
+        """Return the number of queued outgoing messages: our own, and forwarded ones."""
         return self._pacer.waiting()
 
     def score(self, now: Millis, peer: NodeId) -> float:
-        """A connected peer's score; 0 for others."""
+        """Return a peer's score, or 0 if it is not connected."""
         return self._scores.value(now, peer)
 
     def start(self, now: Millis) -> list[Action]:
-        """The first heartbeat, at a random moment so that a network started at once does not beat as one."""
+        """Schedule the first heartbeat at a random time, so that nodes started together are not synchronised."""
         self._next_beat = Millis(now + 1 + self._rng.randrange(self._limits.heartbeat_ms))
         self._next_mix = Millis(now + self._limits.opportunistic_ms)
         return [SetTimer(HEARTBEAT, self._next_beat)]
 
     def on_peer_up(self, now: Millis, peer: NodeId, dialled: bool) -> list[Action]:
-        """Tell a new peer our topics."""
+        """Add a peer and send it our subscriptions."""
         out = self.on_peer_lost(now, peer)
         if len(self._meshes.peers) >= self._limits.peers_max:
-            out.append(Noted(Throttled(peer, "more peers than gossip has room for")))
+            out.append(Noted(Throttled(peer, "too many gossip peers")))
             return out
         self._meshes.enter(peer, dialled=dialled)
         self._lazy.enter(peer)
@@ -159,7 +161,7 @@ class Gossip:
         return out
 
     def on_peer_lost(self, now: Millis, peer: NodeId) -> list[Action]:
-        """Forget a peer but for its faults."""
+        """Forget a peer, except for its penalties."""
         if peer not in self._meshes.peers:
             return []
         self._meshes.lose(peer)
@@ -171,7 +173,7 @@ class Gossip:
         return self._settle(now, self._pass_on(self._turns.lose(now, peer)))
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int = 0) -> list[Action]:
-        """What a frame leads to; see the module's picture."""
+        """Process a frame as shown in the module docstring."""
         if peer not in self._meshes.peers:
             return [Noted(Rejected(peer, "a gossip frame from a peer that is not connected"))]
         if peer in self._scores.tainted:
@@ -190,7 +192,7 @@ class Gossip:
             return self._reject(now, peer, str(error))
         meshes = self._meshes
         if subscriptions and not meshes.on_subscriptions(peer, subscriptions):
-            return self._reject(now, peer, f"a peer in more than {self._limits.topics_per_peer_max} topics")
+            return self._reject(now, peer, f"a peer subscribed to more than {self._limits.topics_per_peer_max} topics")
         out: list[Action] = []
         for message_id in idontwant[: self._limits.unwanted_max]:
             out.extend(self._has(now, peer, message_id))
@@ -210,7 +212,7 @@ class Gossip:
         return self._settle(now, out)
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        """A heartbeat, the end of a pause between two batches, or of somebody's turn."""
+        """Handle a heartbeat, a batch flush, or the timeout of a large message transfer."""
         if key == HEARTBEAT:
             return self._heartbeat(now)
         out: list[Action] = []
@@ -223,7 +225,7 @@ class Gossip:
         return self._settle(now, out)
 
     def on_command(self, now: Millis, call: int, order: object) -> list[Action]:
-        """Carry out one of the commands; what is none of ours yields nothing."""
+        """Handle Publish, Subscribe or Unsubscribe. Other commands are ignored."""
         match order:
             case Publish(topic, data):
                 return self._publish(now, call, topic, data)
@@ -239,7 +241,7 @@ class Gossip:
         if validate is None:
             return [Finished(call, GossipRefused(f"there is no topic {topic}"))]
         if (acceptance := validate(topic, self._me, data)) is not Acceptance.ACCEPT:
-            return [Finished(call, GossipRefused(f"the topic's own rules {acceptance.value} the message"))]
+            return [Finished(call, GossipRefused(f"the topic's validator returned {acceptance.value} for the message"))]
         if refusal := self._pacer.room(len(data)):
             return [Finished(call, GossipRefused(refusal))]
         seqno = max(self._seqno + 1, now * 1_000_000)
@@ -262,7 +264,7 @@ class Gossip:
         if topic in topics:
             return [Finished(call, None)]
         if len(topics) >= self._limits.topics_max:
-            return [Finished(call, GossipRefused(f"in {len(topics)} topics already"))]
+            return [Finished(call, GossipRefused(f"already subscribed to {len(topics)} topics"))]
         out = self._announce(Subscription(subscribe=True, topic=topic))
         fanout = self._fanout.pop(topic, None)
         out.extend(self._meshes.join(now, topic, () if fanout is None else fanout.peers))
@@ -291,7 +293,7 @@ class Gossip:
         return [Noted(Rejected(peer, reason))]
 
     def _messages(self, now: Millis, peer: NodeId, messages: Sequence[Message], out: list[Action]) -> str:
-        """Take the messages of a frame; the reason if one was invalid, and then none after it was looked at."""
+        """Process a frame's messages. Stop at the first invalid one and return the reason, or "" if all are valid."""
         seen, topics = self._seen.ids, self._meshes.of
         fresh: list[Outgoing] = []
         reason = ""
@@ -307,7 +309,7 @@ class Gossip:
                 continue
             signed = signed_bytes(message)
             if not self._verify(author, signature, signed):
-                reason = "a signature that is not the author's"
+                reason = "a message with an invalid signature"
                 break
             if is_long:
                 refusal = encode_rpc(Rpc(idontwant=(message_id,)))
@@ -335,12 +337,12 @@ class Gossip:
         return reason
 
     def _has(self, now: Millis, peer: NodeId, message_id: bytes) -> list[Action]:
-        """A peer has a long message: it is sent none, and somebody else's turn may have come."""
+        """Record that a peer has a long message, so that it is skipped and the next peer can be served."""
         self._lazy.has(now, peer, message_id)
         return self._pass_on(self._turns.has(now, peer, message_id))
 
     def _take_turns(self, now: Millis, message: Message, peers: Iterable[NodeId]) -> list[Action]:
-        """Send a very long message to the first of its peers."""
+        """Start sending a very long message to its first few recipients."""
         others = [peer for peer in peers if peer != message.author]
         lacking = [peer for peer in others if self._lazy.wants(peer, message.id)]
         order = self._rng.sample(lacking, len(lacking))
@@ -351,7 +353,7 @@ class Gossip:
         return [Send(peer, Channel.GOSSIP, frame) for frame, peers in sent for peer in peers]
 
     def _send(self, now: Millis, items: Sequence[Outgoing], out: list[Action]) -> None:
-        """Build frames for what leaves now, one for all who get the same, and see to it that the rest leaves later."""
+        """Send messages, with one frame per set of recipients, and schedule a flush for those still queued."""
         groups: dict[tuple[NodeId, ...], list[Message]] = {}
         for message, source in items:
             if source == self._me:
@@ -377,7 +379,7 @@ class Gossip:
             out.append(SetTimer(FLUSH, due))
 
     def _audience(self, now: Millis, message: Message) -> tuple[NodeId, ...]:
-        """Who gets a message of ours: everybody in the topic, or of a long one the mesh or the fanout."""
+        """Return the recipients of our own message: all subscribers, or only the mesh or fanout if it is long."""
         topic, meshes = message.topic, self._meshes
         mesh = meshes.of.get(topic)
         if mesh is None:
@@ -407,7 +409,7 @@ class Gossip:
         return self._meshes.unsettled or len(self._cache) > 0 or self._lazy.waiting
 
     def _settle(self, now: Millis, out: list[Action]) -> list[Action]:
-        """Have the next heartbeat soon if there is something for it to do, and know when a turn ends."""
+        """Bring the heartbeat forward if it has work to do, and schedule the next large message timeout."""
         turn = self._turns.due()
         if turn is not None and (self._next_turn is None or turn < self._next_turn):
             self._next_turn = turn
@@ -419,7 +421,7 @@ class Gossip:
         return out
 
     def _newly_shunned(self, now: Millis) -> list[tuple[NodeId, float]]:
-        """Who has fallen below the graylist threshold without sending anything since: a broken promise is no frame."""
+        """Return the peers that have dropped below the graylist threshold without a frame, through broken promises."""
         scores = [(peer, self._scores.value(now, peer)) for peer in list(self._scores.tainted)]
         low = [each for each in scores if each[1] < self._thresholds.graylist and each[0] not in self._shunned]
         self._shunned.update(dict.fromkeys(peer for peer, _ in low))

@@ -1,12 +1,13 @@
-"""A very long message goes to few peers at a time, and to nobody who has it by then.
+"""Staggered sending of very long messages: to a few peers at a time, skipping those that already have them.
 
-    peers ── by lot ──→ some are sent it now       the others wait ── "I have it", or time is up ──→ the next one's turn
-                                                   nobody waits, all had their time ──→ the cache, from which IHAVE tells of it
+    peers ── random order ──→ a few are served now       the others wait ── IDONTWANT or timeout ──→ the next is served
+                                                         queue empty, all done ──→ the cache, advertised by IHAVE
 
-An uplink that a whole mesh shares brings each peer its copy late and all at once, when nobody needs it any more. So copies leave
-one after the other, several at a time while the message is new. Whoever has it says so by IDONTWANT, also to who sent it: that
-ends a turn, and takes those who got it elsewhere out of the queue. Once two thirds have it, the rest get it from them, or ask.
-Peers of gossipsub 1.1 say nothing; they are given the time that a slow line takes.
+If a whole mesh shares one uplink, all copies arrive late and together, when they are no longer needed. Copies are
+therefore sent in sequence, with several in parallel while the message is new. A peer that has the message sends
+IDONTWANT, even to its sender. That ends its turn, or removes it from the queue if it got the message elsewhere. Once
+two thirds of the peers have it, the rest get it from them or request it. Gossipsub 1.1 peers send no IDONTWANT, so they
+are allowed the time that a slow link needs.
 
 Source: gossipsub-v1.2.md, "IDONTWANT Message".
 """
@@ -21,14 +22,14 @@ from node.overlay.wire import Message, encode_publish
 
 
 class Turn(NamedTuple):
-    """A frame, and who is sent it now."""
+    """A frame and the peers to send it to now."""
 
     frame: bytes
     peers: Sequence[NodeId]
 
 
 class _Queue(NamedTuple):
-    """Of one message: who comes next, who is being sent it until when, and how many peers there are with those who have it."""
+    """One message's waiting peers, its current recipients with their deadlines, and the total number of peers."""
 
     message: Message
     waiting: list[NodeId]
@@ -37,7 +38,7 @@ class _Queue(NamedTuple):
 
 
 class Turns:
-    """The very long messages that some peers have yet to be sent. What each call returns is to be sent."""
+    """The very long messages that still have to be sent to some peers. Methods return the frames to send."""
 
     def __init__(self, limits: GossipLimits, cache: Cache) -> None:
         self._limits = limits
@@ -45,14 +46,14 @@ class Turns:
         self._queues: dict[bytes, _Queue] = {}
 
     def begin(self, now: Millis, message: Message, peers: Sequence[NodeId], having: int) -> list[Turn]:
-        """A new message, for peers in the order of their turns, beside so many who have it."""
+        """Start sending a message to `peers` in order. `having` further peers already have it."""
         if len(self._queues) >= self._limits.turns_messages_max:
             self._end(next(iter(self._queues.values())))
         queue = self._queues[message.id] = _Queue(message, list(peers), {}, len(peers) + having)
         return self._next(now, queue)
 
     def has(self, now: Millis, peer: NodeId, message_id: bytes) -> list[Turn]:
-        """A peer has a message, or is gone."""
+        """Record that a peer has a message or no longer needs it."""
         queue = self._queues.get(message_id)
         if queue is None:
             return []
@@ -62,15 +63,15 @@ class Turns:
         return self._next(now, queue)
 
     def lose(self, now: Millis, peer: NodeId) -> list[Turn]:
-        """A peer is gone."""
+        """Remove a disconnected peer from all queues."""
         return [turn for message_id in list(self._queues) for turn in self.has(now, peer, message_id)]
 
     def due(self) -> Millis | None:
-        """When to call `late`; None while nothing is under way."""
+        """Return when the next turn times out, or None if nothing is being sent."""
         return min((until for queue in self._queues.values() for until in queue.sending.values()), default=None)
 
     def late(self, now: Millis) -> list[Turn]:
-        """Some have had their time."""
+        """End the turns that have timed out."""
         out = []
         for queue in list(self._queues.values()):
             for peer in [peer for peer, until in queue.sending.items() if until <= now]:

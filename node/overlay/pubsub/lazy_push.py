@@ -1,12 +1,12 @@
-"""Lazy push: telling others what we have (IHAVE), asking for what we miss (IWANT), and holding them to their word.
+"""Lazy push: advertising messages (IHAVE), requesting missed ones (IWANT), and tracking promises.
 
-Every id that we ask for is a promise of the peer that named it. It is kept when the message comes by `followup_ms`, from
-whomever. A peer that breaks any in a heartbeat has one offence more, however many: links of honest peers stall too. For
-each that it keeps it has one less. Up to `asks_max` peers are asked for one message, since on a network that loses frames
-the first answer may be lost.
+Each ID that we request is a promise by the peer that advertised it. The promise is kept if the message arrives from any
+peer within `followup_ms`. A peer gets one offence per heartbeat in which it breaks promises, however many, because
+honest links stall too. Each kept promise cancels one offence. Up to `asks_max` peers are asked for the same message,
+since the first response may be lost.
 
-Telling goes to peers outside the mesh. If these are fewer than `lazy`, mesh peers are told too: in a network of ten nodes
-nobody is outside, and a frame lost by a full outbox would be lost for good.
+IHAVE goes to peers outside the mesh. If there are fewer than `lazy` of them, mesh peers receive it too. In a network of
+ten nodes all peers are in the mesh, and a frame dropped by a full send queue would otherwise never be recovered.
 
 Source: gossipsub-v1.0.md, "Gossip emission"; gossipsub-v1.1.md, "Adaptive Gossip Dissemination", "Spam Protection
 Measures".
@@ -27,7 +27,7 @@ _ID_BYTES = len(peer_id(NodeId(bytes(32)))) + SEQNO_BYTES
 
 
 class _Share:
-    """What a peer has had: the counters are those of the heartbeat `beat`, `served` those of the history `age`."""
+    """A peer's quota usage. The counters belong to heartbeat `beat`, and `served` to history window `age`."""
 
     __slots__ = ("age", "asked", "beat", "ihaves", "octets", "served", "throttled", "unwanted", "wanted")
 
@@ -40,11 +40,11 @@ class _Share:
         self.throttled = False
         self.age = 0
         self.served: dict[bytes, int] = {}
-        self.unwanted: dict[bytes, Millis] = {}  # until when, the oldest first
+        self.unwanted: dict[bytes, Millis] = {}  # expiry by message ID, oldest first
 
 
 class LazyPush:
-    """The books of IHAVE and IWANT."""
+    """The state for IHAVE and IWANT."""
 
     def __init__(
         self,
@@ -69,24 +69,24 @@ class LazyPush:
 
     @property
     def waiting(self) -> bool:
-        """Whether any promise is not yet due."""
+        """Whether any promise is outstanding."""
         return bool(self._due)
 
     def enter(self, peer: NodeId) -> None:
-        """A peer is connected."""
+        """Add a connected peer."""
         self._shares[peer] = _Share()
 
     def lose(self, peer: NodeId) -> None:
-        """A peer is gone; its promises are to be asked of others."""
+        """Remove a disconnected peer. Messages that it promised must be requested from others."""
         del self._shares[peer]
 
     def arrived(self, now: Millis, message_id: bytes) -> None:
-        """A message is here: those who promised it have kept their word."""
+        """Credit the peers that promised a message, which has now arrived."""
         for peer in self._promises.pop(message_id, ()):
             self._scores.kept(now, peer)
 
     def on_ihave(self, now: Millis, peer: NodeId, told: Iterable[Ihave], topics: Iterable[str]) -> list[Action]:
-        """Ask by IWANT for what an IHAVE names and we miss, in the topics that we are in."""
+        """Send IWANT for advertised messages that we are missing on subscribed topics."""
         limits, share = self._limits, self._count(now, peer)
         out: list[Action] = []
         share.ihaves += 1
@@ -105,7 +105,7 @@ class LazyPush:
             if author == self._me or not self._authors.admits(now, author, message_id[-SEQNO_BYTES:], 0):
                 continue
             if share.asked >= limits.asked_max or len(self._due) >= limits.promises_max:
-                self._throttle(peer, share, "messages told of by IHAVE", out)
+                self._throttle(peer, share, "messages advertised by IHAVE", out)
                 break
             if asked is None:
                 promises[message_id] = [peer]
@@ -119,13 +119,13 @@ class LazyPush:
         return out
 
     def on_iwant(self, now: Millis, peer: NodeId, wanted: Sequence[bytes]) -> list[Action]:
-        """Send what an IWANT asks for, as far as the peer's share goes."""
+        """Send the messages requested by an IWANT, within the peer's quota."""
         limits, share = self._limits, self._count(now, peer)
         out: list[Action] = []
         served, found = share.served, []
         for message_id in wanted:
             if share.wanted >= limits.wanted_max:
-                self._throttle(peer, share, "ids asked for by IWANT", out)
+                self._throttle(peer, share, "IDs requested by IWANT", out)
                 break
             share.wanted += 1
             message = self._cache.get(message_id)
@@ -138,7 +138,7 @@ class LazyPush:
                 or (not times and len(served) >= limits.served_max)
                 or (share.octets and share.octets + size > limits.served_bytes_max)
             ):
-                self._throttle(peer, share, "messages asked for by IWANT", out)
+                self._throttle(peer, share, "messages requested by IWANT", out)
                 continue
             served[message_id] = times + 1
             share.octets += size
@@ -147,18 +147,18 @@ class LazyPush:
         return out
 
     def has(self, now: Millis, peer: NodeId, message_id: bytes) -> None:
-        """A peer has a message, or says so by IDONTWANT: it is not sent it unless it asks."""
+        """Record that a peer has a message, so that it is sent only on request."""
         unwanted = self._shares[peer].unwanted
         while unwanted and (len(unwanted) >= self._limits.unwanted_max or next(iter(unwanted.values())) <= now):
             del unwanted[next(iter(unwanted))]
         unwanted.setdefault(message_id, Millis(now + self._limits.unwanted_ms))
 
     def wants(self, peer: NodeId, message_id: bytes) -> bool:
-        """Whether a connected peer has not told us that it has a message."""
+        """Return whether a connected peer is not known to have a message."""
         return message_id not in self._shares[peer].unwanted
 
     def judge(self, now: Millis) -> None:
-        """Count the promises that were broken by now."""
+        """Penalise the peers whose promises have expired."""
         broken: dict[NodeId, None] = {}
         while self._due and self._due[0][0] <= now:
             _, message_id, peer = self._due.popleft()
@@ -175,7 +175,7 @@ class LazyPush:
             self._scores.offended(now, peer)
 
     def tell(self, now: Millis, meshes: Meshes) -> list[Action]:
-        """IHAVE to some of the peers outside each mesh; one frame a topic."""
+        """Send IHAVE to some peers outside each mesh, with one frame per topic."""
         limits, threshold = self._limits, self._thresholds.gossip
         out: list[Action] = []
         for topic, ids in self._cache.told().items():
@@ -190,7 +190,7 @@ class LazyPush:
         return out
 
     def _count(self, now: Millis, peer: NodeId) -> _Share:
-        """The peer's share, its counters begun anew when a heartbeat's time has passed, and those of the history too."""
+        """Return a peer's quota usage, resetting the counters for a new heartbeat or history window."""
         share = self._shares[peer]
         beat = now // self._limits.heartbeat_ms
         if share.beat != beat:
@@ -210,7 +210,7 @@ class LazyPush:
 
 
 def batches(messages: Sequence[Message], frame_bytes: int) -> list[bytes]:
-    """The messages in frames of about so many bytes; one that is longer by itself goes alone."""
+    """Pack messages into frames of about `frame_bytes`. A longer message gets its own frame."""
     if len(messages) == 1:
         return [encode_publish(messages)]
     frames: list[bytes] = []

@@ -1,12 +1,13 @@
-"""Who is in which topic, and our mesh of each topic that we are in: GRAFT, PRUNE, backoff and peer exchange.
+"""Topic membership and our mesh for each subscribed topic: GRAFT, PRUNE, backoff and peer exchange.
 
-    mesh < D_low → graft up to D          mesh > D_high → prune down to D: best by score, some dialled, rest by lot
-    a negative score → out                fewer than D_out dialled → graft such       fewer than D_low good ones → graft better
+    mesh < D_low → graft up to D        mesh > D_high → prune to D: the best scores, some outbound, the rest at random
+    negative score → prune              fewer than D_out outbound, or fewer than D_low good peers → graft more
 
-A peer that was pruned keeps away for the backoff; a GRAFT before its end is an offence, and two if it comes at once. Peers
-are exchanged by id alone: an address that a stranger names proves nothing, whoever wants the peer looks it up.
+A pruned peer must wait for the backoff. A GRAFT before then counts as one offence, or two if it comes immediately. Peer
+exchange carries only IDs, because an address from an untrusted peer proves nothing, and the recipient looks them up.
 
-Source: gossipsub-v1.0.md, "Router State", "Heartbeat"; gossipsub-v1.1.md, "Explicit Peering…" to "Opportunistic Grafting".
+Source: gossipsub-v1.0.md, "Router State", "Heartbeat"; gossipsub-v1.1.md, "Explicit Peering…" to "Opportunistic
+Grafting".
 """
 
 from collections import OrderedDict
@@ -35,7 +36,7 @@ class _Member:
 
 
 class Meshes:
-    """Membership and meshes. Whoever calls looks at `unsettled` afterwards: a heartbeat would have something to do."""
+    """Topic membership and meshes. After each call, `unsettled` shows whether a heartbeat has work to do."""
 
     def __init__(
         self, me: NodeId, rng: "random.Random", limits: GossipLimits, scores: Scores, thresholds: ScoreLimits
@@ -47,23 +48,23 @@ class Meshes:
         self._thresholds = thresholds
         self.peers: dict[NodeId, _Member] = {}
         self.members: dict[str, dict[NodeId, None]] = {}
-        """Who is in which topic; no empty ones."""
+        """The subscribers of each topic that has any."""
         self.of: dict[str, dict[NodeId, None]] = {}
-        """Our meshes, of exactly the topics that we are in."""
+        """Our mesh for each topic that we subscribe to."""
         self._backoff: OrderedDict[tuple[str, NodeId], Millis] = OrderedDict()
         self.unsettled = False
 
     def enter(self, peer: NodeId, *, dialled: bool) -> None:
-        """A peer is connected."""
+        """Add a connected peer."""
         self.peers[peer] = _Member(dialled=dialled)
 
     def lose(self, peer: NodeId) -> None:
-        """A peer is gone; its backoffs stay."""
+        """Remove a disconnected peer, keeping its backoffs."""
         for topic in self.peers.pop(peer).topics:
             self._leaves(peer, topic)
 
     def join(self, now: Millis, topic: str, known: Iterable[NodeId]) -> list[Action]:
-        """Be in a topic, with a mesh of those known that may be grafted, filled up by lot."""
+        """Join a topic, grafting eligible `known` peers first and filling the mesh at random."""
         mesh = self.of[topic] = {}
         able = [peer for peer in known if self._may_graft(now, topic, peer)][: self._limits.degree]
         chosen = dict.fromkeys(able)
@@ -75,7 +76,7 @@ class Meshes:
         return _post(chosen, Rpc(graft=(topic,)))
 
     def leave(self, now: Millis, topic: str) -> list[Action]:
-        """Be in a topic no longer, and say so to its mesh."""
+        """Leave a topic and send PRUNE to its mesh."""
         mesh = self.of.pop(topic)
         backoff = self._limits.unsubscribe_backoff_ms
         for peer in mesh:
@@ -84,7 +85,7 @@ class Meshes:
         return _post(mesh, Rpc(prune=(Prune(topic, (), backoff // 1000),)))
 
     def on_subscriptions(self, peer: NodeId, subscriptions: Sequence[Subscription]) -> bool:
-        """Take over a peer's wishes; False, and nothing done, if they are too many."""
+        """Apply a peer's subscription changes. Return False, changing nothing, if it would have too many topics."""
         state = self.peers[peer]
         topics = dict(state.topics)
         for subscribe, topic in subscriptions:
@@ -104,7 +105,9 @@ class Meshes:
         return True
 
     def on_grafts(self, now: Millis, peer: NodeId, topics: Sequence[str]) -> list[Action]:
-        """Take the peer into meshes, or tell it why not by PRUNE; a topic we are not in is passed over in silence."""
+        """Add the peer to the requested meshes, or refuse with PRUNE. Topics that we do not subscribe to are
+        ignored.
+        """
         limits, state = self._limits, self.peers[peer]
         refused: list[Prune] = []
         for topic in dict.fromkeys(topics):
@@ -117,11 +120,11 @@ class Meshes:
                 early = until - limits.prune_backoff_ms + limits.graft_flood_ms > now
                 self._scores.offended(now, peer, 2 if early else 1)
             elif not self._scores.ok(now, peer, 0.0):
-                pass  # a bad peer is named nobody
+                pass  # no peer exchange for a peer with a negative score
             elif len(mesh) >= limits.degree_high and not state.dialled:
                 others = self._others(now, topic, peer)
             elif topic in state.topics or len(state.topics) < limits.topics_per_peer_max:
-                if topic not in state.topics:  # to graft is to be in the topic
+                if topic not in state.topics:  # a GRAFT implies a subscription
                     state.topics[topic] = None
                     self._enters(peer, topic)
                 mesh[peer] = None
@@ -133,7 +136,7 @@ class Meshes:
         return _post((peer,), Rpc(prune=tuple(refused))) if refused else []
 
     def on_prunes(self, now: Millis, peer: NodeId, prunes: Sequence[Prune]) -> list[Action]:
-        """The peer has taken us out of meshes: keep away from it for as long as it says, an hour at most."""
+        """Remove the peer from the named meshes, and back off for the time it requests, up to one hour."""
         limits = self._limits
         out: list[Action] = []
         for topic, peers, backoff_s in prunes:
@@ -154,18 +157,19 @@ class Meshes:
         return out
 
     def pick(self, peers: Sequence[NodeId], count: int) -> Sequence[NodeId]:
-        """Count of the peers by lot, or all if they are no more."""
+        """Return `count` random peers, or all of them if there are no more than that."""
         return peers if len(peers) <= count else self._rng.sample(peers, count)
 
     def expire(self, now: Millis) -> None:
-        """Forget backoffs that are over, as far as they stand first; the others are few."""
+        """Delete expired backoffs from the front of the queue. Few expire out of order."""
         while self._backoff and next(iter(self._backoff.values())) <= now:
             self._backoff.popitem(last=False)
 
     def tend(self, now: Millis, *, mixing: bool, lively: bool = False) -> list[Action]:
-        """Bring every mesh to its size and quality; `unsettled` stays if time alone may bring a mesh its missing peers.
+        """Restore each mesh's size and quality. `unsettled` stays set if a mesh may gain missing peers just by waiting.
 
-        Lively: so many messages came since meshes were mixed last that it tells what each peer brought.
+        `lively` means that enough messages have arrived since the last opportunistic grafting to rank peers by
+        deliveries.
         """
         grafts: dict[NodeId, list[str]] = {}
         prunes: dict[NodeId, list[Prune]] = {}
@@ -209,13 +213,13 @@ class Meshes:
             self.unsettled = True
 
     def _expel(self, now: Millis, topic: str, mesh: dict[NodeId, None], prunes: dict[NodeId, list[Prune]]) -> None:
-        """Take peers with a negative score out of the mesh; they are named nobody."""
+        """Prune peers with a negative score, without peer exchange."""
         for peer in [peer for peer in self._scores.tainted if peer in mesh]:
             if self._scores.value(now, peer) < 0:
                 self._prune(now, topic, mesh, peer, (), prunes)
 
     def _cut(self, now: Millis, topic: str, mesh: dict[NodeId, None], prunes: dict[NodeId, list[Prune]]) -> None:
-        """Down to D: the best by score, at least `degree_out` that we dialled, the rest by lot."""
+        """Prune to D peers: the best by score, at least `degree_out` outbound ones, and the rest at random."""
         limits = self._limits
         order = self._rng.sample(list(mesh), len(mesh))
         order.sort(key=lambda peer: self._scores.value(now, peer), reverse=True)
@@ -233,7 +237,7 @@ class Meshes:
     def _improve(
         self, now: Millis, topic: str, mesh: Mapping[NodeId, None], worth: Callable[[Millis, NodeId], float] | None
     ) -> list[NodeId]:
-        """Peers to add to a mesh that is large enough: for the outbound quota, and because others are worth more."""
+        """Return peers to add to a mesh of sufficient size, for the outbound quota and by opportunistic grafting."""
         limits = self._limits
         if len(mesh) < limits.degree_low:
             return []
@@ -276,12 +280,12 @@ class Meshes:
         return self._backoff.get((topic, peer), 0) <= now and self._scores.ok(now, peer, 0.0)
 
     def _candidates(self, now: Millis, topic: str, count: int, besides: Mapping[NodeId, None]) -> Sequence[NodeId]:
-        """Up to count peers of a topic, by lot, that may be grafted and are not among those besides."""
+        """Return up to `count` random graftable subscribers of a topic that are not in `besides`."""
         members = self.members.get(topic, {})
         return self.pick([p for p in members if p not in besides and self._may_graft(now, topic, p)], count)
 
     def _others(self, now: Millis, topic: str, peer: NodeId) -> tuple[bytes, ...]:
-        """Peer ids of others in a topic, for one that is pruned."""
+        """Return the IDs of other subscribers, for peer exchange with a pruned peer."""
         members = [p for p in self.members.get(topic, ()) if p != peer and self._scores.ok(now, p, 0.0)]
         return tuple([peer_id(each) for each in self.pick(members, self._limits.exchanged)])
 
@@ -292,7 +296,7 @@ def _post(peers: Iterable[NodeId], rpc: Rpc) -> list[Action]:
 
 
 def _node_ids(peers: Iterable[bytes]) -> list[NodeId]:
-    """The nodes among peer ids; those of other key types are left out."""
+    """Convert peer IDs to node IDs, skipping other key types."""
     found = []
     for peer in peers:
         try:

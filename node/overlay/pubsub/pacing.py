@@ -1,11 +1,12 @@
-"""When messages leave: at once while little is going on, in batches on a timer during a burst.
+"""Send pacing: messages leave immediately under light load, and in timed batches during a burst.
 
-A host's outboxes are bounded and drop what does not fit, so a burst of 500 frames to each of eight peers would lose most
-of it (measured: 32 of 60 arrived). What exceeds a few frames in `pace_ms` waits here and leaves as batches.
+The host's send queues are bounded and drop any excess, so a burst of 500 frames to each of eight peers would mostly be
+lost (measured: 32 of 60 arrived). Anything beyond a few frames per `pace_ms` is queued here and batched.
 
-Our own messages also wait until every receiver's budget for us (scoring.AuthorLimits) surely covers them: we keep to
-three quarters of it, so that jitter on the way does not make us look greedy. A full queue refuses to publish; nothing
-that was taken is dropped. A full queue of others' messages drops the new ones, which IHAVE still tells of.
+Our own messages also wait until every receiver's budget for us (scoring.AuthorLimits) is sure to cover them. We use
+only three quarters of it, so that network jitter cannot push us over. If our queue is full, publishing is refused, so
+an accepted message is never dropped. If the forwarding queue is full, new messages are dropped but still advertised by
+IHAVE.
 """
 
 from collections import deque
@@ -19,14 +20,14 @@ from node.overlay.wire import Message
 
 
 class Outgoing(NamedTuple):
-    """A message on its way to whoever should have it, except its source."""
+    """A message to send, and its source, which is excluded from the recipients."""
 
     message: Message
     source: NodeId
 
 
 class Pacer:
-    """Two queues, ours and others', and the window of `pace_ms` that both are measured by."""
+    """The queues for our own and for forwarded messages, which share one `pace_ms` window."""
 
     def __init__(self, me: NodeId, limits: GossipLimits, authors: AuthorLimits) -> None:
         self._me = me
@@ -48,20 +49,22 @@ class Pacer:
         self._bytes = 0
 
     def waiting(self) -> tuple[int, int]:
-        """How many messages wait for their turn, ours and others'."""
+        """Return the number of queued messages: our own, and forwarded ones."""
         return len(self._ours), len(self._relays)
 
     def room(self, size: int) -> str:
-        """Why a message of ours of so many bytes cannot be taken now; empty if it can."""
+        """Return why we cannot publish a message of `size` bytes now, or "" if we can."""
         if size > self._allowed.bytes_burst:
-            return f"a message of {size} bytes can never leave: an author may burst {self._allowed.bytes_burst}"
+            return (
+                f"a message of {size} bytes can never be sent: an author's burst limit is {self._allowed.bytes_burst}"
+            )
         limits = self._limits
         if len(self._ours) >= limits.publish_queue_max or self._ours_bytes + size > limits.publish_queue_bytes_max:
-            return f"{len(self._ours)} messages of ours wait already; publish more slowly"
+            return f"{len(self._ours)} of our messages are already queued: publish more slowly"
         return ""
 
     def publish(self, now: Millis, message: Message) -> list[Outgoing]:
-        """What leaves at once of a message of ours, for which there is `room`: itself or nothing."""
+        """Return our message if it can be sent now, and otherwise queue it. Check for space first."""
         size = len(message.raw)
         if not self._ours and self._budget.covers(now, size, self._allowed) and self._opens(now, size):
             self._budget.charge(now, size, self._allowed)
@@ -71,7 +74,7 @@ class Pacer:
         return []
 
     def relay(self, now: Millis, items: list[Outgoing]) -> list[Outgoing]:
-        """What leaves at once of others' messages: all or nothing."""
+        """Return all forwarded messages if they can be sent now, and otherwise queue them."""
         if not self._relays and self._opens(now, sum([len(each.message.raw) for each in items])):
             return items
         limits = self._limits
@@ -83,7 +86,7 @@ class Pacer:
         return []
 
     def flush(self, now: Millis) -> list[Outgoing]:
-        """What leaves now that the time of `due` has come."""
+        """Return the next batch, once the time from `due` has been reached."""
         self._window_end, self._frames, self._bytes = now + self._limits.pace_ms, 0, 0
         most = self._limits.pace_bytes
         released: list[Outgoing] = []
@@ -103,7 +106,7 @@ class Pacer:
         return released
 
     def due(self) -> Millis | None:
-        """When to call `flush`; None while nothing waits."""
+        """Return when to call `flush`, or None if nothing is queued."""
         if self._relays:
             return Millis(self._window_end)
         if self._ours:
@@ -111,7 +114,7 @@ class Pacer:
         return None
 
     def _opens(self, now: Millis, size: int) -> bool:
-        """Take one frame out of the window; False if that is used up."""
+        """Charge one frame to the current window. Return False if the window is used up."""
         if now >= self._window_end:
             self._window_end, self._frames, self._bytes = now + self._limits.pace_ms, 0, 0
         if self._frames >= self._limits.pace_frames or (self._frames and self._bytes + size > self._limits.pace_bytes):

@@ -1,23 +1,26 @@
-"""What peers have earned by how they behave, and what authors may still send: the books of the gossip router.
+"""Peer scores and per-author rate limits for the gossip router.
 
-A peer's score is what gossipsub 1.1 calls P1 (time in the mesh), P2 (messages it brought first), P4 (invalid messages,
-squared) and P7 (misbehaviour beyond a threshold, squared). P3 punishes a mesh member for messages that it did not bring:
-on topics of a few messages an hour that is noise, so it is left out. P6 counts peers behind one IP: behind Tor all are
-127.0.0.1. All topics weigh the same, so the counters are kept per peer. Counters decay in steps and lazily: a peer nobody
-asks about costs nothing.
+A peer's score uses gossipsub 1.1's P1 (time in mesh), P2 (first deliveries), P4 (invalid messages, squared) and P7
+(misbehaviour above a threshold, squared). P3, the penalty for missed deliveries, is omitted because it is noise on
+topics with a few messages an hour. P6, IP colocation, is omitted because behind Tor every peer is 127.0.0.1. All topics
+have the same weight, so counters are per peer. They decay lazily and in steps, so an idle peer costs nothing.
 
-    score = mesh_weight · min(minutes, mesh_cap) + min(first, first_cap) − invalid_weight · invalid² − offence_weight · max(0, offences − tolerated)²
+    score = mesh_weight · min(minutes, mesh_cap) + min(first, first_cap)
+            − invalid_weight · invalid² − offence_weight · max(0, offences − tolerated)²
 
-What a peer earns is capped far below what one lie costs, so that no good past pays for an attack. A bad name outlives the
-connection; a good one does not. Faults decay far more slowly than merit: with one pace for both a peer below the graylist
-threshold was read again after half a minute.
+Positive scores are capped far below the cost of misbehaviour, so a good history cannot pay for an attack. Penalties
+outlive the connection, and credit does not. Penalties also decay far more slowly: with a single rate, a graylisted peer
+was accepted again after half a minute.
 
-An author is limited by how many messages and bytes it signs, whoever forwards them: a limit on forwarders would punish
-those who carry most. Only what its signature and the topic's rules accepted is charged, so nobody else can empty its
-bucket. And an author's *floor* is the highest of its sequence numbers that were forgotten: what is not above it is old or
-a replay. Messages that are still remembered may arrive in any order, so the floor costs nothing while messages take less
-than the memory's time to live. It needs authors whose numbers rise, as go-libp2p's, js-libp2p's and ours do. Older
-js-libp2p drew them at random: a network with such authors sets `ordered` to False and leaves replays to its validators.
+Rate limits apply to the messages and bytes that an author signs, regardless of the forwarder, since limiting forwarders
+would punish the most useful peers. Only validly signed messages are charged, so no other node can drain an author's
+budget.
+
+An author's *floor* is its highest sequence number that has left the seen cache. Anything at or below it is old or
+replayed. Messages still in the cache may arrive in any order, so the floor loses nothing as long as delivery is faster
+than the cache's lifetime. It requires increasing sequence numbers, as in go-libp2p, js-libp2p and Lucid. Older
+js-libp2p chose them at random, so a network with such authors must set `ordered` to False and leave replays to its
+validators.
 
 Source: gossipsub-v1.1.md, "Peer Scoring", "Spam Protection Measures"; go-libp2p-pubsub, BasicSeqnoValidator.
 """
@@ -34,30 +37,29 @@ _COUNTER_MAX = 1e3  # its square is far beyond every threshold
 
 @dataclass(frozen=True, slots=True)
 class ScoreLimits:
-    """Weights and thresholds; the scale is gossipsub's own, where −10 stops gossip and −80 everything."""
+    """Weights and thresholds on gossipsub's usual scale, where −10 stops gossip and −80 stops everything."""
 
-    decay_ms: int = 10_000  # a step of decay
-    decay: float = 0.9  # of what was earned, kept at a step: a half after 66 s, a tenth after 220 s
-    fault_decay: float = 0.98729  # of faults: a half after 9 min, a hundredth after an hour, as in Lotus and Celestia
-    mesh_weight: float = 1.0  # a minute in the mesh
+    decay_ms: int = 10_000  # length of one decay step
+    decay: float = 0.9  # share of credit kept per step: half after 66 s, a tenth after 220 s
+    fault_decay: float = 0.98729  # for penalties: half after 9 min, 1 % after an hour, as in Lotus and Celestia
+    mesh_weight: float = 1.0  # per minute in the mesh
     mesh_cap: float = 5.0
     first_cap: float = 20.0
     invalid_weight: float = 10.0  # three invalid messages within seconds: −90, graylisted
     offence_weight: float = 10.0
-    tolerated: float = (
-        6.0  # offences, as in Lotus and Prysm; one stall of an honest circuit breaks the promises of 5 beats
-    )
-    gossip: float = -10.0  # below: no IHAVE, no IWANT, none of ours told
-    publish: float = -50.0  # below: our own messages are not flooded to it
-    graylist: float = -80.0  # below: nothing of its frames is read, and the connection ends (peer, blocklist)
-    accept_exchange: float = 0.0  # from here on the peers it names are passed on
-    opportunistic: float = 1.0  # a mesh whose median is below is worth mixing up
-    retain_ms: int = 6 * 3_600_000  # a bad name is kept after the connection, as in Lotus: longer than faults last
+    # Offences tolerated, as in Lotus and Prysm. One stall of an honest circuit breaks the promises of 5 heartbeats.
+    tolerated: float = 6.0
+    gossip: float = -10.0  # below this, IHAVE and IWANT are neither sent nor accepted
+    publish: float = -50.0  # below this, our own messages are not flooded to the peer
+    graylist: float = -80.0  # below this, its frames are ignored and it is disconnected (peer, blocklist)
+    accept_exchange: float = 0.0  # minimum score for accepting its peer exchange
+    opportunistic: float = 1.0  # a mesh that scores below this triggers opportunistic grafting
+    retain_ms: int = 6 * 3_600_000  # penalties are kept this long after a disconnect, as in Lotus; they decay sooner
     retained_max: int = 4096
 
 
 class _PeerStats:
-    """Counters of one peer; `period` is the step of decay up to which they are right."""
+    """One peer's counters, with decay applied up to step `period`."""
 
     __slots__ = ("first", "invalid", "meshes", "offences", "period", "since")
 
@@ -71,19 +73,19 @@ class _PeerStats:
 
 
 class Scores:
-    """The score of every connected peer, and of those that left with a bad name."""
+    """The scores of connected peers, and of disconnected peers that have penalties."""
 
     def __init__(self, limits: ScoreLimits) -> None:
         self._limits = limits
         self._peers: dict[NodeId, _PeerStats] = {}
         self._retained: OrderedDict[NodeId, tuple[Millis, _PeerStats]] = OrderedDict()
         self.tainted: dict[NodeId, None] = {}
-        """Connected peers with any fault on their account; only they can have a score below 0."""
+        """Connected peers with any penalty. Only they can have a negative score."""
         self._factors = _powers(limits.decay)
         self._fault_factors = _powers(limits.fault_decay)
 
     def enter(self, now: Millis, peer: NodeId) -> None:
-        """The peer is connected; faults of a connection before this one still count."""
+        """Add a connected peer, restoring any penalties from an earlier connection."""
         if peer in self._peers:
             return
         until, stats = self._retained.pop(peer, (0, None))
@@ -94,7 +96,7 @@ class Scores:
             self.tainted[peer] = None
 
     def leave(self, now: Millis, peer: NodeId) -> None:
-        """The peer is gone, its faults are kept for a while."""
+        """Remove a disconnected peer, retaining its penalties for a while."""
         stats = self._peers.pop(peer, None)
         if self.tainted.pop(peer, 0) == 0 or stats is None:
             return
@@ -105,7 +107,7 @@ class Scores:
         self._retained[peer] = (Millis(now + self._limits.retain_ms), stats)
 
     def value(self, now: Millis, peer: NodeId) -> float:
-        """The score; 0 for a peer that is not connected."""
+        """Return a peer's score, or 0 if it is not connected."""
         stats = self._peers.get(peer)
         if stats is None:
             return 0.0
@@ -122,7 +124,7 @@ class Scores:
         return score
 
     def merit(self, now: Millis, peer: NodeId) -> float:
-        """P2 alone: what a peer has brought first, lately. Time in the mesh is no merit where messages pass it by."""
+        """Return P2 alone, the peer's recent first deliveries. Time in the mesh is worthless if it delivers nothing."""
         stats = self._peers.get(peer)
         if stats is None:
             return 0.0
@@ -130,37 +132,37 @@ class Scores:
         return stats.first
 
     def ok(self, now: Millis, peer: NodeId, threshold: float) -> bool:
-        """Whether the score is at a threshold ≤ 0 or above it; cheap for peers without a fault."""
+        """Return whether the score is at least `threshold`, which must be ≤ 0. Cheap for peers without penalties."""
         return peer not in self.tainted or self.value(now, peer) >= threshold
 
     def grafted(self, now: Millis, peer: NodeId) -> None:
-        """One more of our meshes has the peer."""
+        """Record that the peer has joined one of our meshes."""
         stats = self._peers[peer]
         if not stats.meshes:
             stats.since = now
         stats.meshes += 1
 
     def pruned(self, peer: NodeId) -> None:
-        """One less of our meshes has the peer."""
+        """Record that the peer has left one of our meshes."""
         stats = self._peers.get(peer)
         if stats is not None:
             stats.meshes -= 1
 
     def brought(self, now: Millis, peer: NodeId) -> None:
-        """The peer was the first to bring a valid message (P2)."""
+        """Credit the first delivery of a valid message (P2)."""
         stats = self._peers[peer]
         self._decay(now, peer, stats)
         stats.first = min(stats.first + 1, self._limits.first_cap)
 
     def invalid(self, now: Millis, peer: NodeId) -> None:
-        """The peer sent what no honest peer sends (P4)."""
+        """Penalise something that no honest peer sends (P4)."""
         stats = self._peers[peer]
         self._decay(now, peer, stats)
         stats.invalid = min(stats.invalid + 1, _COUNTER_MAX)
         self.tainted[peer] = None
 
     def offended(self, now: Millis, peer: NodeId, count: int = 1) -> None:
-        """The peer did what an honest peer does rarely (P7): broke a promise, grafted during backoff."""
+        """Penalise something that honest peers rarely do (P7): a broken promise, or a GRAFT during backoff."""
         stats = self._peers.get(peer)
         if stats is not None:
             self._decay(now, peer, stats)
@@ -168,7 +170,7 @@ class Scores:
             self.tainted[peer] = None
 
     def kept(self, now: Millis, peer: NodeId) -> None:
-        """The peer kept a promise, which makes up for a broken one: links lose frames of honest peers too."""
+        """Cancel one offence for a kept promise, because honest peers' links lose frames too."""
         stats = self._peers.get(peer)
         if stats is not None and stats.offences:
             self._decay(now, peer, stats)
@@ -192,7 +194,7 @@ class Scores:
 
 @cache
 def _powers(factor: float) -> tuple[float, ...]:
-    """The factor to the power of 0, 1, … until no counter is left; by multiplication, which all platforms round alike."""
+    """Return the powers of `factor` until any counter would vanish. Multiplication rounds alike on all platforms."""
     powers = [1.0]
     while powers[-1] * _COUNTER_MAX >= 0.01:
         powers.append(powers[-1] * factor)
@@ -201,18 +203,18 @@ def _powers(factor: float) -> tuple[float, ...]:
 
 @dataclass(frozen=True, slots=True)
 class AuthorLimits:
-    """What one author may sign, however many peers forward it; a token bucket on each."""
+    """Token bucket limits on the messages and bytes that one author signs, regardless of the forwarder."""
 
-    messages_burst: int = 1000  # a session's end or an era's directory entries come at once
-    messages_per_s: int = 10  # "below 20 msg/s a node" in all; one author is far below
+    messages_burst: int = 1000  # the end of a session, or an era's directory entries, arrive in a burst
+    messages_per_s: int = 10  # a node handles under 20 messages/s in total, and one author far fewer
     bytes_burst: int = 4 << 20
-    bytes_per_s: int = 64 << 10  # what a Tor circuit carries beside everything else
-    authors_max: int = 16_384  # the directory has at most 10,000 nodes
-    ordered: bool = True  # authors number their messages upwards
+    bytes_per_s: int = 64 << 10  # what a Tor circuit carries in addition to other traffic
+    authors_max: int = 16_384  # the peer directory has at most 10,000 nodes
+    ordered: bool = True  # authors use increasing sequence numbers
 
 
 class Budget:
-    """A token bucket on messages and one on bytes, in thousandths."""
+    """An author's token buckets for messages and for bytes, in thousandths."""
 
     __slots__ = ("at", "floor", "messages", "octets")
 
@@ -221,10 +223,10 @@ class Budget:
         self.messages = limits.messages_burst * 1000
         self.octets = limits.bytes_burst * 1000
         self.floor = bytes(SEQNO_BYTES)
-        """The highest sequence number of the author's that was forgotten."""
+        """The author's highest sequence number that has left the seen cache."""
 
     def covers(self, now: Millis, size: int, limits: AuthorLimits) -> bool:
-        """Whether a message of so many bytes may be sent now; changes nothing."""
+        """Return whether a message of `size` bytes may be sent now, without charging it."""
         passed = max(0, now - self.at)
         return (
             min(self.messages + passed * limits.messages_per_s, limits.messages_burst * 1000) >= 1000
@@ -232,13 +234,13 @@ class Budget:
         )
 
     def ready(self, size: int, limits: AuthorLimits) -> Millis:
-        """When a message of so many bytes is covered."""
+        """Return when the budget will cover a message of `size` bytes."""
         messages = -(-max(0, 1000 - self.messages) // limits.messages_per_s)
         octets = -(-max(0, size * 1000 - self.octets) // limits.bytes_per_s)
         return Millis(self.at + max(messages, octets))
 
     def charge(self, now: Millis, size: int, limits: AuthorLimits) -> None:
-        """Add what the time since the last charge has earned and take a message of so many bytes out."""
+        """Refill the buckets for the elapsed time, and charge a message of `size` bytes."""
         passed = max(0, now - self.at)
         self.at = max(self.at, now)
         self.messages = min(self.messages + passed * limits.messages_per_s, limits.messages_burst * 1000) - 1000
@@ -246,14 +248,14 @@ class Budget:
 
 
 class Authors:
-    """The budgets and floors of the authors heard last."""
+    """The budgets and floors of the most recently active authors."""
 
     def __init__(self, limits: AuthorLimits) -> None:
         self._limits = limits
         self._authors: OrderedDict[NodeId, Budget] = OrderedDict()
 
     def admits(self, now: Millis, author: NodeId, seqno: bytes, size: int) -> bool:
-        """Whether a message is new enough and within its author's budget; changes nothing."""
+        """Return whether a message is above its author's floor and within its budget, without charging it."""
         budget = self._authors.get(author)
         if budget is None:
             return True
@@ -262,10 +264,10 @@ class Authors:
         return budget.covers(now, size, self._limits)
 
     def charge(self, now: Millis, author: NodeId, size: int, *, known: bool) -> None:
-        """Take a verified message out of its author's budget.
+        """Charge a verified message to its author.
 
-        known: the topic's rules accepted it. Without that a new author gets no entry, else whoever makes up keys could
-        push the real ones out.
+        `known` means that the topic's validator accepted it. Otherwise a new author gets no entry, so that an attacker
+        who generates keys cannot evict real authors.
         """
         budget = self._authors.get(author)
         if budget is None:
@@ -274,11 +276,11 @@ class Authors:
             while len(self._authors) >= self._limits.authors_max:
                 self._authors.popitem(last=False)
             budget = self._authors[author] = Budget(now, self._limits)
-        self._authors.move_to_end(author)  # the first is who was silent longest
+        self._authors.move_to_end(author)  # keep the least recently active author first
         budget.charge(now, size, self._limits)
 
     def forgotten(self, author: NodeId, seqno: bytes) -> None:
-        """A message is no longer remembered as seen: from now on its number and those below are old."""
+        """Raise an author's floor, because this message has left the seen cache."""
         budget = self._authors.get(author)
         if budget is not None and seqno > budget.floor:
             budget.floor = seqno

@@ -1,9 +1,9 @@
-"""Which messages were seen, and which are still here to be given again.
+"""The cache of seen message IDs, and the cache of recent messages for retransmission.
 
-Seen ids live for `seen_ms`, at most `seen_max` of them; one that goes raises its author's floor (scoring.Authors), so that
-it is not taken for new again. Messages live for `history` heartbeats. Beside each dict stands a queue in the order of
-arrival (the first key of a dict is slow to find once many before it were deleted), so that a heartbeat on which nothing
-ends costs one look.
+Up to `seen_max` IDs are kept for `seen_ms`. Evicting one raises its author's floor (scoring.Authors), so the message is
+not mistaken for a new one. Messages are kept for `history` heartbeats. Each dict has a queue in arrival order beside
+it, because finding a dict's first key is slow after many deletions. A heartbeat on which nothing expires then costs one
+comparison.
 
 Source: gossipsub-v1.0.md, "Message Cache"; libp2p/specs pubsub, "Message Identification".
 """
@@ -19,12 +19,12 @@ _KEY_AT = len(peer_id(NodeId(b"")))
 
 
 def author_of(message_id: bytes) -> NodeId:
-    """The author in a message id."""
+    """Return the author contained in a message ID."""
     return NodeId(message_id[_KEY_AT:-SEQNO_BYTES])
 
 
 class Seen:
-    """The ids of messages that need no second look."""
+    """The IDs of messages that have already been processed."""
 
     def __init__(self, limits: GossipLimits, authors: Authors) -> None:
         self._limits = limits
@@ -33,14 +33,14 @@ class Seen:
         self.ids: dict[bytes, None] = {}
 
     def add(self, now: Millis, message_id: bytes) -> None:
-        """Remember an id that is not in `ids`."""
+        """Add an ID that is not yet in `ids`."""
         if len(self.ids) >= self._limits.seen_max:
             self._forget()
         self.ids[message_id] = None
         self._ends.append((Millis(now + self._limits.seen_ms), message_id))
 
     def sweep(self, now: Millis) -> None:
-        """Forget what has had its time."""
+        """Delete expired IDs."""
         while self._ends and self._ends[0][0] <= now:
             self._forget()
 
@@ -51,7 +51,7 @@ class Seen:
 
 
 class Cache:
-    """Messages of the last heartbeats."""
+    """The messages of the last few heartbeats."""
 
     def __init__(self, limits: GossipLimits) -> None:
         self._limits = limits
@@ -64,7 +64,7 @@ class Cache:
         return len(self._messages)
 
     def put(self, message: Message) -> None:
-        """Keep a message that is new, in the place of the oldest if there are too many."""
+        """Add a new message, evicting the oldest if the cache is full."""
         limits = self._limits
         self._bytes += len(message.raw)
         self._messages[message.id] = message
@@ -73,11 +73,11 @@ class Cache:
             self._drop()
 
     def get(self, message_id: bytes) -> Message | None:
-        """The message of that id, if it is still here."""
+        """Return the message with this ID, or None."""
         return self._messages.get(message_id)
 
     def told(self) -> dict[str, list[bytes]]:
-        """The ids to tell others of in this heartbeat, by topic, newest first."""
+        """Return the IDs to advertise in this heartbeat, by topic, newest first."""
         oldest = self._beat - self._limits.history_told
         topics: dict[str, list[bytes]] = {}
         for beat, message_id in reversed(self._order):
@@ -87,7 +87,7 @@ class Cache:
         return topics
 
     def shift(self) -> None:
-        """One heartbeat has passed."""
+        """Advance by one heartbeat, dropping expired messages."""
         self._beat += 1
         oldest = self._beat - self._limits.history
         while self._order and self._order[0][0] <= oldest:

@@ -1,15 +1,15 @@
-"""Challenges in both directions: whom we challenge each HOUR, whether the answer holds, and what we answer ourselves.
+"""Storage challenges: issuing and verifying ours in each epoch, and responding to those of other nodes.
 
-Every member of a chunk (its holders and its owner) draws the same lots from the HOUR's seed, so each holder is challenged
-by one of the others, and nobody has to agree on anything. A member believes only the challenges that it made itself: one
-that has not seen a holder pass for half the repair time asks every time, whoever was drawn, so colluding members cannot
-vouch for each other.
+All members of a chunk (its owner and replica holders) derive the same assignment from the epoch's seed, so each holder
+is challenged by another member without any coordination. A member trusts only its own challenges. If it has not seen a
+holder pass for half the repair time, it challenges that holder in every round, so colluding members cannot vouch for
+each other.
 
-Which segments are asked for the challenger draws by itself, and says so in its frame (a nonce): nobody can foresee them and keep
-just those. A chunk has its turn every few HOURs, each its own, so that rounds are alike; who is overdue is asked in every one.
+The challenger selects the segments with a nonce in its frame, so a holder cannot predict them and store only those.
+Each chunk is challenged every few epochs, staggered to keep the rounds even, and overdue holders in every epoch.
 
-A round is one timer for all chunks, its challenges go out in one frame for each holder, and one timer watches over the
-deadlines. Missed challenges count only while we are connected to somebody, or a node that was cut off would replace all.
+A round uses one timer for all chunks, one frame per holder, and one timer for the deadlines. Misses count only while we
+are connected to some peer. Otherwise an isolated node would replace all its holders.
 
 Source: docs/protocol.md §4.
 """
@@ -34,16 +34,16 @@ if TYPE_CHECKING:
 
 ASKS: Final[TimerKey] = ("replicate", "asks")
 _GROUP: Final = 8
-"""Segments in one read and one answer frame: 128 KiB and their proofs."""
+"""Segments per read and response frame: 128 KiB plus their proofs."""
 
 
 def is_turn(chunk: Digest, hour: int, every: int) -> bool:
-    """Whether an HOUR is one in which the replicas of a chunk are challenged by lot."""
+    """Return whether a chunk's regular challenges fall in this epoch."""
     return (hour + int.from_bytes(chunk[:4], "big")) % every == 0
 
 
 class _Ask:
-    """An open challenge of ours."""
+    """One of our open challenges."""
 
     __slots__ = ("deadline", "hour", "left", "weight")
 
@@ -54,7 +54,7 @@ class _Ask:
 
 
 class _Read(NamedTuple):
-    """Whom we owe what the host is reading."""
+    """The challenger and chunks for a read that the host is performing."""
 
     peer: NodeId
     hour: int
@@ -62,7 +62,7 @@ class _Read(NamedTuple):
 
 
 class Watch:
-    """The challenges of one node; `custodies` and `seeds` are its owner's, looked up and never replaced."""
+    """One node's challenges. `custodies` and `seeds` are shared with its parent, and are never replaced."""
 
     def __init__(
         self,
@@ -86,18 +86,18 @@ class Watch:
         self._items: dict[NodeId, int] = {}
         self.health = HolderHealth(limits)
         self.up: dict[NodeId, None] = {}
-        """Connected peers."""
+        """The connected peers."""
         self.heard = Millis(0)
-        """When a valid frame last came from anybody."""
+        """When the last valid frame arrived from any peer."""
 
     def new_hour(self) -> None:
-        """Forget what counted for the last HOUR, and reads that the host has owed us for HOURs."""
+        """Reset the per-epoch counters, and drop reads that have been pending for several epochs."""
         self._items.clear()
         for ref in [ref for ref, one in self._reads.items() if one.hour not in self._seeds]:
             del self._reads[ref]
 
     def begin(self, now: Millis, hour: int) -> list[Action]:
-        """Challenge everybody that the HOUR's lots give us, and whoever we have not seen pass for long."""
+        """Challenge the holders assigned to us for this epoch, and all that are overdue."""
         seed = self._seeds.get(hour)
         if seed is None:
             return []
@@ -125,9 +125,9 @@ class Watch:
         return self._pump(now)
 
     def _pump(self, now: Millis) -> list[Action]:
-        """Send challenges as long as what they ask for may be under way."""
+        """Send queued challenges while the requested bytes in flight are below the limit."""
         actions: list[Action] = []
-        if self._hour not in self._seeds:  # so slow that nobody knows the seed any more
+        if self._hour not in self._seeds:  # the round took so long that its seed has expired
             self._queue = {}
         while self._queue and self._asked_bytes < self._limits.asked_bytes:
             node, chunks = next(iter(self._queue.items()))
@@ -147,13 +147,13 @@ class Watch:
         return actions
 
     def _nonce(self) -> Digest:
-        """Another one for each frame: who was asked may tell others what. Hashed, so that they do not tell the state of rng."""
+        """Return a new nonce for each frame, since holders could share it. It is hashed to hide the RNG's state."""
         self._secret = self._secret or self._rng.randbytes(32)
         self._nonces += 1
         return digest("challenge nonce", self._network, self._secret + self._nonces.to_bytes(8, "big"))
 
     def _ask(self, now: Millis, node: NodeId, chunk: Digest, nonce: Digest) -> tuple[Digest, Digest] | None:
-        """Open one challenge and return what its frame says, unless the holder is gone or still owes us one."""
+        """Open a challenge and return its frame item, unless the holder is gone or already has one open."""
         custody = self._custodies.watched.get(chunk)
         holding = custody.holders.get(node) if custody is not None else None
         if custody is None or holding is None or (node, chunk) in self._asks:
@@ -165,7 +165,7 @@ class Watch:
         return chunk, holding.name
 
     def on_shown(self, now: Millis, peer: NodeId, frame: SegmentsShown) -> list[Action]:
-        """Take segments that were asked for and hold; one that does not spoils the frame."""
+        """Verify the segments in a response. One invalid segment invalidates the whole frame."""
         for chunk, segments in frame.items:
             fault = self._fault(now, peer, frame.hour, chunk, segments)
             if fault is not None:
@@ -184,16 +184,16 @@ class Watch:
     def _fault(self, now: Millis, peer: NodeId, hour: int, chunk: Digest, segments: tuple[Segment, ...]) -> str | None:
         ask = self._asks.get((peer, chunk))
         if ask is None or ask.hour != hour or now >= ask.deadline:
-            return "an answer to no open challenge"
+            return "a response to no open challenge"
         custody = self._custodies[chunk]
         root, size = custody.deposit.roots[custody.holders[peer].j], custody.deposit.size
         last = -1
         for segment in segments:
             if segment.number <= last or segment.number not in ask.left:
-                return "a segment that was not asked for"
+                return "a segment that was not requested"
             last = segment.number
             if not shown(root, size, segment):
-                return "a segment that is not the replica's"
+                return "a segment that does not match the replica"
         return None
 
     def _passed(self, now: Millis, peer: NodeId, chunk: Digest) -> list[Action]:
@@ -214,12 +214,12 @@ class Watch:
         return actions
 
     def on_deadline(self, now: Millis) -> tuple[list[Action], list[tuple[Digest, NodeId]]]:
-        """Close the challenges whose time is up; second, the live holders that have failed for too long."""
+        """Close expired challenges. Return the actions, and the live holders that have been failing for too long."""
         self._armed = False
         actions: list[Action] = []
         failed: list[tuple[Digest, NodeId]] = []
         limits = self._limits
-        # Who is overdue is asked in each HOUR, with a jitter: the round that is nearest to the repair time decides.
+        # Overdue holders are challenged once per epoch with jitter, so the round nearest the repair time decides.
         since = now - limits.repair_ms + limits.hour_ms // 2
         silent = since + limits.repair_ms // 4
         for key in list(self._expired(now)):
@@ -231,17 +231,18 @@ class Watch:
             if self.up or self.heard > ask.deadline - limits.answer_ms:
                 holding.misses += 1
                 holding.silent = now if holding.silent is None else holding.silent
-                if holding.misses == 1:  # so that who is off every night goes on counting in the morning
+                if holding.misses == 1:  # stored, so that the count survives on a node that is off every night
                     actions += self._custodies.save(self._custodies[chunk])
             is_gone = holding.passed <= since and holding.silent is not None and holding.silent <= silent
-            is_gone &= holding.watched <= now - limits.repair_ms // 4  # who was off itself waits for a sign of life
+            # after our own restart, give the holder time to respond
+            is_gone &= holding.watched <= now - limits.repair_ms // 4
             if holding.live and is_gone and holding.misses >= limits.misses_min:
                 failed.append((chunk, node))
                 self.health.on_given_up(now, node)
         return actions + self._pump(now), failed
 
     def _expired(self, now: Millis) -> "Iterator[tuple[NodeId, Digest]]":
-        for key, ask in self._asks.items():  # in the order of their deadlines, all being equally long
+        for key, ask in self._asks.items():  # in deadline order, since all have the same timeout
             if ask.deadline > now:
                 return
             yield key
@@ -251,18 +252,18 @@ class Watch:
         return (node, chunk) in self._asks
 
     def forget(self, chunk: Digest, node: NodeId | None = None) -> None:
-        """Drop our open challenges on a chunk, or on one holder of it, before either is dropped."""
+        """Drop our open challenges for a chunk or one of its holders. Call this before removing either."""
         for key in [key for key in self._asks if key[1] == chunk and node in {None, key[0]}]:
             self._asked_bytes -= self._asks.pop(key).weight
 
     def on_asked(self, peer: NodeId, frame: SegmentsAsked) -> list[Action]:
-        """Have the host read what a member challenges us for; what we do not hold, or know by another receipt, is said."""
+        """Request the challenged segments from the host. Report replicas that we no longer hold or have renewed."""
         spent = self._items.get(peer, 0) + len(frame.items)
         fault = self._refusal(peer, frame, spent)
         if fault is not None:
             return [Noted(Rejected(peer, fault))]
         if spent == len(frame.items) and len(self._items) >= self._limits.peers_max:
-            return [Noted(Rejected(peer, "a challenge by one peer too many"))]
+            return [Noted(Rejected(peer, "challenges from too many peers"))]
         self._items[peer] = spent
         actions: list[Action] = []
         stale = []
@@ -274,7 +275,7 @@ class Watch:
                 actions.append(Send(peer, Channel.REPLICAS, frames.released(chunk)))
                 continue
             if peer != custody.deposit.owner and peer not in custody.holders:
-                continue  # 512 KiB for whoever asks would be a weapon; an old holder that was replaced is no liar
+                continue  # 512 KiB for any requester would allow amplification; a replaced holder is not at fault
             custody.asked[peer] = frame.hour
             if receipt not in {custody.name, custody.before}:
                 stale.append(custody.signed)
@@ -292,23 +293,23 @@ class Watch:
 
     def _refusal(self, peer: NodeId, frame: SegmentsAsked, spent: int) -> str | None:
         if frame.hour not in self._seeds:
-            return "a challenge of an HOUR that is not now"
+            return "a challenge for an epoch that is not current"
         if spent > self._limits.items_peer_max:
-            return "too many challenges in one HOUR"
+            return "too many challenges in one epoch"
         parts = 0
         for chunk, _receipt in frame.items:
             custody = self._custodies.get(chunk)
             if custody is None or custody.signed is None:
                 continue
             if custody.asked.get(peer, -1) >= frame.hour:
-                return "a second challenge in one HOUR"
+                return "a second challenge in one epoch"
             parts += min(CHALLENGED, segment_count(custody.deposit.size))
         if len(self._reads) + 2 * parts // _GROUP + 1 > self._limits.reads_max:
             return "a challenge while too many are open"
         return None
 
     def _reading(self, peer: NodeId, hour: int, wants: list[tuple[Digest, Want]]) -> list[Action]:
-        """Reads of at most _GROUP segments, over several replicas where they are small."""
+        """Request reads of at most _GROUP segments each, combining small replicas."""
         actions: list[Action] = []
         group: list[tuple[Digest, Want]] = []
         filled = 0
@@ -324,7 +325,7 @@ class Watch:
         return actions
 
     def on_read(self, order: SegmentsRead) -> tuple[list[Action], list[Digest]]:
-        """Answer with what the host has read; second, the chunks that it could not read."""
+        """Respond with the segments that the host has read. Return the actions and the unreadable chunks."""
         read = self._reads.pop(order.ref, None)
         if read is None:
             return [], []
@@ -332,7 +333,7 @@ class Watch:
         damaged = []
         for chunk, segments in zip(read.chunks, order.found, strict=True):
             if segments is None:
-                damaged += [chunk] if chunk in self._custodies else []  # else an earlier part of it told us already
+                damaged += [chunk] if chunk in self._custodies else []  # unless an earlier read already reported it
             else:
                 items.append((chunk, segments))
         if not items:

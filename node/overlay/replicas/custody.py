@@ -1,7 +1,8 @@
-"""What a node keeps about each chunk it has a part in, and the words that replication shares with its host.
+"""A node's record of each chunk that it owns or holds (a "custody"), and the messages between replication and its host.
 
-Bytes live with the host: a machine tells it what to do in `Noted` facts (Fetch, Serve, ReadSegments, Discard) and hears
-back by commands (Fetched, SegmentsRead), which need no `Finished`. A replica is named by its root.
+The host stores the bytes. The state machine sends it requests as `Noted` events (Fetch, Serve, ReadSegments, Discard)
+and receives the results as commands (Fetched, SegmentsRead), which need no `Finished`. A replica is identified by its
+root.
 
 Source: docs/protocol.md §4, docs/architecture.md.
 """
@@ -26,15 +27,16 @@ from node.overlay.replicas.limits import ReplicateLimits as ReplicateLimits  # n
 from node.overlay.replicas.replica_frames import Answered, SignedReceipt
 
 TABLE: Final = "replicas"
-"""Where `Persist` keeps a row for each chunk: ("at", chunk) a custody, ("in", chunk) a transfer under way,
-("barred", chunk, node) a holder that has served it corrupt."""
+"""The table for per-chunk rows: ("at", chunk) is a custody, ("in", chunk) an incoming transfer, and ("barred", chunk,
+node) a holder that served corrupt data.
+"""
 
 
 class Place(NamedTuple):
-    """Command of the owner's: get a chunk onto R holders. `Finished` with a `Placed` when it is; goes on for ever.
+    """Owner's command: store a chunk on R holders, retrying indefinitely. The result is `Placed`.
 
-    A chunk that waits on disk for its turn is `Finished` with None instead, and is placed all the same.
-    Of a chunk that is known only a later slot and seed are new, and they count while nobody holds it or is taking it.
+    If the chunk has to wait its turn on disk, the result is None, and it is still placed. For a known chunk only a
+    later slot and seed have any effect, and only while no node holds or is fetching it.
     """
 
     chunk: Digest
@@ -44,27 +46,27 @@ class Place(NamedTuple):
     seed: Digest
 
     def deposit(self, network: Network, me: NodeId) -> Deposit:
-        """What its owner commits to with it."""
+        """Return the deposit that the owner commits to with this command."""
         return Deposit(network, self.chunk, self.size, me, self.opened, self.seed, self.roots)
 
 
 class WithdrawChunk(NamedTuple):
-    """Command of the owner's: nobody shall hold the chunk any more. `Finished` once that is written down."""
+    """Owner's command: have all holders delete the chunk. It finishes once the request is stored."""
 
     chunk: Digest
 
 
 class RejectReplica(NamedTuple):
-    """Command of the owner's: a holder has served its replica corrupt, or not at all. Replace it."""
+    """Owner's command: replace a holder that served corrupt data or none."""
 
     chunk: Digest
     holder: NodeId
     is_corrupt: bool = True
-    """Whether wrong bytes arrived. Only then is the holder told to delete the replica."""
+    """Whether wrong bytes arrived. Only then is the holder instructed to delete the replica."""
 
 
 class SignedCustody(NamedTuple):
-    """What a holder reports to an owner about one replica: the owner's signed deposit, and the holder's receipt."""
+    """A holder's report to an owner about one replica: the owner's signed deposit and the holder's receipt."""
 
     deposit: bytes
     signature: bytes
@@ -72,16 +74,16 @@ class SignedCustody(NamedTuple):
 
 
 class AdoptReplicas(NamedTuple):
-    """Command of the owner's: watch the replicas that a holder has listed. `Finished` with the number that were unknown, or None."""
+    """Owner's command: track the replicas that a holder has listed. The result is the number of new ones, or None."""
 
     holder: NodeId
     replicas: tuple[SignedCustody, ...]
 
 
 class KeepAtMost(NamedTuple):
-    """Command of a holder's: hold no more than so many bytes for others. What is beyond is handed on, which takes HOURs.
+    """Holder's command: store at most `size` bytes for others. The excess is handed over, which takes several epochs.
 
-    `at_once`: the disk is full, and others who still hold a replica have to do.
+    `at_once` means that the disk is full, so the remaining holders of a chunk must suffice.
     """
 
     size: int
@@ -97,7 +99,7 @@ class Placed(NamedTuple):
 
 
 class Fetch(NamedTuple):
-    """Host: get a replica from a peer within the time, hash what is then on the disk, and answer with Fetched."""
+    """Request to the host: fetch a replica by `until`, hash it from disk, and respond with Fetched."""
 
     ref: int
     peer: NodeId
@@ -109,7 +111,7 @@ class Fetch(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """The root and size of what the host now has on its disk; None when nothing came."""
+    """The root and size of the data now on the host's disk. The root is None if nothing arrived."""
 
     ref: int
     root: Digest | None
@@ -117,7 +119,7 @@ class Fetched(NamedTuple):
 
 
 class Serve(NamedTuple):
-    """Host: let the peer fetch this replica until then; an owner encodes it anew."""
+    """Request to the host: let the peer fetch this replica until `until`. An owner encodes it on demand."""
 
     peer: NodeId
     chunk: Digest
@@ -128,7 +130,7 @@ class Serve(NamedTuple):
 
 
 class Want(NamedTuple):
-    """Segments of one replica."""
+    """The segments to read from one replica."""
 
     chunk: Digest
     root: Digest
@@ -136,28 +138,28 @@ class Want(NamedTuple):
 
 
 class ReadSegments(NamedTuple):
-    """Host: read these with their proofs and answer with SegmentsRead; at most 512 KiB."""
+    """Request to the host: read at most 512 KiB of segments with their proofs, and respond with SegmentsRead."""
 
     ref: int
     wants: tuple[Want, ...]
 
 
 class SegmentsRead(NamedTuple):
-    """What the host read, want by want; None where the replica is not whole any more."""
+    """The segments read for each Want, or None if that replica is damaged."""
 
     ref: int
     found: tuple[tuple[Segment, ...] | None, ...]
 
 
 class Discard(NamedTuple):
-    """Host: these bytes are nobody's business any more."""
+    """Request to the host: delete this replica."""
 
     chunk: Digest
     root: Digest
 
 
 class Stored(NamedTuple):
-    """Fact: a holder has signed for a replica, noted by the holder itself."""
+    """Event on a holder: it has signed a receipt for a replica."""
 
     chunk: Digest
     j: int
@@ -165,7 +167,7 @@ class Stored(NamedTuple):
 
 
 class Challenged(NamedTuple):
-    """Fact: a challenge of ours was passed, or was not."""
+    """Event: a holder has passed or failed one of our challenges."""
 
     chunk: Digest
     j: int
@@ -174,7 +176,7 @@ class Challenged(NamedTuple):
 
 
 class RepairStarted(NamedTuple):
-    """Fact: we look for a holder in the place of an old one; again for each HOUR in which nobody is found."""
+    """Event: we are looking for a replacement holder. It repeats in each epoch until one is found."""
 
     chunk: Digest
     j: int
@@ -182,7 +184,7 @@ class RepairStarted(NamedTuple):
 
 
 class Repaired(NamedTuple):
-    """Fact: the new holder has signed; j is the encoding that it got, a second copy if the owner was away."""
+    """Event: a replacement holder has signed for encoding `j`, which is a duplicate if the owner was offline."""
 
     chunk: Digest
     j: int
@@ -191,14 +193,14 @@ class Repaired(NamedTuple):
 
 
 class Unplaced(NamedTuple):
-    """Fact: nobody in the placement order takes the replica; tried again next HOUR."""
+    """Event: no node in the placement order accepted the replica. It is retried in the next epoch."""
 
     chunk: Digest
     j: int
 
 
 class DepositRefused(NamedTuple):
-    """Fact: a candidate does not take our deposit's seed: its clock, or the chain that it knows, is another than ours."""
+    """Event: a candidate rejected our deposit's seed, because its clock or its view of the chain differs from ours."""
 
     chunk: Digest
     j: int
@@ -207,16 +209,17 @@ class DepositRefused(NamedTuple):
 
 
 class Untimely(NamedTuple):
-    """Fact, noted by the owner: nobody holds the chunk, a candidate has refused its deposit, and so will all with our clock.
+    """Event on the owner: the chunk has no holder, and its deposit is one that every node with our clock would reject.
 
-    Host: Place it again with a slot and seed of now, if the chunk is here; until then the old deposit is tried each HOUR.
+    The host should place it again with a current slot and seed if it has the chunk. Until then the old deposit is
+    retried in each epoch.
     """
 
     chunk: Digest
 
 
 class Uncounted(NamedTuple):
-    """Fact: a receipt was ignored, for a reason that is nobody's fault: registries and views may differ."""
+    """Event: a receipt was ignored without blaming its sender, because registries and views may differ."""
 
     chunk: Digest
     holder: NodeId
@@ -225,32 +228,34 @@ class Uncounted(NamedTuple):
 
 
 class Lost(NamedTuple):
-    """Fact, noted by the owner: no holder of the chunk passes any more."""
+    """Event on the owner: no holder of the chunk passes challenges any more."""
 
     chunk: Digest
 
 
 class ReplicaDamaged(NamedTuple):
-    """Fact, noted by a holder: the host could not read its own replica, which is released."""
+    """Event on a holder: the host could not read a replica, so it has been released."""
 
     chunk: Digest
     j: int
 
 
 class Signs(Protocol):
-    """Our identity key; consensus.signing.KeyPair is one."""
+    """The node's identity key, such as a consensus.signing.KeyPair."""
 
     def sign(self, name: str, network: Network, message: bytes) -> bytes:
-        """The signature over the message in its domain."""
+        """Sign a message in the domain `name`."""
 
 
 def _name(receipt: Receipt, signed: SignedReceipt) -> Digest:
-    """Return `receipt_id(receipt)` without packing the receipt again, which would double the cost of reading a custody."""
+    """Return `receipt_id(receipt)` without packing the receipt again, which would double the cost of reading a
+    custody.
+    """
     return digest("receipt", receipt.network, signed.packed)
 
 
 class Holding:
-    """A holder of a chunk as another member sees it."""
+    """One member's view of another holder of a chunk."""
 
     __slots__ = ("j", "judged", "live", "misses", "name", "passed", "recall", "signed", "silent", "until", "watched")
 
@@ -260,33 +265,33 @@ class Holding:
         self.until = receipt.until
         self.signed = signed
         self.live = live
-        """It counts as one of the R; else it has to pass a challenge first."""
+        """Whether it counts towards the R replicas. If not, it must first pass a challenge."""
         self.watched = now
-        """Since when we have watched it without a restart."""
+        """The start of our uninterrupted monitoring of it."""
         self.passed = now
         self.misses = 0
         self.silent: Millis | None = now
-        """Since when it has missed every challenge; None when it has passed since."""
+        """When its current run of missed challenges began, or None if it has passed since."""
         self.recall = not live
-        """It is challenged in the next round: it was heard from since it failed, or we want to rely on it."""
+        """Whether to challenge it in the next round, because it has reappeared or we want to rely on it."""
         self.judged = True
-        """It was placed, as far as that is ever judged; else the registry that tells has still to be entered."""
+        """Whether its placement has been checked. False while the required registry is unknown."""
 
     def has_passed_since(self, moment: int) -> bool:
-        """Return whether it counts, and has passed a challenge of ours since then. A restart gives it time, but proves nothing."""
+        """Return whether it is live and has passed our challenge since `moment`. A restart's grace does not count."""
         return self.live and self.passed > self.watched and self.passed >= moment
 
     def recall_silence(self, passed: Millis, silent: Millis) -> None:
-        """Go on counting from before a restart, when it had missed a challenge at least."""
+        """Restore the times of a run of missed challenges from before a restart."""
         self.passed, self.silent, self.misses = min(passed, self.watched), min(silent, self.watched), 1
 
     def renew(self, receipt: Receipt, signed: SignedReceipt) -> None:
-        """Take a later receipt for the same replica."""
+        """Replace the receipt with a later one for the same replica."""
         self.name, self.until, self.signed = _name(receipt, signed), receipt.until, signed
 
 
 class Custody:
-    """All that one member, owner or holder, knows of a chunk."""
+    """Everything that one member, owner or holder, knows about a chunk."""
 
     __slots__ = (
         "asked",
@@ -312,69 +317,71 @@ class Custody:
     def __init__(self, deposit: Deposit, packed: bytes, signature: bytes, *, owned: bool) -> None:
         self.deposit, self.packed, self.signature, self.owned = deposit, packed, signature, owned
         self.mine = -1
-        """The replica that we hold; −1 for none."""
+        """The index of the replica that we hold, or −1 for none."""
         self.signed: SignedReceipt | None = None
         self.name = self.before = Digest(b"")
-        """The ids of our receipt and of the one before it."""
+        """The IDs of our current and previous receipts."""
         self.until = 0
         self.holders: dict[NodeId, Holding] = {}
-        """The others."""
+        """The other holders."""
         self.ring: tuple[NodeId, ...] = ()
-        """The live holders in order, ourselves included; for the lots."""
+        """The live holders including this node, sorted, for assigning challenges and repairs."""
         self.vacant: list[NodeId] = []
-        """Holders given up and not replaced."""
+        """Holders that have been given up and not yet replaced."""
         self.left: dict[NodeId, None] = {}
-        """Who let go of a replica lately, and is asked last; not kept over a restart."""
+        """Nodes that recently released a replica, and so are asked last. Not persisted."""
         self.owner_until = Millis(0)
-        """Until then the owner has promised to repair."""
+        """The owner has promised to repair the chunk by this time."""
         self.placing_until = Millis(0)
-        """Until then a holder leaves the first placement to the owner: it does not know the other holders yet."""
+        """Until this time a new holder leaves the initial placement to the owner, as it does not know the others
+        yet.
+        """
         self.copying: dict[int, NodeId] = {}
-        """Who is fetching which replica from us."""
+        """The node that is fetching each replica from us."""
         self.asked: dict[NodeId, int] = {}
-        """The HOUR in which each member last challenged us."""
+        """The epoch in which each member last challenged us."""
         self.watched_since = Millis(0)
 
     def pass_over(self, node: NodeId, most: int) -> None:
-        """Ask a node last from now on, and forget the first of more than so many."""
+        """Ask a node last from now on, remembering at most `most` such nodes."""
         self.left[node] = None
         while len(self.left) > most:
             del self.left[next(iter(self.left))]
 
     def reopens(self, order: Place) -> bool:
-        """Whether the order is a later deposit of a chunk of ours that nobody holds."""
+        """Return whether `order` is a later deposit for one of our chunks that has no holder."""
         deposit, same = self.deposit, (order.size, order.roots) == (self.deposit.size, self.deposit.roots)
         return self.owned and not self.ring and same and order.opened > deposit.opened
 
     def commit(self, deposit: Deposit, packed: bytes, signature: bytes) -> None:
-        """Take a later deposit of the same replicas in the place of the one that nobody took."""
+        """Replace a deposit that no node accepted with a later one for the same replicas."""
         self.deposit, self.packed, self.signature = deposit, packed, signature
 
     def take_receipt(self, receipt: Receipt, signed: SignedReceipt) -> None:
-        """Take our own receipt."""
+        """Set our own receipt."""
         self.before = self.name or _name(receipt, signed)
         self.mine, self.name, self.until, self.signed = receipt.j, _name(receipt, signed), receipt.until, signed
 
     def close_ring(self, me: NodeId) -> None:
-        """Bring `ring` up to date after any change to who is live."""
+        """Recompute `ring` after any change to the live holders."""
         live = [node for node, holding in self.holders.items() if holding.live]
         if self.mine >= 0:
             live.append(me)
         self.ring = tuple(sorted(live))
 
     def lacking(self) -> list[int]:
-        """The replicas that no other node holds and counts for, in order."""
+        """Return the indexes of the replicas that have no other live holder, in order."""
         held = {holding.j for holding in self.holders.values() if holding.live}
         return [j for j in range(REPLICAS) if j not in held]
 
     def members(self) -> Iterable[NodeId]:
-        """Everybody else who watches over the chunk; the owner first."""
+        """Yield the chunk's other members, starting with the owner."""
         if not self.owned:
             yield self.deposit.owner
         yield from self.holders
 
     def persist(self) -> Persist:
-        """Keep the custody as it now is."""
+        """Return the action that stores this custody."""
         return Persist(TABLE, ("at", self.deposit.chunk), self._row())
 
     def _row(self) -> bytes:
@@ -388,7 +395,7 @@ class Custody:
 
 
 class KeptCustody(NamedTuple):
-    """A custody's row as it is read back."""
+    """A decoded custody row."""
 
     deposit: Deposit
     packed: bytes
@@ -396,11 +403,11 @@ class KeptCustody(NamedTuple):
     owned: bool
     own: tuple[Receipt, SignedReceipt] | None
     holders: tuple[tuple[Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None], ...]
-    """Each with its receipt, whether it counts, and when it last passed and first missed, if it has missed since."""
+    """For each holder: its receipt, whether it is live, and if it is failing, its last pass and first miss."""
     copying: tuple[tuple[int, NodeId], ...]
 
     def restore(self, me: NodeId, now: Millis) -> Custody:
-        """The custody that the row was made of."""
+        """Rebuild the custody from this row."""
         custody = Custody(self.deposit, self.packed, self.signature, owned=self.owned)
         if self.own is not None:
             custody.take_receipt(*self.own)
@@ -414,12 +421,12 @@ class KeptCustody(NamedTuple):
 
 
 def read_row(data: bytes, network: Network) -> KeptCustody:
-    """What a row of ours holds; raises Malformed when the store has damaged it."""
+    """Decode a custody row. Raises MalformedError if it is damaged."""
     match decode(data):
         case [1, bytes(packed), bytes(signature), bool(owned), own, list(holders), list(copying)]:
             pass
         case _:
-            raise MalformedError("not a row of replicas")
+            raise MalformedError("invalid custody row")
     mine = None
     match own:
         case [bytes(receipt), bytes(signed)]:
@@ -427,7 +434,7 @@ def read_row(data: bytes, network: Network) -> KeptCustody:
         case None:
             pass
         case _:
-            raise MalformedError("not our receipt in a row of replicas")
+            raise MalformedError("invalid own receipt in a custody row")
     others: list[tuple[Receipt, SignedReceipt, bool, tuple[Millis, Millis] | None]] = []
     for item in holders:
         match item:
@@ -437,37 +444,37 @@ def read_row(data: bytes, network: Network) -> KeptCustody:
                 silence = Millis(passed), Millis(silent)
                 others.append((read_receipt(receipt, network), SignedReceipt(receipt, signed), live, silence))
             case _:
-                raise MalformedError("not a holder in a row of replicas")
+                raise MalformedError("invalid holder in a custody row")
     fetching = []
     for item in copying:
         match item:
             case [int(j), bytes(node)]:
                 fetching.append((j, NodeId(node)))
             case _:
-                raise MalformedError("not a copy in a row of replicas")
+                raise MalformedError("invalid outgoing transfer in a custody row")
     deposit = read_deposit(packed, network)
     return KeptCustody(deposit, packed, signature, owned, mine, tuple(others), tuple(fetching))
 
 
 def live_holders(data: bytes) -> int:
-    """How many hold a chunk and count, this node included, by a custody's row; raises Malformed."""
+    """Count the live holders in a custody row, including this node. Raises MalformedError."""
     match decode(data):
         case [1, bytes(), bytes(), bool(), own, list(holders), list()]:
             live = [item for item in holders if isinstance(item, list) and item[2:3] == [True]]
             return len(live) + (own is not None)
         case _:
-            raise MalformedError("not a row of replicas")
+            raise MalformedError("invalid custody row")
 
 
 def incoming_row(packed: bytes, signature: bytes, j: int, leader: NodeId) -> bytes:
-    """A transfer under way as a record for the store."""
+    """Encode the row for an incoming transfer."""
     return encode([1, packed, signature, j, leader])
 
 
 def read_incoming(data: bytes, network: Network) -> tuple[Deposit, bytes, bytes, int, NodeId]:
-    """Deposit, its packing and signature, the replica, and whom it comes from; raises Malformed."""
+    """Decode a transfer row: deposit, its encoding, signature, replica index and sender. Raises MalformedError."""
     match decode(data):
         case [1, bytes(packed), bytes(signature), int(j), bytes(leader)]:
             return read_deposit(packed, network), packed, signature, j, NodeId(leader)
         case _:
-            raise MalformedError("not a transfer in a row of replicas")
+            raise MalformedError("invalid incoming transfer row")

@@ -1,4 +1,4 @@
-"""Rows derived from the custodies, so that no question about all of them has to read all of them.
+"""Indexes derived from the custodies, so that aggregate queries need not read every custody.
 
     table      key                  value
     holdings   "totals"             Totals
@@ -8,7 +8,7 @@
     holdings   "withdrawals"        replicas that their holders have yet to release (withdrawal.py)
     holdings   "sweep"              cursors (sweep.py)
 
-They are written in the same commit as the custody. A release that does not know them leaves them stale: `rebuild` corrects them.
+They are written in the same commit as the custody. An older release leaves them stale, and `rebuild` corrects them.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ class Totals(NamedTuple):
     held: int = 0
     held_bytes: int = 0
     held_pages: int = 0
-    """Those of the replicas held here that are index pages."""
+    """The number of held replicas that are index pages."""
     held_page_bytes: int = 0
     last_copies: int = 0
     """Replicas held here of which no other holder is known."""
@@ -49,7 +49,9 @@ class Totals(NamedTuple):
         return Totals(*(max(0, total - before + after) for total, before, after in zip(self, old, new, strict=True)))
 
     def holding_json(self) -> dict[str, int]:
-        """Return the fields of `status` on what this node holds for others: recordings, and their indexes apart."""
+        """Return the `status` fields for the data held for others, with recordings and index pages counted
+        separately.
+        """
         return {
             "replicas_held": self.held - self.held_pages,
             "replica_bytes": self.held_bytes - self.held_page_bytes,
@@ -138,7 +140,9 @@ def load_custody(row: bytes | None, me: NodeId, network: Network, now: Millis) -
 
 
 def rebuild(rows: RowAccess, me: NodeId, network: Network) -> Iterator[list[Persist]]:
-    """Correct the derived rows, yielding the writes for one row at a time. The totals come last, and mark completion."""
+    """Correct the derived rows, yielding the writes for one row at a time. The totals come last, and mark
+    completion.
+    """
 
     def correct(key: RowKey, value: bytes | None) -> list[Persist]:
         return [] if rows.get(HOLDINGS, key) == value else rows.put(HOLDINGS, key, value)

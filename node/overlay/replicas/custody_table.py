@@ -1,7 +1,8 @@
 """All custodies of one node: stored in rows, with a bounded number of them in memory.
 
-A *watched* custody is in memory with the state of its challenges. While there are at most `watched_max`, all are watched; beyond
-that they take turns (sweep.py). Any other custody is read when it is needed, and dropped again after the step.
+A *watched* custody is in memory together with its challenge state. All are watched while there are at most
+`watched_max`, and beyond that they are rotated (sweep.py). Any other custody is loaded on demand and dropped after the
+step.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -29,7 +30,7 @@ CACHED: Final = 256
 
 
 class CopiesChanged(NamedTuple):
-    """Fact, noted by the owner: the number of live holders of a chunk has changed."""
+    """Event on the owner: the number of live holders of a chunk has changed."""
 
     chunk: Digest
 
@@ -42,12 +43,12 @@ class CustodyTable(Mapping[Digest, Custody]):
         self.watched: dict[Digest, Custody] = {}
         self._cached: dict[Digest, Custody] = {}
         self._footprints: dict[Digest, Footprint] = {}
-        """What the derived rows contain of each custody in memory."""
+        """Each in-memory custody's current contribution to the derived rows."""
         self.totals = Totals()
         self.owner_bytes: dict[NodeId, int] = {}
         """Bytes held for each owner."""
         self.now = Millis(0)
-        """The time at which unwatched custodies are taken to be read; accurate to an epoch."""
+        """The time used when loading unwatched custodies. It is accurate to an epoch."""
 
     def start(self, now: Millis) -> list[Action]:
         """Read the totals, and watch all custodies if they fit."""
@@ -79,7 +80,7 @@ class CustodyTable(Mapping[Digest, Custody]):
             custody = self.peek(chunk)
             if custody is None:
                 raise KeyError(chunk)
-            custody.copying.clear()  # a transfer that is still going on would have kept it in memory
+            custody.copying.clear()  # an active transfer would have kept it in memory
             custody.vacant = [node for node, holding in custody.holders.items() if not holding.live]
             self._cached[chunk], self._footprints[chunk] = custody, footprint(custody)
         return custody
@@ -101,17 +102,17 @@ class CustodyTable(Mapping[Digest, Custody]):
         return self.totals.chunks > len(self.watched)
 
     def is_barred(self, chunk: Digest, node: NodeId) -> bool:
-        """Return whether a node has served this chunk corrupt."""
+        """Return whether a node has served corrupt data for this chunk."""
         return self.rows.get(TABLE, ("barred", chunk, node)) is not None
 
     def barred(self, chunk: Digest) -> list[NodeId]:
-        """Return the nodes that have served this chunk corrupt."""
+        """Return the nodes that have served corrupt data for this chunk."""
         return [NodeId(bytes(key[2])) for key, _ in walk(self.rows, TABLE, ("barred", chunk))]  # type: ignore[arg-type]
 
     # Writing
 
     def add(self, custody: Custody, now: Millis) -> None:
-        """Take in a new custody, watched if there is space."""
+        """Add a new custody, and watch it if there is space."""
         chunk, custody.watched_since = custody.deposit.chunk, now
         (self.watched if len(self.watched) < self._limits.watched_max else self._cached)[chunk] = custody
         self._footprints[chunk] = Footprint()
@@ -159,7 +160,7 @@ class CustodyTable(Mapping[Digest, Custody]):
             actions.append(Noted(CopiesChanged(chunk)))
         return actions
 
-    # What is in memory
+    # The in-memory set
 
     def watch(self, custody: Custody, now: Millis) -> bool:
         """Start watching a custody, with its holders due for a challenge; return False if there is no space."""

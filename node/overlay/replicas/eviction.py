@@ -1,11 +1,11 @@
-"""A holder that has less room than it promised, or goes for good: what is too much is handed on, and let go when others have it.
+"""Handing over replicas when a storage node reduces its capacity or leaves permanently.
 
-    KeepAtMost ── each HOUR, while more is held ──→ placing: the replica is offered to the next in its order
-                                                 └→ R others were seen to hold the chunk ──→ released
+    KeepAtMost ── each epoch, while over the limit ──→ the replica is offered to the next node in its order
+                                                    └→ R others have been seen to hold the chunk ──→ released
 
-What has the most other holders goes first. Nothing of this is kept: after a restart the host says its bound again, and who holds a
-chunk is known from its receipts. Where nobody takes a replica it stays, unless the disk has no room for anything any more: then go
-those that two others have, which repair them.
+Replicas with the most other holders go first. No state is persisted: after a restart the host sets the limit again, and
+the holders are known from their receipts. A replica that no node accepts is kept, unless the disk is completely full.
+In that case replicas with two other holders are released, and those holders repair them.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,11 +22,11 @@ from node.overlay.replicas.placement_jobs import Placing
 from node.overlay.rows import RowCursor
 
 ENOUGH: Final = 2
-"""Other holders without which a replica is not given up even in need."""
+"""The number of other holders required to release a replica even when the disk is full."""
 
 
 class Yielding:
-    """Keeps what one node holds for others below a bound; `release` lets go of a replica."""
+    """Keeps the data that a node stores for others under a limit. `release` deletes a replica."""
 
     def __init__(
         self,
@@ -41,14 +41,14 @@ class Yielding:
         self._next = RowCursor(custodies.rows, HOLDINGS, ("held",))
 
     def on_bound(self, now: Millis, order: KeepAtMost) -> list[Action]:
-        """Take a new bound."""
+        """Apply a new limit."""
         self._taking.most = min(order.size, self._limits.quota_bytes)
         self._watch_more(now)
         needed = self._let_go(lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
         return [*needed, *self.on_hour(now)]
 
     def on_hour(self, now: Millis) -> list[Action]:
-        """Let go of what others hold by now, and look for holders of what is still too much."""
+        """Release the replicas that others now hold, and look for holders for the remaining excess."""
         fresh = now - self._limits.seen_ms
         actions = self._let_go(
             lambda custody: sum(one.has_passed_since(fresh) for one in custody.holders.values()) >= REPLICAS
@@ -79,7 +79,7 @@ class Yielding:
         return [action for custody in list(self._surplus(may_go)) for action in self._release(custody)]
 
     def _surplus(self, may_go: Callable[[Custody], bool] = lambda _custody: True) -> Iterator[Custody]:
-        """The replicas by which too much is held, those with the most other holders first."""
+        """Yield enough replicas to cover the excess, starting with those that have the most other holders."""
         excess = self._taking.excess()
         if excess <= 0:
             return

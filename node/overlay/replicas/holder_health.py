@@ -1,4 +1,4 @@
-"""What the challenges on some replicas of a holder imply for its other replicas, which are not watched (sweep.py)."""
+"""Inferring the state of a holder's unwatched replicas from challenges on its watched ones (sweep.py)."""
 
 from enum import Enum
 
@@ -7,7 +7,7 @@ from node.overlay.replicas.limits import ReplicateLimits
 
 
 class Presumption(Enum):
-    """What is assumed of all replicas of a holder."""
+    """An assumption about all replicas of a holder."""
 
     GONE = 1
     """It was given up for one chunk, and has passed no challenge for any other."""

@@ -1,4 +1,4 @@
-"""What a host may ask about replication: who holds what, and what is here; nothing of it changes anything."""
+"""Read-only queries about replication for the host: the holders of each chunk, and the replicas stored here."""
 
 from collections.abc import Callable
 from itertools import islice, zip_longest
@@ -20,20 +20,20 @@ from node.overlay.rows import walk
 
 
 class Moves(NamedTuple):
-    """Replicas on their way."""
+    """Counts of replica transfers in progress."""
 
     sought: int
-    """Holders looked for now."""
+    """Replicas for which a holder is being sought."""
     waiting: int
-    """To be looked for when others are found."""
+    """Replicas queued until other placements finish."""
     arriving: int
-    """Fetched from others."""
+    """Replicas being fetched from other nodes."""
     leaving: int
-    """Fetched by others, as we have agreed."""
+    """Replicas that other nodes are fetching from us."""
 
 
 class Answerable(NamedTuple):
-    """A replica that the node answers for: its receipt and its deposit, as they were signed."""
+    """A replica that this node holds, with its signed receipt and deposit."""
 
     root: Digest
     size: int
@@ -61,22 +61,22 @@ class Inventory:
         self._custodies, self._placing, self._taking, self._register = custodies, placing, taking, register
 
     def deposit(self, chunk: Digest) -> Deposit | None:
-        """What the owner of a chunk committed to, if this node has a part in it."""
+        """Return a chunk's deposit, or None if this node neither owns nor holds it."""
         custody = self._custodies.peek(chunk)
         return None if custody is None else custody.deposit
 
     def holders(self, chunk: Digest) -> tuple[NodeId, ...]:
-        """The nodes that hold a chunk and count, this one included."""
+        """Return a chunk's live holders, including this node."""
         custody = self._custodies.peek(chunk)
         return () if custody is None else custody.ring
 
     def replica(self, chunk: Digest) -> int | None:
-        """Which replica of a chunk this node holds for another one."""
+        """Return the index of the replica that this node holds of a chunk, or None."""
         custody = self._custodies.peek(chunk)
         return None if custody is None or custody.mine < 0 else custody.mine
 
     def replica_of(self, chunk: Digest, holder: NodeId) -> int | None:
-        """Which replica of a chunk another node holds, as far as is known here."""
+        """Return the index of the replica that another node is known to hold of a chunk, or None."""
         custody = self._custodies.peek(chunk)
         holding = None if custody is None else custody.holders.get(holder)
         return None if holding is None else holding.j
@@ -96,7 +96,9 @@ class Inventory:
         return [(node, holders[node].j) for node in sorted(holders, key=lambda node: not holders[node].live)]
 
     def candidates(self, order: Place) -> list[tuple[NodeId, int]]:
-        """Return who may hold which replica of a chunk of ours: its recorded holders, then every node, the likeliest first."""
+        """Return the possible holders and replicas of one of our chunks: recorded ones, then all nodes by
+        likelihood.
+        """
         deposit = order.deposit(self._network, self._me)
         named = [self._register.everybody(deposit, j) for j in range(REPLICAS)]
         turns = [(node, j) for rank in zip_longest(*named) for j, node in enumerate(rank) if node is not None]
@@ -109,7 +111,7 @@ class Inventory:
         return [chunk for chunk, row in chunks if is_owned(row)], chunks[-1][0] if chunks else None
 
     def pages(self, owner: NodeId) -> list[Deposit]:
-        """Return the deposits of an owner's index pages in which this node has a part."""
+        """Return the deposits of an owner's index pages that this node owns or holds."""
         prefix, found = page_prefix(owner), list[Deposit]()
         after = ("at", prefix)
         while (rows := self._custodies.rows.page(TABLE, ("at",), after, 1)) and bytes(rows[0][0][1]).startswith(prefix):  # type: ignore[arg-type]
@@ -124,17 +126,17 @@ class Inventory:
         return self._custodies.totals
 
     def held(self) -> tuple[int, int]:
-        """How many replicas this node holds for others, and their bytes."""
+        """Return the number and total size of the replicas held for others."""
         return self.totals.held, self.totals.held_bytes
 
     def relied_on(self) -> tuple[int, int]:
-        """Of how many replicas here nobody else holds the chunk; and of how many others fewer than R do, this node included."""
+        """Return how many held replicas are the only copy, and how many others have fewer than R copies in all."""
         return self.totals.last_copies, self.totals.scarce_copies
 
     def untaken(self) -> int:
-        """Count the replicas that have fewer than R other holders while nobody is being asked to take one.
+        """Count the replicas that have fewer than R other holders and no placement in progress.
 
-        If that is true of every watched replica, it is taken to be true of the rest.
+        If that is true of every watched replica, it is assumed to be true of the rest.
         """
         held = [one for one in self._custodies.watched.values() if one.mine >= 0]
         count = sum(len(one.ring) <= REPLICAS and not self.is_placing(one.deposit.chunk) for one in held)
@@ -145,7 +147,7 @@ class Inventory:
         return self._placing.under_way(chunk)
 
     def moves(self) -> Moves:
-        """How many replicas are looking for a holder, wait to, and come here."""
+        """Return the numbers of placements and transfers in progress."""
         sought, waiting = self._placing.loads()
         leaving = sum(len(self._custodies[chunk].copying) for chunk in self._placing.chunks())
         return Moves(sought, waiting, len(self._taking.roots()), leaving)
@@ -164,7 +166,9 @@ class Inventory:
         return Answerable(root, held.size, held.chunk, *listed.receipt, listed.deposit, listed.signature)
 
     def held_for(self, owner: NodeId, after: bytes, limit: int) -> tuple[list[SignedCustody], bytes]:
-        """Return an owner's replicas among the next `limit` by root, and the root to continue after; empty at the end."""
+        """Return an owner's replicas among the next `limit` by root, and the root to continue after; empty at the
+        end.
+        """
         if owner not in self._custodies.owner_bytes:
             return [], b""
         rows = self._custodies.rows.page(HOLDINGS, ("held",), ("held", after), limit)
@@ -178,5 +182,5 @@ class Inventory:
         return None if custody is None or receipt is None else SignedCustody(custody.packed, custody.signature, receipt)
 
     def roots(self) -> list[Digest]:
-        """Return the roots of the replicas that are on their way here."""
+        """Return the roots of the replicas that are being fetched."""
         return self._taking.roots()

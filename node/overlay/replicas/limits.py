@@ -1,4 +1,4 @@
-"""The timing and the bounds of replication. Source: docs/protocol.md §4."""
+"""Timing and limits for replication. Source: docs/protocol.md §4."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -8,69 +8,73 @@ HOUR_MS: Final = 3_600_000
 
 @dataclass(frozen=True, slots=True)
 class ReplicateLimits:
-    """How often, how long, how much; times in milliseconds. The first seven are the network's, the others a node's own."""
+    """Replication intervals and limits, with times in ms. The first seven are network-wide, and the rest are local."""
 
     hour_ms: int = HOUR_MS
     hour_slots: int = 30
     era_hours: int = 168
     overlap_hours: int = 24
-    """A receipt outlives its ERA by this, so that a day offline at the change costs nothing."""
+    """A receipt outlives its era by this many epochs, so a day offline at the change of era costs nothing."""
     challenge_hours: int = 3
-    """HOURs between challenges of one replica: eight within the time after which its holder is replaced. A challenge moves 512 KiB:
-    with those of overdue holders some 5 MB a day for each replica; hourly it was 12."""
+    """Epochs between challenges of one replica, which gives eight within the repair time.
+
+    A challenge transfers 512 KiB. Including overdue holders, that is about 5 MB per replica and day (12 MB if hourly).
+    """
     sync_hours: int = 24
-    """HOURs between notices of all holders for a chunk that has not exactly R,
-    and between challenges of holders that were given up."""
+    """Epochs between holder lists for a chunk without exactly R holders, and between challenges of given-up holders."""
     repair_ms: int = 24 * HOUR_MS
-    """Without a passed challenge for this long a holder is replaced; with 48 h 3.4e-3 chunk-years are lost in simulations. Of that it has to have
-    missed challenges for three fourths: the last that it passed may lie half a day back, and who is off overnight comes back."""
+    """A holder is replaced after this long without a pass. With 48 h, simulations lose 3.4e-3 chunk-years.
+
+    It must also have been missing challenges for three quarters of this time, because its last pass may be half a day
+    old and a node that is off overnight comes back.
+    """
     misses_min: int = 2
-    """Challenges missed before that, so that one lost answer replaces nobody."""
+    """The minimum missed challenges before replacement, so that one lost response is harmless."""
     answer_ms: int = 60_000
-    """docs/protocol.md §4's deadline."""
+    """The deadline for responding to a challenge (docs/protocol.md §4)."""
     jitter_ms: int = 20 * 60_000
-    """A round of challenges begins up to so long after the HOUR, or all nodes would speak at once."""
+    """The maximum random delay of a round after the epoch's start, so that nodes do not all send at once."""
     accept_ms: int = 90_000
-    """For an answer to an offer; a first contact over Tor takes up to 45 s."""
+    """The timeout for a reply to an offer. A first contact over Tor takes up to 45 s."""
     transfer_ms: int = 2 * HOUR_MS
-    """For 16 MB at 2 KB/s, the slowest onion worth waiting for; then the next holder is asked."""
+    """The timeout for a transfer, after which the next candidate is tried. It allows 16 MB at 2 KB/s."""
     ranks_max: int = 32
-    """How far down the placement order a holder may stand; further, an owner could choose whom it likes."""
+    """The lowest acceptable rank in the placement order. Without a limit, an owner could pick any holder."""
     quota_bytes: int = 50_000_000_000
-    """Of other people's replicas on this disk."""
+    """The space for other owners' replicas on this disk."""
     owner_bytes: int = 10_000_000_000
-    """The least share of one owner (shares.py)."""
+    """The minimum share of one owner (shares.py)."""
     watched_max: int = 2048
-    """Custodies that are in memory and challenged, about 5 kB each. More than that take turns (sweep.py)."""
+    """Custodies that are in memory and challenged, about 5 kB each. Any more are rotated (sweep.py)."""
     renewed: int = 8192
-    """Unwatched custodies whose receipts are renewed and checked in an epoch at most, unless a pass would outlast an era."""
+    """The most unwatched custodies renewed and checked per epoch, unless a full pass would then outlast an era."""
     retry_ms: int = 5_000
-    """Until a placement that may succeed soon is tried again; doubles up to an epoch."""
+    """The retry delay for a placement that may succeed soon. It doubles up to one epoch."""
     incoming_max: int = 16
-    """Transfers to us at once."""
+    """Concurrent incoming transfers."""
     incoming_peer_max: int = 4
     jobs_max: int = 64
-    """Placements and repairs of ours at once; the others wait."""
+    """Concurrent placements and repairs. The rest are queued."""
     waiting_max: int = 1024
-    """Placements that wait in memory; further ones wait on disk."""
+    """Placements queued in memory. Any more wait on disk."""
     asked_bytes: int = 4 << 20
-    """Segments asked for and not yet shown: 8 challenges of full size, what Tor carries in the 60 s."""
+    """Segment bytes requested but not yet received: 8 full challenges, which Tor carries within the 60 s."""
     items_peer_max: int = 4096
-    """Replicas that one peer may challenge in an HOUR, each once."""
+    """Replicas that one peer may challenge per epoch, once each."""
     frames_peer_max: int = 16_384
-    """Valid frames, other than answers, that one peer may send in an HOUR."""
+    """Valid frames, other than responses, that one peer may send per epoch."""
     peers_max: int = 16_384
-    """Peers whose frames are counted; the registry has at most 10,000."""
+    """Peers whose frames are counted. The registry has at most 10,000."""
     reads_max: int = 256
-    """Reads that the host may owe us."""
+    """Pending segment reads."""
     seeds_max: int = 4
-    """HOURs whose seeds are kept: a challenge may come from a peer that is behind."""
+    """Epochs whose seeds are kept, since a challenge may come from a peer that is behind."""
 
     @property
     def seen_ms(self) -> int:
-        """How long ago we may have seen a holder pass that we still vouch for.
+        """The maximum age of a holder's last pass for which we still vouch.
 
-        After half the repair time it is overdue, and asked in the next HOUR's round; two HOURs hold that round, jitter and
-        all, and one that went by because we were away.
+        A holder is overdue after half the repair time, and is challenged in the next round. Two more epochs cover that
+        round with its jitter, and one that we missed while offline.
         """
         return min(self.repair_ms // 2 + 2 * self.hour_ms, self.repair_ms)

@@ -1,4 +1,4 @@
-"""How a member learns of a chunk's holders: from receipts that are sent to it, and from the lists that an owner requests.
+"""Learning a chunk's holders, from receipts sent to this node and from the lists that an owner requests.
 
 Source: docs/protocol.md §4.
 """
@@ -31,7 +31,9 @@ from node.overlay.replicas.withdrawal import Withdrawals
 
 
 class Membership:
-    """Admits holders to one node's custodies. `on_admitted` is called for each, with whether it ends a job of ours."""
+    """Adds holders to a node's custodies. `on_admitted` is called for each, with whether it completes one of our
+    jobs.
+    """
 
     def __init__(
         self,
@@ -62,7 +64,7 @@ class Membership:
         except MalformedError as fault:
             return [Noted(Rejected(peer, str(fault)))]
         if not all(self._is_signed(receipt, signed) for _, receipt, signed in learned):
-            return [Noted(Rejected(peer, "a receipt that its holder has not signed"))]
+            return [Noted(Rejected(peer, "a receipt with an invalid signature"))]
         known = {signed for _, _, signed in learned}
         actions = self._withdrawals.on_told(signed for signed in frame.receipts if signed not in known)
         for custody, receipt, signed in learned:
@@ -74,7 +76,7 @@ class Membership:
 
     def _renewed(self, custody: Custody, receipt: Receipt, signed: SignedReceipt) -> list[Action]:
         known = custody.holders[receipt.holder]
-        if receipt.until < known.until or receipt_rules.is_second(known, receipt):  # by another of the same notice
+        if receipt.until < known.until or receipt_rules.is_second(known, receipt):  # superseded within the same notice
             return []
         if known.j != receipt.j:
             self._watch.forget(receipt.chunk, receipt.holder)
@@ -86,7 +88,7 @@ class Membership:
     def _admit(
         self, now: Millis, peer: NodeId, custody: Custody, receipt: Receipt, signed: SignedReceipt
     ) -> list[Action]:
-        """Take the valid receipt of a new holder, which may end a job of ours."""
+        """Add a new holder from a valid receipt, which may complete one of our jobs."""
         node, key, register = receipt.holder, (receipt.chunk, receipt.j), self._register
         expected = self._placing.expects(key, node)
         teller = custody.holders.get(peer)
@@ -113,13 +115,13 @@ class Membership:
         return [*self._custodies.save(custody), *actions, *self._on_admitted(custody, expected)]
 
     def _add(self, now: Millis, custody: Custody, receipt: Receipt, signed: SignedReceipt, *, live: bool) -> Holding:
-        late = Millis(now - self._limits.seen_ms - 1)  # it has shown us nothing: challenged in the next round
+        late = Millis(now - self._limits.seen_ms - 1)  # not yet proven, so challenged in the next round
         holding = custody.holders[receipt.holder] = Holding(receipt, signed, late, live=live)
         custody.close_ring(self._me)
         return holding
 
     def _placed(self, now: Millis, custody: Custody, key: tuple[Digest, int], node: NodeId) -> list[Action]:
-        """End a job of ours, and introduce the members of the chunk to each other."""
+        """Complete one of our jobs, and introduce the chunk's members to each other."""
         old = self._placing.old(key)
         actions = self._placing.finish(now, key)
         if old in custody.vacant:
@@ -131,7 +133,7 @@ class Membership:
         return actions + self._repairs.repair(now, custody)
 
     def _make_room(self, custody: Custody) -> bool:
-        """Return whether one more holder can be recorded, at the cost of one that failed."""
+        """Return whether another holder can be recorded, removing a failed one if necessary."""
         if len(custody.holders) < MEMBERS_MAX - 1:
             return True
         failed = next((node for node, holding in custody.holders.items() if not holding.live), None)
@@ -144,7 +146,8 @@ class Membership:
     def adopt(self, now: Millis, order: AdoptReplicas) -> tuple[list[Action], int | None]:
         """Record the replicas that a holder has listed; also return how many were unknown, or None for an invalid list.
 
-        They count before they are challenged. Nothing is deleted on that account, and a million challenges would take months.
+        They count before they are challenged. Nothing is deleted on that account, and a million challenges would take
+        months.
         """
         actions: list[Action] = []
         adopted = 0
@@ -161,7 +164,7 @@ class Membership:
         return actions, adopted
 
     def _check(self, holder: NodeId, listed: SignedCustody) -> tuple[Deposit, Receipt]:
-        """Return a deposit of ours and the holder's receipt for it; raises Malformed."""
+        """Verify and return our deposit and the holder's receipt for it. Raises MalformedError."""
         receipt = read_receipt(listed.receipt.packed, self._network)
         known = self._custodies.get(receipt.chunk)
         if known is not None and known.owned and (known.packed, known.signature) == (listed.deposit, listed.signature):
@@ -171,10 +174,10 @@ class Membership:
             signable = domain("deposit", self._network) + listed.deposit
             if deposit.owner != self._me or not self._verify(self._me, listed.signature, signable):
                 raise MalformedError("a listed deposit that is not ours")
-        # A receipt of any time will do: it shows where to look, and the holder renews it.
+        # A receipt of any age is enough: it shows where to look, and the holder renews it.
         fault = discrepancy(receipt, deposit, receipt.since, receipt_rules.span(self._limits, receipt, 0)[1])
         if fault is not None or receipt.holder != holder or not self._is_signed(receipt, listed.receipt):
-            raise MalformedError(fault or "a listed receipt that the holder has not signed")
+            raise MalformedError(fault or "a listed receipt with an invalid signature")
         return deposit, receipt
 
     def _adopt_one(self, now: Millis, deposit: Deposit, receipt: Receipt, listed: SignedCustody) -> list[Action]:
@@ -186,10 +189,11 @@ class Membership:
         elif not custody.owned or custody.deposit.roots != deposit.roots or receipt.holder in custody.holders:
             return []
         elif self._placing.expects((chunk, receipt.j), receipt.holder):
-            return []  # its receipt is on its way, and ends that job
+            return []  # its receipt is about to arrive and complete that job
         elif self._custodies.is_barred(chunk, receipt.holder) or not self._make_room(custody):
             return []
         elif not custody.holders and not self._placing.under_way(chunk):
-            custody.commit(deposit, listed.deposit, listed.signature)  # the holders judge each other by this one
+            # the holders validate each other against this deposit
+            custody.commit(deposit, listed.deposit, listed.signature)
         self._add(now, custody, receipt, listed.receipt, live=True)
         return [*self._custodies.save(custody), *self._on_admitted(custody, False)]

@@ -1,6 +1,7 @@
-"""The holder's side of a placement: offers that are taken or refused, transfers, and the bytes promised to each owner.
+"""The storage node's side of a placement: accepting or refusing offers, transfers, and space per owner.
 
-A receipt is signed only after the host has hashed what is on its own disk and found the root that the owner committed to.
+A receipt is signed only after the host has hashed the data on its own disk and found the root that the owner committed
+to.
 
 Source: docs/protocol.md §4.
 """
@@ -34,7 +35,7 @@ from node.overlay.replicas.shares import allowance
 
 
 class Transfer(NamedTuple):
-    """A replica that is on its way to us."""
+    """An incoming replica transfer."""
 
     ref: int
     leader: NodeId
@@ -46,7 +47,9 @@ class Transfer(NamedTuple):
     until: Millis
 
     def custody(self, late: Millis) -> Custody:
-        """What its end makes us know of the chunk: the other holders on hearsay only, as if they had last shown it so long ago."""
+        """Return the custody for the finished transfer. The other holders are unverified, with `late` as their last
+        pass.
+        """
         custody = Custody(self.deposit, self.packed, self.signature, owned=False)
         for receipt, signed in self.holders[: MEMBERS_MAX - 1]:
             custody.holders[receipt.holder] = Holding(receipt, signed, late, live=True)
@@ -54,7 +57,7 @@ class Transfer(NamedTuple):
 
 
 class Taking:
-    """What one node holds or is about to hold for others, in bytes, and the transfers to it."""
+    """Handles replica offers, and tracks a node's incoming transfers and the space committed to other owners."""
 
     def __init__(
         self,
@@ -71,14 +74,14 @@ class Taking:
         self._custodies, self._register = custodies, register
         self._verify, self._seed_at, self._has_room = verify, seed_at, has_room
         self.most = limits.quota_bytes
-        """Bytes that are held for others at the most; never more than the limit."""
+        """The current limit on bytes held for others. It never exceeds the quota."""
         self._transfers: dict[Digest, Transfer] = {}
         self._refs: dict[int, Digest] = {}
         self._ref = 0
 
     @property
     def _bytes(self) -> int:
-        """Bytes that are held or on their way."""
+        """The bytes held or being fetched."""
         return self._custodies.totals.held_bytes + sum(one.deposit.size for one in self._transfers.values())
 
     def _allowance(self, owner: NodeId) -> int:
@@ -90,19 +93,19 @@ class Taking:
         return allowance(self.most, self._limits.owner_bytes, owner, others, promised)
 
     def excess(self) -> int:
-        """By how many bytes more is promised than may be held."""
+        """Return how many bytes the commitments exceed the limit by."""
         return self._bytes - self.most
 
     def deadline(self) -> Millis | None:
-        """When the next transfer runs out of time."""
+        """Return the earliest transfer deadline, or None."""
         return min((one.until for one in self._transfers.values()), default=None)
 
     def roots(self) -> list[Digest]:
-        """The roots of the replicas that are on their way."""
+        """Return the roots of the replicas that are being fetched."""
         return [one.deposit.roots[one.j] for one in self._transfers.values()]
 
     def resume(self, now: Millis, data: bytes) -> list[Action]:
-        """Fetch what was on its way when we stopped; the co-holders will be told to us in time."""
+        """Restart a transfer that a shutdown interrupted. The other holders will be learnt later."""
         deposit, packed, signature, j, leader = read_incoming(data, self._network)
         return [self._start(now, deposit, ReplicaOffer(packed, signature, j, ()), leader, ())]
 
@@ -124,7 +127,7 @@ class Taking:
         return Noted(Fetch(self._ref, leader, deposit.chunk, frame.j, root, deposit.size, until))
 
     def on_offer(self, now: Millis, peer: NodeId, frame: ReplicaOffer, exchange: int, slot: int) -> list[Action]:
-        """Accept or refuse, with the reason; what is not a valid offer gets no answer."""
+        """Accept an offer, or refuse it with a reason. An invalid offer gets no reply."""
         try:
             deposit, holders = self._read(peer, frame, slot)
         except MalformedError as fault:
@@ -143,12 +146,12 @@ class Taking:
     def _read(
         self, peer: NodeId, frame: ReplicaOffer, slot: int
     ) -> tuple[Deposit, tuple[tuple[Receipt, SignedReceipt], ...]]:
-        """The deposit and the other holders of a valid offer, or Malformed."""
+        """Validate an offer and return its deposit and other holders. Raises MalformedError."""
         deposit = read_deposit(frame.deposit, self._network)
         if deposit.owner == self._me:
             raise MalformedError("an offer of our own chunk")
         if not self._verify(deposit.owner, frame.signature, signable(deposit)):
-            raise MalformedError("a deposit that its owner has not signed")
+            raise MalformedError("a deposit with an invalid signature")
         holders = []
         names: dict[NodeId, None] = {}
         for signed in frame.holders:
@@ -157,13 +160,13 @@ class Taking:
             if fault is not None:
                 raise MalformedError(fault)
             if receipt.holder in names or receipt.holder == self._me:
-                raise MalformedError("a holder named twice, or ourselves")
+                raise MalformedError("an offer that lists a holder twice, or lists this node")
             if not self._verify(receipt.holder, signed.signature, signable(receipt)):
-                raise MalformedError("a receipt that its holder has not signed")
+                raise MalformedError("a receipt with an invalid signature")
             names[receipt.holder] = None
             holders.append((receipt, signed))
         if peer != deposit.owner and peer not in names:
-            raise MalformedError("an offer by one who has nothing to offer")
+            raise MalformedError("an offer from a node that neither owns nor holds the chunk")
         return deposit, tuple(holders)
 
     def _answer(
@@ -171,13 +174,13 @@ class Taking:
     ) -> Answered:
         limits, register = self._limits, self._register
         custody = self._custodies.peek(deposit.chunk)
-        if custody is not None:  # under this digest anybody may have deposited anything
+        if custody is not None:  # any owner can deposit anything under this digest
             return Answered.HELD if custody.deposit.owner == deposit.owner else Answered.BUSY
         under_way = self._transfers.get(deposit.chunk)
         if under_way is not None:
             return Answered.YES if (under_way.leader, under_way.j) == (peer, j) else Answered.BUSY
         if self._custodies.rows.get(HOLDINGS, ("held", deposit.roots[j])) is not None:
-            return Answered.BUSY  # the two would share a file, and the end of one would delete the other
+            return Answered.BUSY  # both would share a file, so releasing one would delete the other
         if not register.takes(self._me, deposit, j):
             return Answered.NOT_PLACED
         entity = register.entity(self._me)
@@ -187,7 +190,7 @@ class Taking:
         arriving = deposit.size + sum(one.deposit.size for one in self._transfers.values())
         if deposit.size > self._allowance(deposit.owner) or not self._has_room(arriving):
             return Answered.FULL
-        untimely = self._untimely(deposit, holders, slot)  # only now: its owner makes a new deposit for that
+        untimely = self._untimely(deposit, holders, slot)  # checked late, as it makes the owner create a new deposit
         if untimely is not None:
             return untimely
         from_peer = sum(1 for one in self._transfers.values() if one.leader == peer)
@@ -198,10 +201,11 @@ class Taking:
     def _untimely(
         self, deposit: Deposit, holders: tuple[tuple[Receipt, SignedReceipt], ...], slot: int
     ) -> Answered | None:
-        """Why a deposit's seed is not one that its owner had to take; None when it is, as far as we can tell.
+        """Return why a deposit's seed is not one that its owner had to use, or None if it appears valid.
 
-        A deposit that has a drawn holder was opened when that holder took it, however long ago. For an aged deposit any listed
-        holder will do. We are among the first `ranks_max` in either case, so the owner has not picked us.
+        A deposit with a validly placed holder was on time when that holder accepted it, however long ago. For an aged
+        deposit any listed holder is enough. Either way we are among the first `ranks_max`, so the owner did not pick
+        us.
         """
         known = self._seed_at(deposit.opened + REVEALED)
         if known is not None and known != deposit.seed:
@@ -217,7 +221,7 @@ class Taking:
         return Answered.UNKNOWN if None in placed or deposit.opened >= first else Answered.LATE
 
     def on_fetched(self, order: Fetched) -> tuple[list[Action], Transfer | None]:
-        """End a transfer: second, what is now ours to sign for, None when it is not what the owner committed to."""
+        """Finish a transfer. Return the actions, and the transfer if its data matches the owner's commitment."""
         chunk = self._refs.pop(order.ref, None)
         if chunk is None:
             return [] if order.root is None else [Noted(Discard(Digest(b""), order.root))], None
@@ -228,21 +232,21 @@ class Taking:
         actions += self._abandoned(transfer)
         if order.root is not None:
             actions.append(Noted(Discard(chunk, order.root)))
-            actions.append(Noted(Rejected(transfer.leader, "a replica that is not what its owner committed to")))
+            actions.append(Noted(Rejected(transfer.leader, "a replica that does not match its owner's commitment")))
         return actions, None
 
     def _abandoned(self, transfer: Transfer) -> list[Action]:
         return [Send(transfer.leader, Channel.REPLICAS, undone(transfer.deposit.chunk, transfer.j))]
 
     def on_deadline(self, now: Millis) -> list[Action]:
-        """Give up the transfers whose time is up; what the host fetches after that is discarded."""
+        """Abandon timed-out transfers. Any data that the host fetches afterwards is discarded."""
         actions: list[Action] = []
         for chunk in [chunk for chunk, one in self._transfers.items() if one.until <= now]:
             actions += self.drop(chunk)
         return actions
 
     def drop(self, chunk: Digest) -> list[Action]:
-        """Give up the transfer of a chunk, if there is one."""
+        """Abandon the transfer of a chunk, if there is one."""
         transfer = self._transfers.pop(chunk, None)
         if transfer is None:
             return []

@@ -1,11 +1,13 @@
-"""Getting a replica onto a holder: one job for each, from the placement order's best candidate to the first that signs.
+"""Placing replicas: one job per replica, which tries the candidates in placement order until one signs a receipt.
 
     (waiting) → asking the owner → queued → offered → copying → receipt, or the next candidate
-                 only a repair by     while the candidate fetches as many of ours as it takes at once
-                 another holder
 
-The owner encodes the replica that is missing. While it is away a holder passes on its own replica, byte for byte, to the
-next in that replica's order: three copies on three entities again, if not three encodings until the owner is back.
+The owner is asked first only if another holder is repairing. A job is queued while its candidate is already fetching
+the maximum number of our replicas.
+
+The owner encodes the missing replica. If the owner is offline, a holder copies its own replica unchanged to the next
+node in that replica's order. That restores three copies on three entities, though not three encodings until the owner
+returns.
 
 Source: docs/protocol.md §4, docs/architecture.md.
 """
@@ -36,11 +38,11 @@ from node.overlay.replicas.replica_frames import Answered, ReplicaOffer
 JobKey: TypeAlias = tuple[Digest, int]
 NEVER: Final = Millis(1 << 62)
 RECEIPT_MS: Final = 10_000
-"""For the receipt that a candidate sends with its word that it holds the chunk already."""
+"""The timeout for the receipt that follows a candidate's reply that it already holds the chunk."""
 REMINDERS_MAX: Final = 3
-"""Offers that a job makes again, each of which gives the candidate its whole time anew."""
+"""The maximum repeated offers per job. Each restarts the candidate's timeout."""
 PASSING: Final = frozenset({Answered.BUSY, Answered.NOT_PLACED, Answered.UNKNOWN})
-"""Refusals that usually end within seconds, when the candidate has finished a transfer or caught up with the directory."""
+"""Refusals that usually clear within seconds, once the candidate finishes a transfer or syncs the peer directory."""
 
 
 class _Stage(Enum):
@@ -52,7 +54,7 @@ class _Stage(Enum):
 
 
 class _Job:
-    """One replica that is looking for a holder."""
+    """The placement of one replica."""
 
     __slots__ = (
         "candidate",
@@ -78,11 +80,11 @@ class _Job:
         self.ranks: tuple[NodeId, ...] = ()
         self.refused: dict[NodeId, None] = {}
         self.retry = False
-        """Whether another attempt may succeed soon, if this one finds nobody."""
+        """Whether another attempt may succeed soon, if this one finds no holder."""
 
 
 class Placing:
-    """The jobs of one node, as an owner or as a holder that repairs."""
+    """One node's placement jobs, as an owner or as a repairing holder."""
 
     def __init__(
         self,
@@ -99,33 +101,33 @@ class Placing:
         self._waiting: dict[JobKey, NodeId | None] = {}
         self._exchanges: dict[int, JobKey] = {}
         self._queue_ms = max(limits.accept_ms, limits.hour_ms // 4)
-        """So long a job waits behind others, and a transfer that may have got stuck holds others up."""
+        """How long a job waits behind others, and so how long a stuck transfer can delay them."""
         self._declined: dict[Digest, None] = {}
-        """Chunks under way whose deposit a candidate has refused."""
+        """Chunks being placed whose deposit a candidate has rejected."""
         self._claimed: dict[Digest, Millis] = {}
-        """When a candidate first said that it holds a chunk already."""
+        """When a candidate first claimed to hold each chunk already."""
         self.slot = 0
-        """The current HOUR's first: receipts that have lapsed are not passed on."""
+        """The first slot of the current epoch. Receipts that expired before it are not forwarded."""
         self._silent: dict[NodeId, None] = {}
         """Candidates that did not answer their last offer."""
         self._unplaced: dict[Digest, None] = {}
-        """Watched chunks for which the last job found nobody."""
+        """Watched chunks for which the last job found no holder."""
         self._retry_at, self._retry_ms = NEVER, limits.retry_ms
         self._has_new_candidate = False
 
     def begin(self, now: Millis, chunk: Digest, j: int, old: NodeId | None) -> list[Action]:
-        """Look for a holder; nothing when that is under way or waits its turn."""
+        """Start looking for a holder, unless a job for this replica is already running or queued."""
         if (chunk, j) in self._jobs or (chunk, j) in self._waiting:
             return []
         self._waiting[chunk, j] = old
         return self._pump(now)
 
     def under_way(self, chunk: Digest) -> bool:
-        """Whether a replica of a chunk is looking for a holder, or waits to; a holder repairs one at a time."""
+        """Return whether any replica of a chunk has a running or queued job. A holder repairs one at a time."""
         return any((chunk, j) in jobs for j in range(REPLICAS) for jobs in (self._jobs, self._waiting))
 
     def loads(self) -> tuple[int, int]:
-        """How many replicas are looking for a holder, and how many wait to."""
+        """Return the numbers of running and queued jobs."""
         return len(self._jobs), len(self._waiting)
 
     def deadline(self) -> Millis:
@@ -152,7 +154,7 @@ class Placing:
         return True
 
     def take_unplaced(self) -> list[Digest]:
-        """Return the watched chunks for which a job has found nobody since the last call."""
+        """Return the watched chunks for which a job has found no holder since the last call."""
         unplaced, self._unplaced = [*self._unplaced], {}
         return unplaced
 
@@ -183,7 +185,7 @@ class Placing:
         return actions
 
     def _occupied(self, now: Millis) -> Counter[NodeId | None]:
-        """How many replicas each candidate was offered lately, and has neither refused nor signed for."""
+        """Count each candidate's recent offers that it has neither refused nor signed for."""
         return Counter(
             job.candidate for job in self._jobs.values() if job.offered and now - job.offered < self._queue_ms
         )
@@ -196,7 +198,7 @@ class Placing:
         return Send(job.candidate, Channel.REPLICAS, frame, job.exchange)
 
     def _offer(self, now: Millis, key: JobKey, job: _Job) -> list[Action]:
-        """Offer the replica to the next candidate; without one the job ends here and its chunk's owner or holder retries."""
+        """Offer the replica to the next candidate. If there is none, the job ends and is retried later."""
         chunk, j = key
         custody = self._custodies[chunk]
         deposit, register = custody.deposit, self._register
@@ -244,22 +246,25 @@ class Placing:
         return self._exchange(now, key, job, frame)
 
     def _is_unheld(self, now: Millis, custody: Custody) -> bool:
-        """An owner who lost his disk knows no holder: who says that it is one has as long to show it as any holder."""
+        """Return whether a chunk has no holder, allowing a node that claims to hold it the usual time to prove it.
+
+        This matters for an owner that has lost its disk and knows no holders.
+        """
         claimed = self._claimed.get(custody.deposit.chunk)
         return not custody.ring and (claimed is None or now - claimed >= self._limits.repair_ms)
 
     def _untimely(self, deposit: Deposit) -> bool:
-        """Whether nobody with our clock and our chain would be the first to hold anything of this deposit."""
+        """Return whether every node with our clock and chain would refuse to be this deposit's first holder."""
         first, end = opening(self.slot // self._limits.hour_slots, self._limits.hour_slots)
         known = self._seed_at(deposit.opened + REVEALED)
         return not first <= deposit.opened < end or (known is not None and known != deposit.seed)
 
     def _next(self, now: Millis, key: JobKey) -> list[Action]:
-        """Go on to another candidate: this one refused, failed or took too long."""
+        """Move to the next candidate after a refusal, failure or timeout."""
         return self._pass_over(now, key) + self._pump(now)
 
     def _unanswered(self, now: Millis, key: JobKey) -> list[Action]:
-        """Go on without a candidate that is silent, with all that is queued for it."""
+        """Skip an unresponsive candidate, for this job and all jobs queued for it."""
         silent = self._jobs[key].candidate
         if silent in self._register.entities:
             self._silent[silent] = None
@@ -276,10 +281,10 @@ class Placing:
         return forgotten + self._offer(now, key, job)
 
     def on_reply(self, now: Millis, peer: NodeId, exchange: int, answer: Answered) -> list[Action]:
-        """What a candidate says to our offer, or the owner to our notice."""
+        """Handle a candidate's reply to our offer, or the owner's reply to our notice."""
         key = self._exchanges.get(exchange)
         if key is None or self._jobs[key].candidate != peer:
-            return [Noted(Rejected(peer, "a reply to nothing that we asked"))]
+            return [Noted(Rejected(peer, "an unsolicited reply"))]
         job = self._jobs[key]
         custody = self._custodies[key[0]]
         if job.stage is _Stage.ASKING and answer in {Answered.YES, Answered.HELD}:
@@ -300,7 +305,7 @@ class Placing:
         return [*self._custodies.save(custody), self._serve(now, key, job)]
 
     def resume(self, now: Millis, key: JobKey, candidate: NodeId) -> list[Action]:
-        """Take up a job whose candidate was fetching when we stopped."""
+        """Resume a job whose candidate was fetching when this node stopped."""
         job = self._jobs[key] = _Job(None)
         job.candidate = candidate
         return [self._serve(now, key, job)]
@@ -314,12 +319,12 @@ class Placing:
         return Noted(Serve(job.candidate, deposit.chunk, key[1], root, deposit.size, job.deadline))
 
     def on_failed(self, now: Millis, exchange: int) -> list[Action]:
-        """Our exchange broke off; nothing when it is not ours."""
+        """Handle a failed exchange, if it belongs to a job."""
         key = self._exchanges.get(exchange)
         return [] if key is None else self._unanswered(now, key)
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Action]:
-        """Offer again what a peer was fetching when the connection ended: its receipt may have been lost with that, or its disk."""
+        """Repeat the offers that a reconnected peer was fetching. Its receipt, or its disk, may have been lost."""
         if peer in self._silent:
             del self._silent[peer]
             self.on_candidate(now)
@@ -331,14 +336,14 @@ class Placing:
         return actions
 
     def on_undone(self, now: Millis, peer: NodeId, key: JobKey) -> list[Action]:
-        """The candidate could not fetch the replica."""
+        """Handle a candidate's report that it could not fetch the replica."""
         job = self._jobs.get(key)
         if job is None or job.candidate != peer or job.stage is not _Stage.COPYING:
-            return [Noted(Rejected(peer, "the end of no transfer of ours"))]
+            return [Noted(Rejected(peer, "a failure report for an unknown transfer"))]
         return self._next(now, key)
 
     def on_deadline(self, now: Millis) -> list[Action]:
-        """Go on with every job whose time is up."""
+        """Advance every job whose deadline has passed."""
         actions: list[Action] = []
         for key, job in [*self._jobs.items()]:
             if self._jobs.get(key) is not job or job.deadline > now:
@@ -350,16 +355,16 @@ class Placing:
         return actions
 
     def expects(self, key: JobKey, holder: NodeId) -> bool:
-        """Whether this holder's receipt would end the job."""
+        """Return whether this holder's receipt would complete the job."""
         job = self._jobs.get(key)
         return job is not None and job.stage is not _Stage.ASKING and job.candidate == holder
 
     def old(self, key: JobKey) -> NodeId | None:
-        """In whose place the job looks for a holder."""
+        """Return the holder that the job is replacing, or None."""
         return self._jobs[key].old
 
     def cancel(self, key: JobKey) -> None:
-        """Forget a job whose chunk we let go."""
+        """Remove a job, for example because its chunk is being released."""
         self._waiting.pop(key, None)
         self._declined.pop(key[0], None)
         self._claimed.pop(key[0], None)
@@ -369,11 +374,11 @@ class Placing:
             self._custodies[key[0]].copying.pop(key[1], None)
 
     def finish(self, now: Millis, key: JobKey) -> list[Action]:
-        """End a job whose candidate has signed."""
+        """Complete a job whose candidate has signed."""
         self._retry_ms = self._limits.retry_ms
         return self.drop(now, key)
 
     def drop(self, now: Millis, key: JobKey) -> list[Action]:
-        """End a job, done or pointless; the next that waits begins."""
+        """Remove a finished or obsolete job, and start the next one in the queue."""
         self.cancel(key)
         return self._pump(now)

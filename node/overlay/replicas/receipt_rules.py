@@ -1,6 +1,6 @@
-"""Whose receipt counts, who of too many holders lets go, who is told: decided by each member alone, from what it knows.
+"""The rules for receipts: which count, which surplus holder releases its replica, and which members are notified.
 
-Source: docs/protocol.md §4.
+Each member applies them independently, using only its own knowledge. Source: docs/protocol.md §4.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,9 +16,9 @@ from node.overlay.replicas.replica_frames import ITEMS_MAX, SignedReceipt, told
 
 
 def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int]:
-    """The slot at which to judge a receipt, and the longest term in slots.
+    """Return the slot at which to validate a receipt, and the maximum term in slots.
 
-    Whoever gave or passed it on may be SKEW_HOURS ahead of us or behind.
+    The signer's or forwarder's clock may be SKEW_HOURS ahead of ours or behind.
     """
     slack = SKEW_HOURS * limits.hour_slots
     at = max(slot, min(receipt.since, slot + slack))
@@ -27,14 +27,17 @@ def span(limits: ReplicateLimits, receipt: Receipt, slot: int) -> tuple[int, int
 
 
 def is_second(known: Holding, receipt: Receipt) -> bool:
-    """Whether a holder signs for two replicas in one term. In another term it may have lost its disk, and been chosen again."""
+    """Return whether a holder has signed for two replicas in one term.
+
+    A different term is allowed, because the holder may have lost its disk and been chosen again.
+    """
     return known.live and known.j != receipt.j and known.until == receipt.until
 
 
 def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: NodeId, receipt: Receipt) -> str | None:
-    """Why to reject a receipt: nobody honest would have told us it. None when somebody may have; its signature is not looked at.
+    """Return why no honest node would have sent a receipt, or None. The signature is not checked.
 
-    The registry is not asked: another's may be an ERA ahead of ours or behind.
+    The registry is not consulted, because the sender's may be an era ahead of ours or behind.
     """
     deposit, holders = custody.deposit, custody.holders
     wrong = discrepancy(receipt, deposit, *span(limits, receipt, slot))
@@ -45,7 +48,7 @@ def objection(limits: ReplicateLimits, custody: Custody, slot: int, teller: Node
         return "a second replica for one holder" if is_second(known, receipt) else None
     told_by = holders.get(teller)
     if teller not in {receipt.holder, deposit.owner} and not (told_by is not None and told_by.live):
-        return "a receipt from one who has no part in it"
+        return "a receipt from a node that is not a member of the chunk"
     return None
 
 
@@ -57,9 +60,9 @@ def credible(
     teller: NodeId,
     receipts: Iterable[SignedReceipt],
 ) -> list[tuple[Custody, Receipt, SignedReceipt]]:
-    """The receipts that tell us something of chunks we have a part in; raises Malformed for one that nobody honest tells.
+    """Return the receipts that add information about our custodies. Their signatures are not checked yet.
 
-    Their signatures are still to be checked.
+    Raises MalformedError for a receipt that no honest node would send.
     """
     me, network = us
     learned = []
@@ -81,14 +84,15 @@ def credible(
 def is_veteran(register: Register, custody: Custody, teller: NodeId, receipt: Receipt) -> bool:
     """Return whether to accept a holder of an aged deposit whatever its rank is today.
 
-    Holders accept that from the owner only. Otherwise one of them could copy its replica to accomplices and displace the rest.
+    Holders accept that from the owner only. Otherwise one of them could copy its replica to accomplices and displace
+    the rest.
     """
     deposit = custody.deposit
     return (custody.owned or teller == deposit.owner) and register.may_be_veteran(deposit, receipt.holder)
 
 
 def doubt(register: Register, custody: Custody, me: NodeId, receipt: Receipt, *, veteran: bool = False) -> str | None:
-    """Why to ignore a receipt, for which nobody is to blame; None when it counts, or when that cannot be told yet."""
+    """Return why to ignore a receipt without blaming its sender, or None if it counts or cannot be checked yet."""
     entity = register.entity(receipt.holder)
     others = [custody.deposit.owner, *(node for node, one in custody.holders.items() if one.live)]
     if custody.mine >= 0:
@@ -96,12 +100,12 @@ def doubt(register: Register, custody: Custody, me: NodeId, receipt: Receipt, *,
     if any(register.entity(other) == entity for other in others if other != receipt.holder):
         return "a second replica for one entity"
     if not veteran and register.placed(custody.deposit, receipt) is False:
-        return "a receipt by one who was not placed"
+        return "a receipt from a node that was not placed"
     return None
 
 
 def misplaced(register: Register, custody: Custody, me: NodeId, network: Network) -> list[NodeId]:
-    """The holders that were taken in before it could be told whether they were placed, and now turn out not to be."""
+    """Return the provisionally accepted holders whose placement has now turned out to be invalid."""
     wrong = []
     for node, holding in custody.holders.items():
         if not holding.judged:
@@ -113,9 +117,9 @@ def misplaced(register: Register, custody: Custody, me: NodeId, network: Network
 
 
 def surplus(register: Register, limits: ReplicateLimits, custody: Custody, me: NodeId, now: Millis) -> bool:
-    """Whether R others, seen to pass lately, come before us: each encoding once, then by placement order.
+    """Return whether R other recently verified holders rank above us: one per encoding first, then by placement order.
 
-    The first R never let go, so members whose views differ cannot all do.
+    The first R never release, so members with different views cannot all do so.
     """
     deposit = custody.deposit
     fresh = now - limits.seen_ms
@@ -132,7 +136,7 @@ def surplus(register: Register, limits: ReplicateLimits, custody: Custody, me: N
 
 
 def settlement(custody: Custody) -> Placed | None:
-    """Who holds replicas 0 to R − 1; None as long as one of them has no holder."""
+    """Return the holders of replicas 0 to R − 1, or None if any has no holder."""
     held = {holding.j: node for node, holding in custody.holders.items() if holding.live}
     if len(held) < REPLICAS:
         return None
@@ -141,7 +145,7 @@ def settlement(custody: Custody) -> Placed | None:
 
 
 def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
-    """Every member's notice of all live holders but itself."""
+    """Send each member the receipts of all other live holders."""
     receipts = {node: one.signed for node, one in custody.holders.items() if one.live and one.until > slot}
     if custody.signed is not None and custody.until > slot:
         receipts[me] = custody.signed
@@ -154,7 +158,7 @@ def introductions(custody: Custody, me: NodeId, slot: int) -> list[Action]:
 
 
 def notices(untold: Mapping[NodeId, Sequence[SignedReceipt]]) -> list[Action]:
-    """The receipts that each node is to be told, in as few frames as may be."""
+    """Send each node its pending receipts, in as few frames as possible."""
     return [
         Send(node, Channel.REPLICAS, told(tuple(receipts[at : at + ITEMS_MAX])))
         for node, receipts in untold.items()
@@ -163,5 +167,5 @@ def notices(untold: Mapping[NodeId, Sequence[SignedReceipt]]) -> list[Action]:
 
 
 def uncounted(actions: Sequence[Action]) -> int:
-    """How many receipts were not counted, each for the work of a whole frame."""
+    """Count the ignored receipts. Each is charged to its sender as a whole frame."""
     return sum(isinstance(action, Noted) and isinstance(action.fact, Uncounted) for action in actions)

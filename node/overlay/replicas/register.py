@@ -1,4 +1,4 @@
-"""Which nodes may hold a replica, by the registries of the last eras. Source: docs/protocol.md §4."""
+"""Determining which nodes may hold a replica, from the registries of recent eras. Source: docs/protocol.md §4."""
 
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -10,14 +10,15 @@ from node.overlay.replicas.index_pages import is_page
 from node.overlay.replicas.limits import ReplicateLimits
 
 ERAS_KEPT: Final = 3
-"""Registries: a receipt that counts began in this ERA or the one before, and is judged by that and the one before it."""
+"""A valid receipt began in this era or the previous one, and is checked against that era and the one before it."""
 
 
 class Register:
-    """The registries of the last ERAs, and what placement asks of them.
+    """The registries of recent eras, and placement queries on them.
 
-    Nodes enter a new registry one by one, and a receipt outlives its ERA, so whether a holder was placed is asked of the
-    receipt's own ERA and of the one before it: every node that has both gets the same answer at any time.
+    Nodes adopt a new registry at different times, and a receipt outlives its era. Placement is therefore checked
+    against the receipt's own era and the one before, which gives the same result at any time on every node that has
+    both.
     """
 
     def __init__(
@@ -31,10 +32,12 @@ class Register:
         self._era = 0
         self._earlier: dict[NodeId, bytes] = {}
         self.entities: dict[NodeId, bytes] = {}
-        """Of the newest registry."""
+        """Each node's entity in the newest registry."""
 
     def enter(self, era: int, registry: Sequence[Registrant]) -> bool:
-        """Store the registry of an era, in any order, and keep the newest. Return whether any node offers more than before."""
+        """Store the registry of an era, in any order, and keep the newest. Return whether any node offers more than
+        before.
+        """
         offered = {one.node: one.capacity for one in self._registries.get(self._era, ())}
         registries = self._registries | {era: registry}
         eras = sorted(registries)[-ERAS_KEPT:]
@@ -45,11 +48,11 @@ class Register:
         return any(one.capacity > offered.get(one.node, 0) for one in registries[self._era])
 
     def entity(self, node: NodeId) -> bytes:
-        """Whose work the node does, or did when it was last registered; one that never was works for itself."""
+        """Return the entity that a node belongs to, or last belonged to. An unregistered node is its own entity."""
         return self.entities.get(node) or self._earlier.get(node, node)
 
     def ranks(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
-        """The nodes that may hold replica j by the newest registry, best first."""
+        """Return the nodes that may hold replica `j` according to the newest registry, best first."""
         return self._ranks(self._era, deposit, j)
 
     def _ranks(self, era: int, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
@@ -57,13 +60,13 @@ class Register:
         return order(key, self._registries.get(era, ()), deposit.size, self._limits.ranks_max)
 
     def takes(self, node: NodeId, deposit: Deposit, j: int) -> bool:
-        """Whether the node may take replica j now: placed by the newest registry or by the one before it."""
+        """Return whether a node may accept replica `j` now, according to the newest or the previous registry."""
         return any(node in self._ranks(era, deposit, j) for era in (self._era, self._era - 1))
 
     def placed(self, deposit: Deposit, receipt: Receipt) -> bool | None:
-        """Whether the receipt's holder was placed by the registry of the ERA in which its term began, or the one before.
+        """Return whether a receipt's holder was placed in the era in which its term began, or in the one before.
 
-        None when it cannot be told, because one of the two is not known. Costs two orders of the registry at most.
+        Returns None if that depends on an unknown registry. It computes at most two placement orders.
         """
         began = receipt.since // (self._limits.era_hours * self._limits.hour_slots)
         eras = [era for era in (began, began - 1) if era >= 0]
@@ -74,16 +77,19 @@ class Register:
     def is_aged(self, deposit: Deposit) -> bool:
         """Return whether a deposit is older than every registry that nodes keep.
 
-        Nobody can then check that its holders were drawn: the network may have grown until none of them ranks among the first.
+        The selection of its holders can then no longer be checked: the network may have grown until none ranks among
+        the first.
         """
         return deposit.opened // (self._limits.era_hours * self._limits.hour_slots) <= self._era - ERAS_KEPT
 
     def may_be_veteran(self, deposit: Deposit, node: NodeId) -> bool:
-        """Return whether a node may have been drawn for a deposit by a registry that is gone."""
+        """Return whether a node may have been selected for a deposit by a registry that is no longer kept."""
         return self.is_aged(deposit) and (node in self.entities or node in self._earlier)
 
     def preferred(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
-        """Return `ranks` in the order in which we ask them: unreliable nodes last, and for a page those that cannot list it."""
+        """Return `ranks` in the order to try them. Unreliable nodes go last, as do, for a page, those that cannot list
+        it.
+        """
         wants_listing = is_page(deposit.owner, deposit.chunk)
 
         def drawbacks(node: NodeId) -> tuple[bool, bool]:

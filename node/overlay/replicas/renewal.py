@@ -36,7 +36,9 @@ class Renewals:
         custody.take_receipt(*self._receipt(custody, j))
 
     def current(self, custody: Custody) -> SignedReceipt | None:
-        """Return a valid receipt for a replica that we hold, even if its turn for renewal has not come; changes nothing."""
+        """Return a valid receipt for a replica that we hold, even if its turn for renewal has not come; changes
+        nothing.
+        """
         is_lapsed = 0 < custody.until <= self.hour * self._limits.hour_slots
         return self._receipt(custody, custody.mine)[1] if is_lapsed else custody.signed
 
@@ -59,7 +61,7 @@ class Renewals:
         return actions + receipt_rules.notices(unsent)
 
     def is_surplus(self, now: Millis, custody: Custody) -> bool:
-        """Return whether we hold a replica that R better placed holders, each seen to pass, make unnecessary."""
+        """Return whether our replica is unnecessary, because R better-placed holders have passed our challenges."""
         return custody.mine >= 0 and receipt_rules.surplus(self._register, self._limits, custody, self._me, now)
 
     def _term(self) -> tuple[int, int]:

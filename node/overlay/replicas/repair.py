@@ -1,7 +1,9 @@
-"""What a member does when a chunk is short of holders, and how it ends its own part in a chunk.
+"""Repairing under-replicated chunks, removing holders, and ending this node's membership of a chunk.
 
-The owner repairs if it has the chunk. Otherwise the seed of each epoch draws one live holder to do it, which asks the owner first.
-`release` is the only way in which a held replica is deleted. Source: docs/protocol.md §4.
+The owner repairs a chunk if it has it. Otherwise each epoch's seed selects one live holder, which asks the owner first.
+`release` is the only way in which a held replica is deleted.
+
+Source: docs/protocol.md §4.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,7 +22,7 @@ from node.overlay.replicas.replica_frames import Answered
 
 
 class Repairs:
-    """The repairs of one node. `seeds` is shared with its machine, and ends with the current epoch."""
+    """One node's repairs. `seeds` is shared with its state machine and ends with the current epoch."""
 
     def __init__(
         self,
@@ -113,7 +115,7 @@ class Repairs:
         custody = self._custodies.get(chunk)
         teller = None if custody is None else custody.holders.get(peer)
         if custody is None or not custody.owned or teller is None or not teller.live:
-            return [Noted(Rejected(peer, "a notice of a holder from one who has no part in it"))]
+            return [Noted(Rejected(peer, "a missing-holder notice from a node that is not a live holder"))]
         holding = custody.holders.get(holder)
         if holding is None or not holding.live:
             actions = self.repair(now, custody)
@@ -124,13 +126,13 @@ class Repairs:
             return [Send(peer, Channel.REPLICAS, frames.reply(Answered.HELD), exchange)]
         else:
             actions = self.give_up(now, custody, holder)
-        answer = Answered.YES if self._is_here(chunk) else Answered.BUSY  # after a yes they would all wait for us
+        answer = Answered.YES if self._is_here(chunk) else Answered.BUSY  # after YES, all holders would wait for us
         return [*actions, Send(peer, Channel.REPLICAS, frames.reply(answer), exchange)]
 
     # Holders that serve corrupt data
 
     def reject(self, now: Millis, order: RejectReplica) -> list[Action]:
-        """Replace a holder that has served a chunk of ours corrupt. The last known copy of a chunk is never rejected."""
+        """Replace a holder that served corrupt data for one of our chunks. The last known copy is never rejected."""
         chunk, node, is_corrupt = order
         custody = self._custodies.get(chunk)
         if custody is None or not custody.owned or node not in custody.holders:
@@ -156,7 +158,7 @@ class Repairs:
         return self._bar(now, custody, node)
 
     def revocations(self, custody: Custody, holder: NodeId) -> list[Action]:
-        """Return the notices that keep a new holder of a chunk of ours from counting those that served it corrupt."""
+        """Return the notices that stop a new holder of our chunk from counting nodes that served corrupt data."""
         chunk = custody.deposit.chunk
         barred = self._custodies.barred(chunk) if custody.owned and self._register.is_current(holder) else []
         return [Send(holder, Channel.REPLICAS, frames.revoked(chunk, node)) for node in barred]
@@ -167,7 +169,7 @@ class Repairs:
         barred = self._custodies.bar(custody.deposit.chunk, node)
         return [*barred, *self.strike_off(now, custody, node), *self.repair(now, custody)]
 
-    # Our own part
+    # Our own membership
 
     def release(self, custody: Custody) -> list[Action]:
         """Delete the replica that we hold, and notify the other members."""
@@ -177,7 +179,7 @@ class Repairs:
         return [*self.forget(custody), *sends, Noted(Discard(deposit.chunk, deposit.roots[custody.mine]))]
 
     def forget(self, custody: Custody) -> list[Action]:
-        """End our part in a chunk."""
+        """End our membership of a chunk."""
         chunk = custody.deposit.chunk
         self._watch.forget(chunk)
         for j in range(REPLICAS):

@@ -1,14 +1,14 @@
-"""The frames of `Channel.REPLICAS`: canonical CBOR arrays [version, kind, …], capped in every field.
+"""The frames of `Channel.REPLICAS`: canonical CBOR arrays [version, kind, …] with every field bounded.
 
-    offer ── reply          (an exchange)      the leader of a placement asks a candidate to take a replica
-    told · undone · released                   receipts for whoever watches; a copy that failed; a replica let go
-    asked ── shown                             a challenge on any number of replicas; segments, over one or more frames.
-                                               Kind 9; earlier releases ask by kind 5, which is answered
-    missing ── reply        (an exchange)      a holder tells the owner that another one is gone
-    revoked                                    the owner tells the holders that another one has served corrupt data
+    offer ── reply      (an exchange)    the placing node asks a candidate to store a replica
+    told                                 receipts, sent to a chunk's members
+    undone · released                    a transfer has failed; a replica has been deleted
+    asked ── shown                       a challenge on several replicas; the segments, in one or more frames
+    missing ── reply    (an exchange)    a holder notifies the owner that another holder is gone
+    revoked                              the owner notifies the holders that one of them served corrupt data
 
-What `read` returns has kept every cap, so nobody checks again. Receipts and deposits stay packed in here; consensus/replicas/deposits
-reads them.
+A challenge is kind 9. Earlier releases send kind 5, which is still answered. `read` enforces all bounds, so callers
+need not check again. Receipts and deposits stay encoded here, and consensus/replicas/deposits decodes them.
 """
 
 from collections.abc import Callable
@@ -23,16 +23,16 @@ from consensus.replicas.placement import MEMBERS_MAX, REPLICAS
 
 VERSION: Final = 1
 FRAME_BYTES_MAX: Final = 192 * 1024
-"""Holds 8 segments with their proofs twice over, and stays under the 256 KiB that a stream may have in flight."""
+"""Enough for 8 segments with their proofs, and below the 256 KiB that a stream may have in flight."""
 ITEMS_MAX: Final = 64
-"""Replicas in one challenge, and receipts in one notice."""
+"""The maximum replicas per challenge, and receipts per notice."""
 _PROOF_MAX: Final = 12
 _ASKED, _SHOWN = bytes((0x85, VERSION, 9)), bytes((0x84, VERSION, 6))
 _ITEM, _TRIPLE, _DIGEST = b"\x82\x58\x20", b"\x83", b"\x58\x20"
 
 
 class Answered(IntEnum):
-    """What a candidate says to an offer, or an owner to the notice that a holder is missing."""
+    """A candidate's reply to an offer, or an owner's reply to a missing-holder notice."""
 
     YES = 0
     FULL = 1
@@ -41,24 +41,24 @@ class Answered(IntEnum):
     NOT_PLACED = 4
     SAME_ENTITY = 5
     UNKNOWN = 6
-    """I do not know the seed of its slot yet, or not the registry that tells whether its holders were placed."""
+    """The candidate does not yet know the slot's seed, or the registry needed to check the holders' placement."""
     LATE = 7
-    """By my clock the deposit is too old for a first holder."""
+    """By the candidate's clock, the deposit is too old for a first holder."""
     EARLY = 8
-    """By my clock it has yet to be opened."""
+    """By the candidate's clock, the deposit's slot is in the future."""
     OTHER_SEED = 9
-    """The seed of its slot is another one, as far as I know the chain."""
+    """The candidate's chain has a different seed for that slot."""
 
 
 class SignedReceipt(NamedTuple):
-    """A packed receipt and its holder's signature."""
+    """An encoded receipt and its holder's signature."""
 
     packed: bytes
     signature: bytes
 
 
 class ReplicaOffer(NamedTuple):
-    """Please take replica j from me; the owner's commitment, and who else holds a replica of the chunk."""
+    """An offer of replica `j`, with the owner's signed deposit and the other holders' receipts."""
 
     deposit: bytes
     signature: bytes
@@ -67,56 +67,56 @@ class ReplicaOffer(NamedTuple):
 
 
 class ReplicaReply(NamedTuple):
-    """The answer to an offer or to missing."""
+    """The reply to an offer or a missing-holder notice."""
 
     answer: Answered
 
 
 class ReceiptsTold(NamedTuple):
-    """Receipts, new or renewed."""
+    """A notice of new or renewed receipts."""
 
     receipts: tuple[SignedReceipt, ...]
 
 
 class CopyUndone(NamedTuple):
-    """A replica that was accepted could not be fetched, or was not what the owner committed to."""
+    """A notice that an accepted replica could not be fetched or did not match the owner's commitment."""
 
     chunk: Digest
     j: int
 
 
 class SegmentsAsked(NamedTuple):
-    """A challenge: its HOUR, the receipts to answer for, and what draws their segments."""
+    """A challenge: its epoch, the receipts being challenged, and the nonce that selects their segments."""
 
     hour: int
     items: tuple[tuple[Digest, Digest], ...]
-    """Chunk and receipt id."""
+    """Pairs of chunk and receipt ID."""
     nonce: Digest | None
-    """The challenger's, which nobody could foresee; None for the HOUR's seed, as it was before there were nonces."""
+    """The challenger's unpredictable nonce. None means the epoch's seed, as used by earlier releases."""
 
 
 class SegmentsShown(NamedTuple):
-    """Segments asked for in an HOUR, some of them, by chunk."""
+    """Some of the segments challenged in an epoch, by chunk."""
 
     hour: int
     items: tuple[tuple[Digest, tuple[Segment, ...]], ...]
 
 
 class HolderMissing(NamedTuple):
-    """To the owner: this holder has failed its challenges for too long; will you encode its replica anew?"""
+    """A request to the owner to re-encode the replica of a holder that has been failing challenges for too long."""
 
     chunk: Digest
     holder: NodeId
 
 
 class ReplicaReleased(NamedTuple):
-    """I do not hold a replica of this chunk, or not any more."""
+    """A notice that the sender does not hold, or no longer holds, a replica of this chunk."""
 
     chunk: Digest
 
 
 class HolderRevoked(NamedTuple):
-    """From the owner: this holder has served the chunk corrupt, so do not count it."""
+    """The owner's notice that a holder has served corrupt data and must not be counted."""
 
     chunk: Digest
     holder: NodeId
@@ -136,45 +136,45 @@ ReplicaFrame: TypeAlias = (
 
 
 def read(data: bytes) -> ReplicaFrame:
-    """The frame that data spells; raises Malformed for every other byte string."""
+    """Decode a frame. Raises MalformedError."""
     if len(data) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a frame of {len(data)} bytes, {FRAME_BYTES_MAX} at most")
+        raise MalformedError(f"a frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     value = decode(data)
     if not isinstance(value, list) or len(value) < 2 or type(value[0]) is not int or type(value[1]) is not int:
         raise MalformedError("not a versioned frame")
     version, kind, *fields = value
     if version != VERSION:
-        raise MalformedError("a frame of another version")
+        raise MalformedError("unsupported frame version")
     if kind not in _READERS:
-        raise MalformedError("a frame of an unknown kind")
+        raise MalformedError("unknown frame kind")
     count, reader = _READERS[kind]
     if len(fields) != count:
-        raise MalformedError("a frame with other fields than its kind has")
+        raise MalformedError("wrong number of fields for the frame's kind")
     return reader(fields)
 
 
 def offer(frame: ReplicaOffer) -> bytes:
-    """An offer's bytes."""
+    """Encode an offer."""
     return encode([VERSION, 1, frame.deposit, frame.signature, frame.j, [list(one) for one in frame.holders]])
 
 
 def reply(answer: Answered) -> bytes:
-    """A reply's bytes."""
+    """Encode a reply."""
     return _REPLIES[answer]
 
 
 def told(receipts: tuple[SignedReceipt, ...]) -> bytes:
-    """A notice of at most ITEMS_MAX receipts."""
+    """Encode a notice of at most ITEMS_MAX receipts."""
     return encode([VERSION, 3, [list(one) for one in receipts]])
 
 
 def undone(chunk: Digest, j: int) -> bytes:
-    """The bytes of a copy that failed."""
+    """Encode the notice that a transfer has failed."""
     return encode([VERSION, 4, chunk, j])
 
 
 def asked(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes:
-    """A challenge's bytes, for at most ITEMS_MAX (chunk, receipt id); spelled by hand, being one of the two that are many."""
+    """Encode a challenge on at most ITEMS_MAX (chunk, receipt ID) pairs. It is hand-encoded because it is frequent."""
     parts = [_ASKED, encode(hour), _DIGEST, nonce, _array(len(items))]
     for chunk, receipt in items:
         parts += (_ITEM, chunk, _DIGEST, receipt)
@@ -182,7 +182,7 @@ def asked(hour: int, nonce: Digest, items: list[tuple[Digest, Digest]]) -> bytes
 
 
 def shown(hour: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
-    """An answer's bytes, spelled by hand too; the caller keeps it below FRAME_BYTES_MAX."""
+    """Encode a challenge response, also by hand. The caller must keep it below FRAME_BYTES_MAX."""
     parts = [_SHOWN, encode(hour), _array(len(items))]
     for chunk, segments in items:
         parts += (_ITEM, chunk, _array(len(segments)))
@@ -194,17 +194,17 @@ def shown(hour: int, items: list[tuple[Digest, tuple[Segment, ...]]]) -> bytes:
 
 
 def _array(count: int) -> bytes:
-    """The head of an array of at most 255."""
+    """Return the CBOR header of an array of at most 255 items."""
     return bytes((0x80 | count,)) if count < 24 else bytes((0x98, count))
 
 
 def missing(chunk: Digest, holder: NodeId) -> bytes:
-    """The bytes of the notice that a holder is gone."""
+    """Encode the notice that a holder is gone."""
     return encode([VERSION, 7, chunk, holder])
 
 
 def released(chunk: Digest) -> bytes:
-    """The bytes of a replica that was let go."""
+    """Encode the notice that a replica has been released."""
     return encode([VERSION, 8, chunk])
 
 
@@ -232,7 +232,7 @@ def _number(value: Value, most: int) -> int:
 
 
 def _items(value: Value, most: int, width: int) -> list[list[Value]]:
-    """At most so many arrays, of a width each."""
+    """Validate a list of at most `most` arrays with `width` items each."""
     if not isinstance(value, list) or len(value) > most:
         raise MalformedError(f"not an array of at most {most}")
     items: list[list[Value]] = []
@@ -267,7 +267,7 @@ def _read_reply(fields: list[Value]) -> ReplicaFrame:
 def _read_told(fields: list[Value]) -> ReplicaFrame:
     receipts = _receipts(fields[0], ITEMS_MAX)
     if not receipts:
-        raise MalformedError("a notice of nothing")
+        raise MalformedError("a notice without receipts")
     return ReceiptsTold(receipts)
 
 
@@ -290,7 +290,7 @@ def _asked(hour: Value, listed: Value, nonce: Digest | None) -> ReplicaFrame:
         (Digest(_bytes(chunk, 32)), Digest(_bytes(receipt, 32))) for chunk, receipt in _items(listed, ITEMS_MAX, 2)
     )
     if not items or len({chunk for chunk, _ in items}) != len(items):
-        raise MalformedError("a challenge on nothing, or twice on one chunk")
+        raise MalformedError("a challenge that is empty or repeats a chunk")
     return SegmentsAsked(_number(hour, (1 << 64) - 1), items, nonce)
 
 
@@ -304,10 +304,10 @@ def _read_shown(fields: list[Value]) -> ReplicaFrame:
             siblings = tuple(_bytes(sibling, 32) for sibling in proof)
             parts.append(Segment(_number(index, (1 << 32) - 1), _at_most(data, SEGMENT), siblings))
         if not parts:
-            raise MalformedError("an answer without segments")
+            raise MalformedError("a response without segments")
         items.append((Digest(_bytes(chunk, 32)), tuple(parts)))
     if not items or len({chunk for chunk, _ in items}) != len(items):
-        raise MalformedError("an answer on nothing, or twice on one chunk")
+        raise MalformedError("a response that is empty or repeats a chunk")
     return SegmentsShown(_number(fields[0], (1 << 64) - 1), tuple(items))
 
 

@@ -1,14 +1,17 @@
-"""Replication: gets a sealed chunk onto R holders of distinct entities and keeps it there, with its owner or without.
+"""Replication: stores a sealed chunk on R storage nodes of distinct entities and keeps it there, even without its
+owner.
 
-    owner ── Place ──→ placement_jobs ──→ offers (the holder) ── receipt ──→ everybody who watches over the chunk
-    each HOUR: challenges ──→ a holder that fails for 24 h is given up ──→ placement_jobs: the next in its order
+    owner ── Place ──→ placement_jobs ──→ offers (on the holder) ── receipt ──→ all members of the chunk
+    each epoch: challenges ──→ a holder that fails for 24 h is given up ──→ placement_jobs: the next in its order
 
-The owner and the holders of a chunk are its members. They share no state: each keeps the others' receipts and believes
-its own challenges. Who repairs is drawn each HOUR from the seed among the live holders, and the owner is asked first. Two
-views may differ and make one copy too many; at the ERA's change, when receipts are renewed, whoever stands behind R
-better placed holders lets go.
+A chunk's members are its owner and its holders. They share no state: each stores the others' receipts and trusts only
+its own challenges. Each epoch's seed selects one live holder to repair, and it asks the owner first. Differing views
+can produce a surplus copy. When receipts are renewed at the change of era, any holder that ranks below R others
+releases its replica.
 
-This module joins the parts. The custodies are on disk (custody_table), and take turns in memory when they are many (sweep).
+This module connects the components. Custodies are stored on disk (custody_table), and rotated through memory if there
+are many (sweep).
+
 Source: docs/protocol.md §4, docs/architecture.md.
 """
 
@@ -69,11 +72,11 @@ if TYPE_CHECKING:
 ROUND: Final[TimerKey] = ("replicate", "round")
 JOBS: Final[TimerKey] = ("replicate", "jobs")
 ORDERS: Final = (Place, WithdrawChunk, RejectReplica, AdoptReplicas, KeepAtMost, Fetched, SegmentsRead)
-"""The commands of this machine."""
+"""The commands that this component handles."""
 
 
 class Replicate:
-    """One node's part in replication, as an owner, a holder and a watcher."""
+    """One node's replication component, in the roles of owner, holder and challenger."""
 
     def __init__(
         self,
@@ -92,7 +95,9 @@ class Replicate:
         rows: RowAccess | None = None,
         is_current: Callable[[NodeId], bool] = lambda _node: True,
     ) -> None:
-        """`kept`: the rows of "replicas", where there is no `rows` to read them from. For the callables see Surroundings."""
+        """Create the component. `kept` is the "replicas" table, used without `rows`. peer.py documents the
+        callables.
+        """
         self._me, self._network, self._rng, self._limits, self._keys = me, network, rng, limits, keys
         rows = TransientRows(TABLE, kept, derived=[HOLDINGS]) if rows is None else rows
         self._seeds: dict[int, Digest] = {}
@@ -116,13 +121,13 @@ class Replicate:
         self._armed: Millis | None = None
 
     def start(self, now: Millis) -> list[Action]:
-        """Take up what the store gave back: obligations at once, transfers again from their beginning."""
+        """Load the stored custodies, and restart interrupted transfers."""
         actions = self._custodies.start(now)
         self._sweep.start(now)
         for _, data in walk(self._custodies.rows, TABLE, ("in",)):
             try:
                 actions += self._taking.resume(now, data)
-            except MalformedError:  # the disk tore it; the others repair its chunk
+            except MalformedError:  # a damaged row; the other members repair its chunk
                 actions.append(Noted(Unreadable(1)))
         for chunk, custody in self._custodies.watched.items():
             for j, node in custody.copying.items():
@@ -130,7 +135,7 @@ class Replicate:
         return self._end_step(now, actions)
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> list[Action]:
-        """The registry of an ERA; who may hold what follows from it. After `start` the last three are due, oldest first."""
+        """Add an era's registry, which determines placement. After `start`, supply the last three, oldest first."""
         if self._register.enter(era, registry):
             self._placing.on_candidate(now)
         actions: list[Action] = []
@@ -140,9 +145,9 @@ class Replicate:
         return self._end_step(now, actions)
 
     def on_seed(self, now: Millis, hour: int, seed: Digest) -> list[Action]:
-        """An HOUR has begun: draw its lots, in a moment, and look after the chunks that lack a holder.
+        """Start an epoch: schedule its challenges and repair under-replicated chunks.
 
-        Called with the current HOUR right after `start` too: before that no receipt has a time.
+        Also call this with the current epoch straight after `start`, because receipts cannot be dated until then.
         """
         self._seeds[hour] = seed
         while len(self._seeds) > self._limits.seeds_max:
@@ -160,17 +165,17 @@ class Replicate:
         return self._end_step(now, actions + self._yielding.on_hour(now))
 
     def on_peer_up(self, now: Millis, peer: NodeId, _dialled: bool) -> list[Action]:
-        """Somebody is connected: what others miss from now on is their fault, not ours."""
+        """Record a connection. While we have one, missed challenges count against the holder."""
         self._watch.up[peer] = None
         return self._end_step(now, self._placing.on_peer_up(now, peer))
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
-        """Nothing follows: challenges have deadlines, exchanges fail."""
+        """Record a disconnection. Challenges and exchanges with that peer time out or fail separately."""
         self._watch.up.pop(peer, None)
         return []
 
     def on_failed(self, now: Millis, _peer: NodeId, exchange: int) -> list[Action]:
-        """An offer or a question of ours broke off."""
+        """Handle the failure of one of our offers or notices."""
         return self._end_step(now, self._placing.on_failed(now, exchange))
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Action]:
@@ -201,7 +206,7 @@ class Replicate:
         return actions + self._watch.begin(now, self._hour)
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int = 0) -> list[Action]:
-        """What a peer's frame leads to; one Rejected and nothing else when it is invalid."""
+        """Handle a peer's frame. An invalid one yields a single Rejected and nothing else."""
         try:
             spoken = frames.read(frame)
         except MalformedError as fault:
@@ -211,7 +216,7 @@ class Replicate:
         if not solicited:
             spent = self._frames.get(peer, 0) + 1
             if spent > self._limits.frames_peer_max or (spent == 1 and len(self._frames) >= self._limits.peers_max):
-                return [Noted(Rejected(peer, "too many frames in one HOUR"))]
+                return [Noted(Rejected(peer, "too many frames in one epoch"))]
         actions = self._hear(now, peer, spoken, exchange)
         match actions:
             case [Noted(Rejected())]:
@@ -250,7 +255,7 @@ class Replicate:
                 return self._repairs.on_revoked(now, peer, chunk, holder)
 
     def on_command(self, now: Millis, call: int, order: object) -> list[Action]:
-        """Carry out one of ORDERS."""
+        """Handle one of ORDERS."""
         match order:
             case Place():
                 return self._end_step(now, self._place(now, call, order))
@@ -272,13 +277,13 @@ class Replicate:
                     actions += [Noted(ReplicaDamaged(custody.deposit.chunk, custody.mine)), *self._release(custody)]
                 return actions
             case _:
-                raise TypeError(f"{order!r} is no command of replication")
+                raise TypeError(f"{order!r} is not a replication command")
 
     def _slot(self) -> int:
         return self._hour * self._limits.hour_slots
 
     def _end_step(self, now: Millis, actions: list[Action]) -> list[Action]:
-        """Add the timers that are now due earlier than they are set for, and free the custodies that the step has read."""
+        """Bring forward any timers that are now due earlier, and unload the custodies that the step has read."""
         dropped = self._custodies.trim(self._placing.chunks)
         actions += [Finished(self._calls.pop(chunk), None) for chunk in dropped if chunk in self._calls]
         actions += self._sweep.arm(now)
@@ -291,10 +296,10 @@ class Replicate:
             actions.append(SetTimer(JOBS, at))
         return actions
 
-    # The owner: placing.
+    # Placement, as the owner
 
     def _place(self, now: Millis, call: int, order: Place) -> list[Action]:
-        actions = self._taking.drop(order.chunk)  # what a stranger deposited under our digest is in our way
+        actions = self._taking.drop(order.chunk)  # another node's deposit under our digest would conflict
         custody = self._custodies.get(order.chunk)
         if custody is not None and not custody.owned:
             actions, custody = actions + self._release(custody), None
@@ -317,19 +322,19 @@ class Replicate:
         return self._settled(custody)
 
     def _settled(self, custody: Custody) -> list[Action]:
-        """The answer to Place once all R replicas are held, and their receipts to each holder."""
+        """Return the result of Place once all R replicas have holders."""
         chunk = custody.deposit.chunk
         placed = receipt_rules.settlement(custody) if chunk in self._calls else None
         return [] if placed is None else [Finished(self._calls.pop(chunk), placed)]
 
     def _withdraw(self, call: int, chunk: Digest) -> list[Action]:
-        """Have nobody hold a chunk of ours any more; answered at once."""
+        """Start withdrawing one of our chunks from its holders. The command finishes immediately."""
         custody = self._custodies.get(chunk)
         actions = self.withdrawals.begin(chunk, custody)
         actions += self._repairs.forget(custody) if custody is not None and custody.owned else []
         return actions + [Finished(one, None) for one in dict.fromkeys((self._calls.pop(chunk, call), call))]
 
-    # The holder: receipts of our own.
+    # Our own receipts, as a holder
 
     def _stored(self, now: Millis, transfer: Transfer) -> list[Action]:
         deposit, custody = transfer.deposit, transfer.custody(Millis(now - self._limits.seen_ms - 1))

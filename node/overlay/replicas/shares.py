@@ -1,8 +1,8 @@
-"""How much of a holder's capacity one owner may fill.
+"""The share of a storage node's capacity that one owner may fill.
 
-An owner's replicas spread over all other nodes, so R ÷ (number of owners) of each disk lets it store one average disk's worth.
-In a club of four that is the whole disk. A tenth of the capacity is reserved in equal parts, so that an owner who comes late
-still finds space.
+An owner's replicas spread over all other nodes, so R ÷ (number of owners) of each disk lets it store one average disk's
+worth. In a network of four that is the whole disk. A tenth of the capacity is reserved in equal parts, so that an owner
+that joins late still finds space.
 """
 
 from collections.abc import Collection, Mapping
@@ -12,7 +12,7 @@ from consensus.ids import NodeId
 from consensus.replicas.placement import REPLICAS
 
 LEAST_SHARE: Final = 4
-"""However large the network is, an owner may fill one part in so many."""
+"""However large the network is, an owner may fill the capacity divided by this."""
 RESERVED_SHARE: Final = 10
 
 

@@ -2,9 +2,9 @@
 
 Three cursors move through the rows:
 
-    sample    each round, the next chunks are watched until their holders have passed a challenge or are given up
-    review    all chunks within an era: receipts are renewed, and what the samples showed of a holder is applied to its other replicas
-    backlog   the under-replicated chunks, as fast as holders accept them
+    sample    in each round, watches the next chunks until their holders pass a challenge or are given up
+    review    covers all chunks within an era, renewing receipts and applying sample results to a holder's replicas
+    backlog   repairs under-replicated chunks, as fast as holders accept them
 
 A node whose custodies are all watched does none of this.
 """
@@ -32,9 +32,9 @@ SWEEP: Final[TimerKey] = ("replicate", "sweep")
 BATCH: Final = 128
 """Custodies in one step: about 20 ms, during which the daemon does nothing else."""
 HURRIED_MS: Final = 250
-"""Between two steps while a repair is waiting for them."""
+"""The interval between steps while a repair is waiting for them."""
 SAMPLED_SHARE: Final = 12
-"""Each round samples one part in so many of `watched_max`, the rate at which watched holders become overdue."""
+"""Each round samples `watched_max` divided by this, which is the rate at which watched holders become overdue."""
 
 
 class Sweep:
@@ -74,7 +74,7 @@ class Sweep:
                     self._custodies.watch(custody, now)
 
     def try_backlog(self, count: int) -> None:
-        """Try at least so many more under-replicated chunks."""
+        """Try `count` more under-replicated chunks."""
         self._backlog_due = min(self._backlog_due + count, self._custodies.totals.short)
 
     def arm(self, now: Millis) -> list[Action]:
@@ -170,7 +170,7 @@ class Sweep:
         return actions
 
     def _has_candidate(self, row: bytes) -> bool:
-        """Return whether the network has more nodes than hold the chunk; a small club often has not."""
+        """Return whether any node could become another holder of the chunk. In a small network there is often none."""
         nodes = self._register.entities
         match read_fields(row):
             case [int(copies), bytes(owner)]:

@@ -1,10 +1,11 @@
-"""Chunks whose owner wants them held no more: it says so to their holders until each has let go.
+"""Withdrawing chunks: the owner notifies the holders until each has confirmed the deletion.
 
-    owner ── released ──→ holder, who frees the room ── released ──→ owner, and the others who watch over the chunk
+    owner ── released ──→ holder, which frees the space ── released ──→ owner and the other members
 
-It is the frame by which a holder lets go; said by the owner it is the end of the chunk. A holder that is away hears of it when
-it next tells its receipt, asks for a repair, or once a day. Which chunks these are is kept for ever: one copy that comes
-back from a disk in a drawer would begin to spread again. A node of an earlier release passes such a frame over and keeps its copy.
+A holder sends the same frame when it releases a replica. From the owner, it ends the chunk. An offline holder is
+notified when it next sends its receipt or requests a repair, and otherwise once a day. Withdrawn chunks are remembered
+permanently, because one copy returning from an old disk would start to spread again. A node of an earlier release
+ignores the frame and keeps its copy.
 """
 
 from collections.abc import Iterable
@@ -20,11 +21,11 @@ from node.overlay.replicas.replica_frames import Answered, SignedReceipt, releas
 from node.overlay.rows import RowAccess, RowCursor
 
 REMINDED: Final = 1024
-"""Chunks in one round of reminders; the next round continues behind them."""
+"""Chunks per round of reminders. The next round continues after them."""
 
 
 class Withdrawals:
-    """The chunks that one owner has withdrawn: ("out", chunk) lists the holders yet to confirm, ("gone", chunk) has none left."""
+    """One owner's withdrawn chunks. ("out", chunk) lists unconfirmed holders, and ("gone", chunk) has none left."""
 
     def __init__(self, me: NodeId, network: Network, rows: RowAccess) -> None:
         self._me, self._network, self._rows = me, network, rows
@@ -34,7 +35,7 @@ class Withdrawals:
         return any(self._rows.get(TABLE, (kind, chunk)) is not None for kind in ("out", "gone"))
 
     def begin(self, chunk: Digest, custody: Custody | None) -> list[Action]:
-        """Say it to everybody who is known to hold the chunk, or is fetching it."""
+        """Notify every node that is known to hold the chunk or to be fetching it."""
         nodes = () if custody is None or not custody.owned else (*custody.holders, *custody.copying.values())
         known = dict.fromkeys((*self._pending(chunk), *nodes))
         return [*self._keep(chunk, known), *(self._say(node, chunk) for node in known)]
@@ -46,7 +47,7 @@ class Withdrawals:
         return [*self._keep(chunk, ()), *self._rows.put(TABLE, ("gone", chunk), None)]
 
     def remind(self) -> list[Action]:
-        """Say it again to who has not answered."""
+        """Repeat the notice to holders that have not confirmed."""
         actions: list[Action] = []
         for key, _ in self._next.take(REMINDED):
             chunk = Digest(bytes(key[1]))  # type: ignore[arg-type]
@@ -54,16 +55,16 @@ class Withdrawals:
         return actions
 
     def on_released(self, peer: NodeId, chunk: Digest) -> list[Action]:
-        """A holder has let go."""
+        """Record a holder's confirmation."""
         nodes = self._pending(chunk)
         return self._keep(chunk, [node for node in nodes if node != peer]) if peer in nodes else []
 
     def on_missing(self, peer: NodeId, chunk: Digest, exchange: int) -> list[Action]:
-        """A holder wants another one replaced: the owner sees to it, so that nobody else does, and tells it to let go."""
+        """Handle a repair request: accept it so that no other node repairs the chunk, and notify the sender."""
         return [Send(peer, Channel.REPLICAS, reply(Answered.YES), exchange), self._say(peer, chunk)]
 
     def on_told(self, receipts: Iterable[SignedReceipt]) -> list[Action]:
-        """Somebody holds such a chunk after all; the receipts are well-formed."""
+        """Notify any holders of withdrawn chunks that these well-formed receipts reveal."""
         actions: list[Action] = []
         for signed in receipts:
             receipt = read_receipt(signed.packed, self._network)
@@ -73,7 +74,7 @@ class Withdrawals:
         return actions
 
     def waiting(self) -> int:
-        """How many replicas have yet to be let go."""
+        """Return the number of replicas whose deletion is not yet confirmed."""
         match read_fields(self._rows.get(HOLDINGS, ("withdrawals",))):
             case [int(count)]:
                 return count

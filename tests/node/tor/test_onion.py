@@ -8,28 +8,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.ids import NO_NETWORK, Millis, Network, NodeId
-from consensus.records import pack, unpack
+from consensus.encoding import MalformedError
+from consensus.ids import Network
 from consensus.signing import KeyPair
 from node.tor.onion import (
     BadOnionError,
-    InvalidOnionRecordError,
-    OnionBinding,
-    OnionRotation,
-    SignedOnion,
     address_of,
     expand,
     key_of,
     onion_of,
-    open_binding,
-    open_rotation,
     parse_onion,
     reader_key,
-    sign_binding,
     sign_rotation,
 )
+from tests.node.tor.rotations import verified_rotation
 from tests.vectors.make import NETWORK
-from tests.vectors.onion import BINDING, IDENTITY, NEW, OLD, ROTATION
+from tests.vectors.onion import IDENTITY, NEW, OLD, ROTATION
 from tests.vectors.stored import vector
 
 SPELLED = vector("onion_v1")
@@ -99,33 +93,12 @@ def test_a_reader_s_key_is_the_x25519_one_of_rfc_7748() -> None:
     assert base64.b32decode(reader_key(alice) + "====") == public
 
 
-NOW = Millis(1_700_000_000_000)
-
-
 def test_the_records_of_version_1_are_read_and_written_for_ever() -> None:
-    binding, rotation, emergency = (bytes.fromhex(SPELLED[name]) for name in ("binding", "rotation", "emergency"))
-    assert open_binding(binding, NodeId(IDENTITY.public), NETWORK, NOW) == BINDING
-    assert sign_binding(BINDING, IDENTITY, NETWORK) == binding
-    assert open_rotation(rotation, BINDING, NETWORK) == ROTATION
+    rotation, emergency = (bytes.fromhex(SPELLED[name]) for name in ("rotation", "emergency"))
+    assert verified_rotation(rotation, ROTATION.identity, NETWORK) == ROTATION
     assert sign_rotation(ROTATION, IDENTITY, NETWORK, old=OLD, new=NEW) == rotation
-    assert open_rotation(emergency, BINDING, NETWORK) == replace(ROTATION, emergency=True)
-
-
-def test_a_binding_of_another_identity_network_time_or_number_is_refused() -> None:
-    data, us = sign_binding(BINDING, IDENTITY, NETWORK), NodeId(IDENTITY.public)
-    assert open_binding(data, us, NETWORK, BINDING.not_before, above=BINDING.seq - 1) == BINDING
-    assert open_binding(data, us, NETWORK, BINDING.not_after) == BINDING
-    with pytest.raises(InvalidOnionRecordError, match="another identity"):
-        open_binding(data, NodeId(OLD.public), NETWORK, NOW)
-    with pytest.raises(InvalidOnionRecordError, match="signature"):
-        open_binding(data, us, NO_NETWORK, NOW)
-    with pytest.raises(InvalidOnionRecordError, match="number"):
-        open_binding(data, us, NETWORK, NOW, above=BINDING.seq)
-    for moment in (BINDING.not_before - 1, BINDING.not_after + 1):
-        with pytest.raises(InvalidOnionRecordError, match="time"):
-            open_binding(data, us, NETWORK, Millis(moment))
-    with pytest.raises(InvalidOnionRecordError, match="readable"):
-        open_rotation(data, BINDING, NETWORK)
+    assert verified_rotation(emergency, ROTATION.identity, NETWORK) == replace(ROTATION, emergency=True)
+    assert sign_rotation(replace(ROTATION, emergency=True), IDENTITY, NETWORK, old=None, new=None) == emergency
 
 
 @given(st.data())
@@ -134,32 +107,8 @@ def test_no_byte_of_a_record_can_be_changed(data: st.DataObject) -> None:
     place = data.draw(st.integers(0, len(whole) - 1))
     changed = bytearray(whole)
     changed[place] ^= data.draw(st.integers(1, 255))
-    with pytest.raises(InvalidOnionRecordError):
-        open_rotation(bytes(changed), BINDING, NETWORK)
-
-
-@pytest.mark.parametrize(
-    ("known", "why"),
-    [
-        (replace(BINDING, identity=NodeId(OLD.public)), "another identity"),
-        (replace(BINDING, onion=NEW.public), "another onion"),
-        (replace(BINDING, seq=ROTATION.seq), "number"),
-    ],
-)
-def test_a_rotation_continues_only_what_is_known(known: OnionBinding, why: str) -> None:
-    with pytest.raises(InvalidOnionRecordError, match=why):
-        open_rotation(bytes.fromhex(SPELLED["rotation"]), known, NETWORK)
-
-
-@pytest.mark.parametrize("missing", ["by_old", "by_new"])
-def test_a_rotation_needs_both_onions_and_an_emergency_says_that_it_is_one(missing: str) -> None:
-    whole = unpack(SignedOnion, bytes.fromhex(SPELLED["rotation"]))
-    lacking = replace(whole, by_old=None) if missing == "by_old" else replace(whole, by_new=None)
-    with pytest.raises(InvalidOnionRecordError, match="onion's signature"):
-        open_rotation(pack(lacking), BINDING, NETWORK)
-    swapped = replace(whole, by_old=whole.by_new, by_new=whole.by_old)
-    with pytest.raises(InvalidOnionRecordError, match="old onion's signature"):
-        open_rotation(pack(swapped), BINDING, NETWORK)
+    with pytest.raises(MalformedError):
+        verified_rotation(bytes(changed), ROTATION.identity, NETWORK)
 
 
 def test_nobody_signs_a_rotation_with_keys_that_it_does_not_name() -> None:
@@ -171,21 +120,7 @@ def test_nobody_signs_a_rotation_with_keys_that_it_does_not_name() -> None:
         sign_rotation(replace(ROTATION, emergency=True), IDENTITY, NETWORK, old=OLD, new=NEW)
 
 
-@pytest.mark.parametrize(
-    "rotation",
-    [
-        replace(ROTATION, new=ROTATION.old),
-        replace(ROTATION, new=SMALL_ORDER),
-        replace(ROTATION, old_until=Millis(ROTATION.not_before - 1)),
-    ],
-)
-def test_an_emergency_that_makes_no_sense_is_refused_whoever_signed_it(rotation: OnionRotation) -> None:
-    data = sign_rotation(replace(rotation, emergency=True), IDENTITY, NETWORK, old=None, new=None)
-    with pytest.raises(InvalidOnionRecordError):
-        open_rotation(data, BINDING, NETWORK)
-
-
 def test_records_of_one_network_are_nothing_on_another() -> None:
     data = sign_rotation(ROTATION, IDENTITY, Network(bytes(32)), old=OLD, new=NEW)
-    with pytest.raises(InvalidOnionRecordError, match="identity's signature"):
-        open_rotation(data, BINDING, NETWORK)
+    with pytest.raises(MalformedError, match="signature is invalid"):
+        verified_rotation(data, ROTATION.identity, NETWORK)

@@ -18,10 +18,11 @@ from consensus.signing import KeyPair
 from node.net.nursery import bare_nursery
 from node.tor.interface import Tor
 from node.tor.loopback import LoopbackOnions
-from node.tor.onion import Onion, OnionBinding, OnionRotation, key_of, onion_of, open_rotation
+from node.tor.onion import Onion, OnionRotation, key_of, onion_of
 from node.tor.rotation import OVERLAP_MS, NewOnionUnreachableError, OnionKeys, RotatingOnion, RotationUnderwayError
 from node.tor.socks import DialFailedError
 from tests.node.tor.echo import echo_at, echoed
+from tests.node.tor.rotations import verified_rotation
 from tests.node.tor.test_interface import Pair, loopback, system
 
 IDENTITY = KeyPair.from_seed(bytes(32))
@@ -62,9 +63,13 @@ def fresh() -> OnionKeys:
     return OnionKeys(secrets.token_bytes(32))
 
 
-def told(onion: Onion) -> OnionBinding:
-    """What a peer knows who was invited to that onion."""
-    return OnionBinding(NodeId(IDENTITY.public), key_of(onion), 0, Millis(0), Millis(2**60))
+def rotation_from(old: Onion, record: bytes) -> OnionRotation:
+    """Verify that a record rotates our identity away from `old`, and return it."""
+    rotation = verified_rotation(record, NodeId(IDENTITY.public), NETWORK)
+    assert rotation.old == key_of(old) != rotation.new
+    assert rotation.seq > 0
+    assert rotation.not_before <= rotation.old_until
+    return rotation
 
 
 @asynccontextmanager
@@ -96,7 +101,7 @@ async def test_old_and_new_onion_answer_during_the_overlap(pair: Pair, request: 
                         await server.changed(server.status())
                     stream = await client.dial(old, 80, "peer")
                     record = await node.rotate(IDENTITY, NETWORK)
-                    rotation = open_rotation(record, told(old), NETWORK)
+                    rotation = rotation_from(old, record)
                     assert rotation.new == key_of(node.onion)
                     assert rotation.old_until == disk.wall + OVERLAP_MS
                     assert await reachable(client, old)
@@ -153,7 +158,7 @@ async def met_after(disk: Disk, target: Path, first: Onion) -> None:
         await trio.testing.wait_all_tasks_blocked()
         assert await reachable(peer, node.onion)
         if node.keys.record:
-            assert open_rotation(node.keys.record, told(first), NETWORK).new == key_of(node.onion)
+            assert rotation_from(first, node.keys.record).new == key_of(node.onion)
         else:
             assert node.onion == first
         served = node.onion
@@ -179,7 +184,7 @@ async def test_one_rotation_at_a_time_and_an_emergency_ends_the_old_onion_at_onc
                     await node.rotate(IDENTITY, NETWORK)
                 assert node.onion == second
                 record = await node.rotate(IDENTITY, NETWORK, emergency=True)
-                rotation: OnionRotation = open_rotation(record, told(second), NETWORK)
+                rotation: OnionRotation = rotation_from(second, record)
                 assert (rotation.emergency, rotation.seq, rotation.old_until) == (True, 2, disk.wall)
                 assert [await reachable(peer, onion) for onion in (first, second, node.onion)] == [False, False, True]
                 assert disk.keys.old is None
