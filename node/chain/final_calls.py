@@ -1,7 +1,7 @@
 """The outcomes of the sessions' final calls, packed into one byte string per session.
 
-A node never forgets these calls, and ten years of a help desk are a million of them. As objects they would take 400 bytes each; here
-they take 22.
+A node never forgets these calls, and ten years of a help desk are a million of them. As objects they would take 400
+bytes each; here they take 22.
 """
 
 import struct

@@ -35,7 +35,7 @@ class Secured(NamedTuple):
 
 
 class Identity:
-    """This node's keys for handshakes."""
+    """The local node's keys for handshakes."""
 
     def __init__(self, keys: KeyPair, noise_secret: bytes | None = None) -> None:
         """Use `noise_secret` as this run's 32-byte X25519 key, or generate one."""

@@ -69,8 +69,8 @@ def host_header(scheme: str, host: str, port: int | None) -> str:
 class HttpClient:
     """A thread-safe pool of HTTP/1.1 connections.
 
-    With a SOCKS port every request goes through it, even one for a loopback address, so a remote server cannot direct us
-    to a local service. Without one only loopback is reachable. Clients with different `isolation` share no circuit.
+    With a SOCKS port every request goes through it, even one for a loopback address, so a remote server cannot direct
+    us to a local service. Without one only loopback is reachable. Clients with different `isolation` share no circuit.
     """
 
     def __init__(self, socks: Endpoint | None, isolation: str, timeout_s: float) -> None:

@@ -93,7 +93,7 @@ def test_too_much_is_refused_with_one_sentence() -> None:
         b"\xff\xfe",
         call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "0xffffff"}),
     )
-    assert many["error"] == {"code": -32600, "message": f"a batch has 1 to {BATCH_MAX} calls, and this one has 10000"}
+    assert many["error"] == {"code": -32600, "message": f"a batch must have 1 to {BATCH_MAX} calls, but this one has 10000"}
     assert [one["error"]["code"] for one in (none, deep, junk)] == [-32600, -32700, -32700]
     assert wrong["error"]["code"] == -32602
     assert "beyond current head block" in wrong["error"]["message"]
@@ -109,7 +109,7 @@ def test_a_range_of_logs_that_is_too_long_says_how_much_is_allowed(monkeypatch: 
         async with served(chain) as url:
             return await posted(url, call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "latest"}))
 
-    assert "ask for 3 at a time" in trio.run(main)["error"]["message"]
+    assert "request at most 3 at a time" in trio.run(main)["error"]["message"]
 
 
 def test_more_logs_than_a_question_may_have_are_refused_and_not_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -206,7 +206,7 @@ def test_a_transaction_is_sent_once_counted_while_it_waits_and_refused_with_its_
             again = await posted(url, call("eth_sendRawTransaction", raw))
             assert again["error"] == {"code": -32000, "message": "already known"}
             assert (
-                "of another chain" in (await posted(url, call("eth_sendRawTransaction", foreign)))["error"]["message"]
+                "for another chain" in (await posted(url, call("eth_sendRawTransaction", foreign)))["error"]["message"]
             )
             counts = [
                 (await posted(url, call("eth_getTransactionCount", who, tag)))["result"]
@@ -331,5 +331,5 @@ def test_a_port_that_is_taken_is_a_sentence() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
-        with pytest.raises(UnavailableError, match="name another one in the setting"):
+        with pytest.raises(UnavailableError, match="choose another one with the setting"):
             trio.run(RpcServer(CHAIN, taken.getsockname()[1]).run)

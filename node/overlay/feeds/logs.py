@@ -1,4 +1,4 @@
-"""This node's store of all authors' logs: validation, storage, expiry and announcements.
+"""A node's store of all authors' logs: validation, storage, expiry and announcements.
 
 Every entry from gossip or anti-entropy passes through `check`, which has no side effects, and then `admit`. The stored
 state depends only on the set of entries seen (see entries.py), unless a local limit is reached: the number of peer

@@ -33,7 +33,7 @@ class OursLimits:
 
 
 class Ours:
-    """This node's own values and provider records, by key."""
+    """A node's own values and provider records, by key."""
 
     def __init__(self, rng: "random.Random", limits: OursLimits, kept: Iterable[Persist]) -> None:
         self._rng = rng

@@ -2,7 +2,8 @@
 
     name = H("lucid/index-page/v1" ‖ owner)[:16] ‖ H(page)[:16]
 
-To a holder a page is an ordinary chunk. The prefix lets an owner who has lost everything recognise pages among its deposits.
+To a storage node a page is an ordinary chunk. The prefix lets an owner that has lost all its records recognise pages
+among its deposits.
 """
 
 from typing import Final

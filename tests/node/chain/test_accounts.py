@@ -103,5 +103,5 @@ def test_nothing_is_taken_that_is_not_exactly_it(
 
 def test_a_header_of_another_name_is_refused(grown: tuple[MemoryRows, Evm, Digest, list[bytes]]) -> None:
     _, evm, name, found = grown
-    with pytest.raises(MalformedError, match="of another name"):
+    with pytest.raises(MalformedError, match="does not match its hash"):
         adopt(MemoryRows(), header_of(evm, evm.genesis), name, found)

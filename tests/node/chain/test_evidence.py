@@ -186,9 +186,9 @@ def test_what_is_shown_is_when_it_was_opened_followed_and_closed(told: Told) -> 
     assert (found.opened.slot, found.opened.time_s) == (3, LAW.began_s + 15)
     assert {number: at.slot for number, at in found.heads.items()} == {0: 5, 2: 8}
     assert (found.closed.slot, found.stretch_s) == (9, 15)
-    assert "that it was opened by its owner in slot 3, and its key existed by then" in found.proven
-    assert "that it was closed with this manifest in slot 9, and not changed since" in found.proven
-    assert "anything before its opening was anchored" in found.not_proven
+    assert "that the owner opened the session in slot 3, and its key existed by then" in found.proven
+    assert "that the session was closed with this manifest in slot 9 and has not changed since" in found.proven
+    assert "anything before the session's opening was anchored" in found.not_proven
 
 
 @pytest.mark.parametrize(("most", "headers"), [(4_096, 17), (16, 9)])
@@ -222,21 +222,21 @@ def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
 def test_without_a_close_it_says_so_and_without_an_opening_there_is_nothing(told: Told) -> None:
     open_only = told.judged(replace(told.evidence, anchors=told.evidence.anchors[:3]))
     assert open_only.closed is None
-    assert "that it ended: its close is not anchored" in open_only.not_proven
-    with pytest.raises(MalformedError, match="do not open this session"):
+    assert "that the session ended: its close is not anchored" in open_only.not_proven
+    with pytest.raises(MalformedError, match="do not include this session's opening"):
         told.judged(replace(told.evidence, anchors=told.evidence.anchors[1:]))
 
 
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"opening": replace(OPENING, policy=named(1))}, "another owner, key or policy"),
-        ({"heads": HEADS[:2]}, "another head 2"),
-        ({"heads": (HEADS[1], *HEADS[1:])}, "another head 0"),
-        ({"manifest": replace(MANIFEST, root=named(53))}, "another manifest"),
-        ({"manifest": replace(MANIFEST, complete=False)}, "another manifest"),
-        ({"manifest": None}, "its records do not"),
-        ({"law": LAW._replace(slot_s=6)}, "another time than its slot's"),
+        ({"opening": replace(OPENING, policy=named(1))}, "a different owner, key or policy"),
+        ({"heads": HEADS[:2]}, "head 2 on the chain differs"),
+        ({"heads": (HEADS[1], *HEADS[1:])}, "head 0 on the chain differs"),
+        ({"manifest": replace(MANIFEST, root=named(53))}, "a different manifest"),
+        ({"manifest": replace(MANIFEST, complete=False)}, "a different manifest"),
+        ({"manifest": None}, "its records have no manifest"),
+        ({"law": LAW._replace(slot_s=6)}, "timestamp does not match its slot"),
     ],
 )
 def test_records_that_are_not_those_that_were_anchored_are_found(
@@ -248,13 +248,13 @@ def test_records_that_are_not_those_that_were_anchored_are_found(
 
 def test_another_sessions_anchors_open_nothing_here(told: Told) -> None:
     other = replace(OPENING, session=session_id(OWNER, b"v" * 16, EPHEMERAL.public), uuid=b"v" * 16)
-    with pytest.raises(MalformedError, match="do not open this session"):
+    with pytest.raises(MalformedError, match="do not include this session's opening"):
         told.judged(opening=other)
 
 
 def test_a_block_that_the_proof_does_not_lead_through_shows_nothing(told: Told) -> None:
     chain = told.evidence.chain
-    with pytest.raises(MalformedError, match="does not lead through"):
+    with pytest.raises(MalformedError, match="does not cover"):
         told.judged(replace(told.evidence, chain=replace(chain, headers=chain.headers[1:])))
     with pytest.raises(InvalidProofError, match="another point"):
         told.judged(trust=replace(told.trust, block=named(1)))

@@ -138,7 +138,7 @@ def test_two_branches_have_accounts_of_their_own(evm: Evm) -> None:
     three, payload_three = evm.build(one, attributes(4), [opening(OWNER, 1, 3)])
     evm.execute(one, attributes(4), payload_three)
     assert [evm.at(name).nonce(Address(OWNER.address)) for name in (one, two, three)] == [1, 2, 2]
-    with pytest.raises(InvalidPayloadError, match="on top of another block"):
+    with pytest.raises(InvalidPayloadError, match="the wrong parent"):
         evm.execute(two, attributes(4), payload_three)
     for unknown in (Digest(bytes(32)), Digest(b"\1" * 32)):
         with pytest.raises(KeyError):
@@ -206,7 +206,7 @@ def test_what_ethereum_cannot_have_is_left_out_without_a_trace_and_refused(evm: 
     node = Evm(MemoryRows(), LAW)
     assert [one.ok for one in node.execute(node.genesis, attributes(1), payload).receipts] == [True, True]
     other = block.copy(transactions=(block.transactions[0], BUILDER().decode(transaction)))
-    with pytest.raises(InvalidPayloadError, match="a transaction"):
+    with pytest.raises(InvalidPayloadError, match=r"^(a|the) transaction"):
         evm.execute(evm.genesis, attributes(1), rlp.encode(other))
 
 
@@ -248,7 +248,7 @@ def test_a_block_with_code_that_is_not_ours_is_refused(transaction: bytes) -> No
     _, payload = lax.build(lax.genesis, attributes(1), [transaction])
     assert len(lax.execute(lax.genesis, attributes(1), payload).receipts) == 1
     evm = Evm(rows, LAW)
-    with pytest.raises(InvalidPayloadError, match="a transaction"):
+    with pytest.raises(InvalidPayloadError, match=r"^(a|the) transaction"):
         evm.execute(evm.genesis, attributes(1), payload)
     assert rows.commits == 1  # the genesis
 
@@ -291,7 +291,7 @@ def test_a_header_that_says_something_else_is_refused_and_changes_nothing(field:
 
 def test_other_grants_than_the_consensus_says_are_refused(evm: Evm) -> None:
     for grants in ((), (Grant(NEWCOMER, 8),), (Grant(LEADER, 7),), (Grant(NEWCOMER, 7), Grant(NEWCOMER, 7))):
-        with pytest.raises(InvalidPayloadError, match="other grants"):
+        with pytest.raises(InvalidPayloadError, match="grants differ"):
             evm.execute(evm.genesis, attributes(1, *grants), first()[1])
 
 

@@ -91,12 +91,12 @@ def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_ap
         first = (await on.build(terms(FIRST, 1, ME), []))[0]
         wrong: list[tuple[PayloadTerms, Digest, bytes, str]] = [
             (terms(first, 3), name, payload, "another timestamp"),
-            (terms(first, 2, ME), name, payload, "other grants"),
-            (terms(named(77), 2), name, payload, "on top of another block"),
-            (terms(first, 2), named(5), payload, "of another name"),
-            (terms(first, 2), name, IDLE + payload[1:], "says that something waited"),
-            (terms(first, 2), name, BUSY + b"\xc0", "spells no block"),
-            (terms(first, 2), name, b"", "spells no block"),
+            (terms(first, 2, ME), name, payload, "grants differ"),
+            (terms(named(77), 2), name, payload, "the wrong parent"),
+            (terms(first, 2), named(5), payload, "hash differs"),
+            (terms(first, 2), name, IDLE + payload[1:], "idle or busy marker"),
+            (terms(first, 2), name, BUSY + b"\xc0", "not a valid block"),
+            (terms(first, 2), name, b"", "not a valid block"),
         ]
         for of, called, data, reason in wrong:
             with pytest.raises(PayloadRefusedError, match=reason):

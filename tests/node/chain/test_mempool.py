@@ -75,7 +75,7 @@ def test_another_transaction_takes_a_numbers_place_for_ten_percent_more_of_both(
     first = one(1, 0, tip=100)
     pool = filled(first)
     for tip, fee in ((100, 1_100), (109, 1_100), (110, 1_099)):
-        with pytest.raises(MalformedError, match=r"^replacement transaction underpriced: to replace it give 10 % more"):
+        with pytest.raises(MalformedError, match=r"^replacement transaction underpriced: raise both fees by at least 10 %"):
             pool.take(*one(1, 0, tip=tip, fee=fee))
     better = one(1, 0, tip=110, fee=1_100)
     pool.take(*better)
@@ -91,7 +91,7 @@ def test_an_account_has_no_more_than_its_share_and_lower_numbers_come_first() ->
         pool.take(*one(1, AHEAD_MOST + 1))
     pool.take(*one(1, 0))
     assert len(pool.best(7)) == ACCOUNT_MOST
-    with pytest.raises(MalformedError, match="wait already"):
+    with pytest.raises(MalformedError, match="already has 64 pending"):
         pool.take(*one(1, ACCOUNT_MOST))
     assert pool.next_nonce(account(1), 0) == ACCOUNT_MOST
 

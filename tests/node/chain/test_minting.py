@@ -108,7 +108,7 @@ def test_a_payload_that_does_not_begin_with_it_is_none(chain: Minted) -> None:
     for wrong in (minting(of, 0, siblings=of.siblings[::-1]), minting(of, 0, payout=Minting(2, PAYEE, 2))):
         with pytest.raises(InvalidPayloadError, match="does not begin with minting"):
             chain.judge(of, wrong)
-    with pytest.raises(InvalidPayloadError, match="whose minting fails"):
+    with pytest.raises(InvalidPayloadError, match="minting call fails"):
         chain.judge(of, minting(of, 0, gas=60_000))
     assert chain.head == before
     chain.judge(of, minting(of, 0), later)

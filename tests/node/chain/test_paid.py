@@ -181,9 +181,9 @@ def test_a_payload_that_says_anything_else_of_sessions_is_none() -> None:
     ]
     wrong: list[bytes] = [told(lie, block) for lie in lies]
     for data in wrong:
-        with pytest.raises(InvalidPayloadError, match="says something else of sessions"):
+        with pytest.raises(InvalidPayloadError, match="session events differ"):
             town.engine.verbs["judge"](of_terms(terms), name, data)
-    for kind, reason in ((BUSY, "says something else of sessions"), (IDLE, "says that something waited")):
+    for kind, reason in ((BUSY, "session events differ"), (IDLE, "idle or busy marker")):
         with pytest.raises(InvalidPayloadError, match=reason):
             town.engine.verbs["judge"](of_terms(terms), name, kind + block)
     with pytest.raises(InvalidPayloadError, match="cut off"):

@@ -24,7 +24,7 @@ def test_what_nests_as_ethereum_does_is_read_as_the_library_reads_it(tree: Any) 
     if depth_of(tree) <= DEPTH_MAX:
         assert decoded(data) == tree
     else:
-        with pytest.raises(MalformedError, match="nest deeper"):
+        with pytest.raises(MalformedError, match="nested deeper"):
             decoded(data)
 
 
@@ -39,5 +39,5 @@ def test_any_bytes_are_read_or_refused(data: bytes) -> None:
 def test_one_too_deep_is_told_wherever_it_stands() -> None:
     check_depth(nested(DEPTH_MAX))
     for data in (nested(DEPTH_MAX + 1), bytes(rlp.encode([b"x" * 99, [b""]])) + nested(50_000)):
-        with pytest.raises(MalformedError, match="nest deeper"):
+        with pytest.raises(MalformedError, match="nested deeper"):
             check_depth(data)

@@ -122,14 +122,14 @@ def test_a_bit_that_is_turned_makes_it_another_ones_or_nothing(data: st.DataObje
 @pytest.mark.parametrize(
     ("says", "reason"),
     [
-        ({"to": Address(b"")}, "would create a contract"),
-        ({"to": Address(bytes(19) + b"\x11")}, "of the EVM's own"),
+        ({"to": Address(b"")}, "may not create a contract"),
+        ({"to": Address(bytes(19) + b"\x11")}, "may not call a precompile"),
         ({"tip": 10, "fee": 9}, "^max priority fee per gas higher than max fee per gas"),
         ({"fee": BASE_FEE - 1, "tip": 0}, "^transaction underpriced"),
         ({"gas": GAS_LIMIT + 1}, "^exceeds block gas limit"),
         ({"gas": 20_999}, "^intrinsic gas too low: gas 20999, minimum needed 21000"),
         ({"gas": 21_039, "data": b"\1"}, "^intrinsic gas too low"),
-        ({"nonce": 2**64 - 1}, "no account reaches"),
+        ({"nonce": 2**64 - 1}, "no account can reach"),
         ({"chain_id": 1}, "^invalid chain id for signer"),
         ({"data": bytes(BYTES_MAX), "gas": GAS_LIMIT}, "^oversized data"),
     ],
@@ -150,7 +150,7 @@ def test_a_signature_has_one_form() -> None:
     for wrong in (twin, [*fields[:9], b"\2", *fields[10:]], [*fields[:10], b"", fields[11]]):
         with pytest.raises(MalformedError, match="one form"):
             read(b"\2" + rlp.encode(wrong), CHAIN)
-    with pytest.raises(MalformedError, match="another spelling"):
+    with pytest.raises(MalformedError, match="not canonically encoded"):
         read(b"\2" + rlp.encode([b"\0" + fields[0], *fields[1:]]), CHAIN)
 
 

@@ -29,10 +29,10 @@ def test_a_length_is_a_varint() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (prefixed(bytes(11))[:1], "a frame of 11 bytes, 10 at most"),
-        (b"\xff\xff\xff\xff\x0f", "a frame of 4294967295 bytes, 10 at most"),
-        (b"\xff" * 5, "a frame's length of over 32 bits"),
-        (b"\x80" * 6, "a frame's length of over 32 bits"),
+        (prefixed(bytes(11))[:1], "a frame of 11 bytes exceeds the limit of 10"),
+        (b"\xff\xff\xff\xff\x0f", "a frame of 4294967295 bytes exceeds the limit of 10"),
+        (b"\xff" * 5, "a frame's length is over 32 bits"),
+        (b"\x80" * 6, "a frame's length is over 32 bits"),
     ],
 )
 def test_a_length_over_the_limit_is_refused_before_its_body_comes(data: bytes, reason: str) -> None:
@@ -75,22 +75,22 @@ def test_unknown_protocols_are_refused_and_the_next_is_heard() -> None:
         (
             b"GET / HTTP/1.1\r\nHost: example.org\r\nAccept: text/html, image/png, */*\r\n\r\n",
             "does not begin with multistream-select",
-            "another protocol than the one that was named",
+            "the peer confirmed a protocol that was not proposed",
         ),
         (
             prefixed(b"/multistream/2.0.0\n"),
             "does not begin with multistream-select",
-            "another protocol than the one that was named",
+            "the peer confirmed a protocol that was not proposed",
         ),
         (
             prefixed(b"/multistream/1.0.0\n") + prefixed(b"/x\n") * (PROPOSALS_MAX + 1),
             "over 16 proposals",
-            "another protocol than the one that was named",
+            "the peer confirmed a protocol that was not proposed",
         ),
         (
             prefixed(b"/multistream/1.0.0\n") + prefixed(bytes(300)),
-            "a frame of 300 bytes, 256 at most",
-            "a frame of 300 bytes, 256 at most",
+            "a frame of 300 bytes exceeds the limit of 256",
+            "a frame of 300 bytes exceeds the limit of 256",
         ),
     ],
 )

@@ -123,7 +123,7 @@ def test_nobody_sends_more_than_the_window_and_whoever_does_is_cut_off() -> None
     one.mux.receive(other.drain())
     other.mux.receive(one.drain())
     assert len(other.ears[0].heard) == 2 * WINDOW_BYTES
-    with pytest.raises(MalformedError, match="more than its window"):
+    with pytest.raises(MalformedError, match="more than the stream's window"):
         other.mux.receive(frame(DATA, 0, 1, 1, b"x"))
 
 
@@ -223,24 +223,24 @@ def test_streams_beyond_the_most_are_reset_and_room_comes_back() -> None:
     assert [ear.fate for ear in session.ears] == ["broken ", "", ""]
 
 
-TAKEN = "a stream opened under a number that is not the peer's to take"
-UNREAD = "a peer that asks and does not read"
+TAKEN = "the peer opened a stream with an invalid ID"
+UNREAD = "the peer sends requests but does not read the replies"
 
 
 @pytest.mark.parametrize(
     ("client", "data", "reason"),
     [
-        (False, frame(DATA, SYN, 1, 0, version=1), "yamux of version 1"),
-        (False, frame(4, 0, 0, 0), "no yamux frame has type 4"),
+        (False, frame(DATA, SYN, 1, 0, version=1), "unsupported yamux version 1"),
+        (False, frame(4, 0, 0, 0), "unknown yamux frame type 4"),
         (False, frame(DATA, SYN, 2, 0), TAKEN),
         (True, frame(DATA, SYN, 1, 0), TAKEN),
         (True, frame(DATA, SYN, 0, 0), TAKEN),
         (False, frame(DATA, SYN, 1, 0) * 2, TAKEN),
-        (False, frame(DATA, SYN, 1, 0) + frame(WINDOW, 0, 1, 0xFFFFFFFF), "a window of over 32 bits"),
+        (False, frame(DATA, SYN, 1, 0) + frame(WINDOW, 0, 1, 0xFFFFFFFF), "the window is over 32 bits"),
         (
             False,
             frame(DATA, SYN, 1, WINDOW_BYTES + 1, bytes(WINDOW_BYTES + 1)),
-            "a stream that sends more than its window",
+            "the peer sent more than the stream's window",
         ),
         (False, frame(PING, SYN, 0, 1) * (CONTROL_BYTES_MAX // 12 + 1), UNREAD),
         (False, b"".join(frame(DATA, SYN, n, 0) for n in range(1, 12_000, 2)), UNREAD),
@@ -252,7 +252,7 @@ UNREAD = "a peer that asks and does not read"
         "a client's number to a client",
         "number 0",
         "a number twice",
-        "a window of over 32 bits",
+        "the window is over 32 bits",
         "more than the window",
         "pings that it does not let be answered",
         "streams that it does not let be refused",

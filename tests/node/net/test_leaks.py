@@ -54,7 +54,7 @@ def test_what_would_leave_this_machine_raises(leak: Callable[[], object]) -> Non
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     assert isinstance(error, NetworkLeakError)
-    assert "past tor" in str(error)
+    assert "bypassing tor" in str(error)
 
 
 async def test_loopback_and_unix_sockets_pass() -> None:

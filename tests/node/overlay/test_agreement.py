@@ -145,20 +145,20 @@ def test_who_is_behind_asks_one_question_at_a_time_until_it_has_all(town: Town) 
 def test_answers_that_nobody_asked_for_are_noted_and_disturb_no_question(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
-    unasked = [Noted(Rejected(B, "blocks that nobody asked for"))]
+    unasked = [Noted(Rejected(B, "unsolicited blocks"))]
     for exchange in (1, 2, 0, 1 << 40):
         assert me.on_frame(town.now, B, answer(town, 0, 3), exchange) == unasked
     assert len(me.participant.tree) == 1
     assert asked(me.on_frame(town.now, A, answer(town, 0, 3), 1)) == [(A, 2)]
     again = me.on_frame(town.now, A, answer(town, 0, 3), 1)
-    assert again == [Noted(Rejected(A, "blocks that nobody asked for"))]
+    assert again == [Noted(Rejected(A, "unsolicited blocks"))]
 
 
 def test_an_answer_with_an_invalid_block_is_held_against_its_sender(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
     out = me.on_frame(town.now, A, b"garbage", 1)
-    assert out[-1] == Noted(Rejected(A, "an answer with an invalid block"))
+    assert out[-1] == Noted(Rejected(A, "the response contains an invalid block"))
     assert len(me.participant.tree) == 1
 
 
@@ -191,7 +191,7 @@ def test_in_place_of_a_stranger_one_connected_peer_after_the_other_is_asked(town
     assert asked(me.on_peer_up(town.now, B)) == [(B, 7)]
     assert me.on_peer_lost(A) == me.on_peer_lost(B) == []
     assert me._asked == {}
-    assert me.on_frame(town.now, B, answer(town, 0, 1), 7) == [Noted(Rejected(B, "blocks that nobody asked for"))]
+    assert me.on_frame(town.now, B, answer(town, 0, 1), 7) == [Noted(Rejected(B, "unsolicited blocks"))]
 
 
 def test_where_a_peer_keeps_too_little_others_are_asked_and_the_owner_hears_once_that_none_keeps_more(

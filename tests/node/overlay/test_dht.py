@@ -162,13 +162,13 @@ def test_a_provider_is_told_of_until_it_expires() -> None:
 REFUSED = [
     (b"\xff\xff", "not protobuf"),
     (bytes(70_000), "70000 bytes, 65536 at most"),
-    (b"\x08\x09", "no DHT message has type 9"),
+    (b"\x08\x09", "unknown DHT message type 9"),
     (asked(KadType.FIND_NODE, b""), "a request without a key"),
     (asked(KadType.GET_VALUE, b""), "a request without a key"),
-    (asked(KadType.PUT_VALUE), "a value that is not of its key"),
+    (asked(KadType.PUT_VALUE), "a record whose key differs from the request's"),
     (
         encode_kad(KadMessage(KadType.PUT_VALUE, KEY, KadRecord(b"/t/b", value_of(1, START + DAY)))),
-        "a value that is not of its key",
+        "a record whose key differs from the request's",
     ),
     (asked(KadType.PUT_VALUE, b"plainkey", value_of(1, START + DAY)), "a value that no validator accepts"),
     (asked(KadType.PUT_VALUE, b"/zz/k", value_of(1, START + DAY)), "a value that no validator accepts"),
@@ -176,10 +176,10 @@ REFUSED = [
     (asked(KadType.PUT_VALUE, KEY, b"no" + value_of(1, START + DAY)), "a value that no validator accepts"),
     (asked(KadType.PUT_VALUE, KEY, value_of(1, START)), "a value that no validator accepts"),
     (asked(KadType.PUT_VALUE, KEY, value_of(1, START + DAY, bytes(16_384))), "a value that no validator accepts"),
-    (asked(KadType.ADD_PROVIDER), "a provision that is not the sender's own"),
+    (asked(KadType.ADD_PROVIDER), "a provider record that is not the sender's own"),
     (
         asked(KadType.ADD_PROVIDER, b"cid", None, (KadPeer(peer_id(OTHERS[0])),)),
-        "a provision that is not the sender's own",
+        "a provider record that is not the sender's own",
     ),
 ]
 
@@ -194,7 +194,7 @@ def test_what_is_invalid_changes_nothing_and_is_noted_once(frame: bytes, reason:
 
 def test_a_request_outside_an_exchange_is_refused() -> None:
     assert part_of().on_frame(START, PEER, asked(KadType.FIND_NODE), 0) == [
-        Noted(Rejected(PEER, "a request on the stream of notices"))
+        Noted(Rejected(PEER, "a request on a one-way stream"))
     ]
 
 
@@ -229,7 +229,7 @@ def test_a_flood_of_requests_gets_its_burst_and_then_its_rate() -> None:
     frame = asked(KadType.PING, b"")
     served = [len(sent(request(part, frame, START))) for _ in range(10_000)]
     assert sum(served) == 100
-    refused = [Noted(Rejected(PEER, "more requests than its quota"))]
+    refused = [Noted(Rejected(PEER, "request rate limit exceeded"))]
     before = state(part)
     assert request(part, frame) == refused
     assert state(part) == before
@@ -332,7 +332,7 @@ def test_a_stranger_that_asks_is_pinged_and_becomes_a_contact_only_by_answering(
     assert len(request(part, asked(KadType.FIND_NODE), peer=stranger)) == 1  # no second ping
     assert stranger not in part.table
     assert part.on_frame(START, PEER, asked(KadType.PING, b""), 1) == [
-        Noted(Rejected(PEER, "an answer to nothing that is open"))
+        Noted(Rejected(PEER, "a response to no open exchange"))
     ]
     assert part.on_frame(START, stranger, asked(KadType.PING, b""), 1) == []
     assert stranger in part.table
@@ -438,7 +438,7 @@ def test_a_get_takes_the_newest_of_its_quorum_and_puts_those_right_that_held_an_
 def test_a_get_rejects_values_that_are_forged_or_of_another_key() -> None:
     part = part_of(contacts=1)
     part.on_command(START, 1, GetValue(KEY))
-    rejected = [Noted(Rejected(PEER, "an answer with a value that no validator accepts"))]
+    rejected = [Noted(Rejected(PEER, "a response with a value that no validator accepts"))]
     other = encode_kad(KadMessage(KadType.GET_VALUE, KEY, KadRecord(b"/t/other", value_of(1, START + DAY))))
     for frame in (asked(KadType.GET_VALUE, KEY, b"forged"), other):
         assert part.on_frame(START, PEER, frame, 1) == rejected
@@ -468,10 +468,10 @@ def test_a_put_is_kept_across_restarts_told_to_the_nearest_and_counts_who_echoes
 @pytest.mark.parametrize(
     ("order", "reason"),
     [
-        (PutValue(b"/zz/k", b"x"), "no validator accepts this value under this key, now"),
-        (PutValue(KEY, value_of(1, START)), "no validator accepts this value under this key, now"),
-        (GetValue(b""), "a key has 1 to 128 bytes"),
-        (Provide(bytes(129)), "a key has 1 to 128 bytes"),
+        (PutValue(b"/zz/k", b"x"), "no validator currently accepts this value for this key"),
+        (PutValue(KEY, value_of(1, START)), "no validator currently accepts this value for this key"),
+        (GetValue(b""), "a key must have 1 to 128 bytes"),
+        (Provide(bytes(129)), "a key must have 1 to 128 bytes"),
     ],
 )
 def test_a_command_that_cannot_succeed_is_declined_with_a_reason(order: Order, reason: str) -> None:
@@ -482,12 +482,12 @@ def test_commands_and_own_entries_are_bounded() -> None:
     part = part_of(DhtLimits(calls=3, ours=OursLimits(entries=1)), contacts=1)
     part.on_command(START, 1, Provide(b"a"))
     part.on_command(START, 2, PutValue(KEY, value_of(1, START + DAY)))
-    full = "1 are put again already; withdraw one"
+    full = "1 keys are already being republished: withdraw one"
     assert part.on_command(START, 3, Provide(b"b")) == [Finished(3, Declined(full))]
     other = PutValue(b"/t/other", value_of(1, START + DAY))
     assert part.on_command(START, 3, other) == [Finished(3, Declined(full))]
     part.on_command(START, 3, PutValue(KEY, value_of(2, START + DAY)))
-    busy = "3 look-ups are under way; ask again when one is done"
+    busy = "3 lookups are already in progress: retry when one has finished"
     assert part.on_command(START, 4, GetValue(KEY)) == [Finished(4, Declined(busy))]
 
 

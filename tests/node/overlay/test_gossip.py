@@ -533,7 +533,7 @@ def test_an_ihave_flood_makes_us_ask_for_a_bounded_number() -> None:
         ids = tuple(message_id(AUTHOR, index * 500 + n) for n in range(500))
         actions = rig.get(attacker, Rpc(ihave=(Ihave(TOPIC, ids),)))
         asked += sum(len(rpc.iwant) for _, rpc in frames(actions))
-        notes += facts(actions).count(Throttled(attacker, "messages told of by IHAVE"))
+        notes += facts(actions).count(Throttled(attacker, "messages advertised by IHAVE"))
     assert asked == limits.asked_max
     assert notes == 1
     one = Rpc(ihave=(Ihave(TOPIC, (message_id(AUTHOR + 1, 1),)),))
@@ -562,14 +562,14 @@ def test_an_iwant_flood_is_served_three_times_and_within_its_share() -> None:
     rig.get(rig.peers[1], Rpc(publish=(came,)))
     sent = [rig.get(rig.peers[0], Rpc(iwant=(came.id,) * 50)) for _ in range(50)]
     assert sum(len(published(each).get(rig.peers[0], ())) for each in sent) == GossipLimits().retransmissions
-    assert sum(Throttled(rig.peers[0], "messages asked for by IWANT") in facts(each) for each in sent) == 1
+    assert sum(Throttled(rig.peers[0], "messages requested by IWANT") in facts(each) for each in sent) == 1
     many = [message(bytes(300), seqno) for seqno in range(2, 60)]
     rig.get(rig.peers[1], Rpc(publish=tuple(many)))
     got = published(rig.get(rig.peers[2], Rpc(iwant=tuple(each.id for each in many))))[rig.peers[2]]
     assert sum(map(len, got)) <= 5_000
     ids = tuple(message_id(AUTHOR + 1, n) for n in range(4_000))
     rig.get(rig.peers[3], Rpc(iwant=ids))
-    assert Throttled(rig.peers[3], "ids asked for by IWANT") in facts(rig.get(rig.peers[3], Rpc(iwant=ids)))
+    assert Throttled(rig.peers[3], "IDs requested by IWANT") in facts(rig.get(rig.peers[3], Rpc(iwant=ids)))
 
 
 def test_grafting_during_backoff_is_answered_by_prune_until_nothing_is_read_any_more() -> None:
@@ -721,7 +721,7 @@ def test_subscriptions_and_peers_are_bounded() -> None:
     rig.get(peer, Rpc(tuple(Subscription(subscribe=True, topic=f"t{n}") for n in range(3))))
     assert state(rig.gossip) == before
     assert rig.gossip.on_peer_up(rig.now, node(60), dialled=True) == [
-        Noted(Throttled(node(60), "more peers than gossip has room for"))
+        Noted(Throttled(node(60), "too many gossip peers"))
     ]
     assert facts(rig.get(node(60), Rpc(publish=(message(b"x"),)))) == [
         Rejected(node(60), "a gossip frame from a peer that is not connected")

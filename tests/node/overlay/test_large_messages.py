@@ -56,7 +56,7 @@ def test_a_forged_message_keeps_nobody_from_sending_the_true_one() -> None:
     true = message(bytes(LIMITS.long_bytes))
     forged = message(bytes(LIMITS.long_bytes + 1))._replace(id=true.id)
     actions = rig.gossip.on_frame(rig.now, rig.peers[0], encode_publish([forged]).replace(forged.signature, bytes(64)))
-    assert facts(actions) == [Rejected(rig.peers[0], "a signature that is not the author's")]
+    assert facts(actions) == [Rejected(rig.peers[0], "a message with an invalid signature")]
     assert not refusals(actions)
 
 

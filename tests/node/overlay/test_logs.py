@@ -557,7 +557,7 @@ def test_a_position_outlives_the_entry_it_followed() -> None:
 
 
 def test_orders_of_other_parts_are_a_mistake_of_the_parents() -> None:
-    with pytest.raises(TypeError, match="no command"):
+    with pytest.raises(TypeError, match="not a log command"):
         make_logs().on_command(NOW, 1, object())
 
 

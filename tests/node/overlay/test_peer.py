@@ -119,7 +119,7 @@ def test_a_graylisted_peer_is_dropped_and_its_reconnects_are_refused_for_longer_
         rig.peer.handle(rig.now, PeerLost(bad))
         for at, dialled in ((rig.now, False), (rig.now, True), (until - 1, False)):
             rig.now = Millis(at)
-            assert rig.up(bad, dialled=dialled) == [Drop(bad, "this node refuses it for what it sent before")]
+            assert rig.up(bad, dialled=dialled) == [Drop(bad, "the peer is banned for earlier misbehaviour")]
             assert rig.peer.handle(rig.now, PeerLost(bad)) == []
             assert bad not in rig.peer.connected
         rig.now = until
@@ -148,7 +148,7 @@ def test_a_full_node_closes_its_oldest_connection_that_no_mesh_needs(topic: str)
     for node in (meshed, idle, other):
         assert not any(isinstance(action, Drop) for action in rig.up(node))
     rig.get(meshed, encode_rpc(Rpc(graft=(topic,))))
-    full = "this node keeps no more connections"
+    full = "this node has reached its connection limit"
     assert [action for action in rig.up(newcomer) if isinstance(action, Drop)] == [Drop(idle, full)]
     rig.peer.handle(rig.now, PeerLost(idle))
     for node in (other, newcomer):

@@ -267,7 +267,7 @@ def test_a_peer_that_never_answers_costs_one_wait_and_then_waits_its_turn() -> N
     assert [one.peer for one in out if isinstance(one, Send)] == [IDS[1]]
     assert out[-1].at <= NOW + 60_000 + 6_250  # sooner than a whole interval, because something went wrong
     assert part.on_frame(Millis(NOW + 60_000), IDS[1], EQUAL, 1) == [
-        Noted(Rejected(IDS[1], "an answer to no open exchange"))
+        Noted(Rejected(IDS[1], "a response to no open exchange"))
     ]
 
 
@@ -335,7 +335,7 @@ HOSTILE = {
     "a negative kind": spelled(-1, []),
     "a kind that is a truth": spelled(True, []),
     "an answer": write_frame(TookEntries(0)),
-    "a question about nothing": spelled(0, []),
+    "a request without spans": spelled(0, []),
     "33 ranges": spelled(0, [[1, bytes([at]), bytes([at + 1]), MARKS[0]] for at in range(33)]),
     "ranges that overlap": spelled(0, [[1, b"", HIGH, MARKS[0]], [1, LOW, None, MARKS[0]]]),
     "ranges after the last": spelled(0, [[1, b"", None, MARKS[0]], [1, LOW, HIGH, MARKS[0]]]),
@@ -624,7 +624,7 @@ def test_after_faults_end_eight_nodes_hold_the_same_within_nine_rounds(
     world.run(world.now + 9 * 75_000)
     assert len(world.roots()) == 1
     assert all(held(node.logs) == held(world.nodes[0].logs) for node in world.nodes)
-    late = [one for one in world.rejected if one.reason != "an answer to no open exchange"]
+    late = [one for one in world.rejected if one.reason != "a response to no open exchange"]
     assert [one for one in late if "outside a connection" not in one.reason] == []
 
 

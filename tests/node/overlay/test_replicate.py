@@ -280,7 +280,7 @@ def test_a_holder_that_signed_and_has_not_the_bytes_is_found_out_and_replaced() 
     world.run(40)
     assert liar not in world.holders(chunk)
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
-    assert {(fact.peer, fact.reason) for fact in world.rejections()} == {(liar, "a segment that is not the replica's")}
+    assert {(fact.peer, fact.reason) for fact in world.rejections()} == {(liar, "a segment that does not match the replica")}
     assert not any(fact.passed for fact in facts(world, Challenged)[-1:] if fact.holder == liar)
 
 
@@ -376,7 +376,7 @@ def test_an_owner_whose_bytes_are_not_what_it_committed_to_gets_no_receipt() -> 
     assert world.holders(chunk) == {}
     assert facts(world, Stored) == []
     assert {(fact.peer, fact.reason) for fact in world.rejections()} == {
-        (OWNER, "a replica that is not what its owner committed to")
+        (OWNER, "a replica that does not match its owner's commitment")
     }
     for site in world.sites.values():
         assert site.disk == {}
@@ -534,14 +534,14 @@ def test_an_answer_passes_once_and_its_replay_or_one_of_another_hour_not_at_all(
     frame = answer(one, peer, asked)
     j = custody(one, chunk).holders[peer].j
     assert one.machine.on_frame(world.now, peer, frame) == [Noted(Challenged(chunk, j, peer, passed=True))]
-    assert refused(one, peer, frame) == "an answer to no open challenge"
+    assert refused(one, peer, frame) == "a response to no open challenge"
     while True:
         again, later = challenged(one, chunk)
         if again == peer:
             break
     assert later.hour > asked.hour
-    assert refused(one, peer, frame) == "an answer to no open challenge"
-    assert refused(one, OWNER, answer(one, peer, later)) == "an answer to no open challenge"
+    assert refused(one, peer, frame) == "a response to no open challenge"
+    assert refused(one, OWNER, answer(one, peer, later)) == "a response to no open challenge"
 
 
 def test_an_answer_after_the_deadline_is_none() -> None:
@@ -549,10 +549,10 @@ def test_an_answer_after_the_deadline_is_none() -> None:
     peer, asked = challenged(one, chunk)
     frame = answer(one, peer, asked)
     world.now = type(world.now)(world.now + FAST.answer_ms)
-    assert refused(one, peer, frame) == "an answer to no open challenge"
+    assert refused(one, peer, frame) == "a response to no open challenge"
     missed = one.machine.on_timer(world.now, ("replicate", "asks"))
     assert Noted(Challenged(chunk, custody(one, chunk).holders[peer].j, peer, passed=False)) in missed
-    assert refused(one, peer, frame) == "an answer to no open challenge"
+    assert refused(one, peer, frame) == "a response to no open challenge"
 
 
 def test_wrong_segments_wrong_proofs_and_unasked_segments_are_rejected_and_the_challenge_stays_open() -> None:
@@ -563,20 +563,20 @@ def test_wrong_segments_wrong_proofs_and_unasked_segments_are_rejected_and_the_c
     ((_, parts),) = right.items
     first = parts[0]
     for wrong, reason in [
-        (first._replace(data=bytes(SEGMENT)), "not the replica's"),
-        (first._replace(proof=first.proof[::-1]), "not the replica's"),
-        (first._replace(proof=()), "not the replica's"),
-        (first._replace(number=1), "not asked for|not the replica's"),
-        (first._replace(number=99), "not asked for"),
+        (first._replace(data=bytes(SEGMENT)), "does not match the replica"),
+        (first._replace(proof=first.proof[::-1]), "does not match the replica"),
+        (first._replace(proof=()), "does not match the replica"),
+        (first._replace(number=1), "not requested|does not match the replica"),
+        (first._replace(number=99), "not requested"),
     ]:
         frame = frames.shown(right.hour, [(chunk, (wrong, *parts[1:]))])
         assert any(each in refused(one, peer, frame) for each in reason.split("|"))
     twice = frames.shown(right.hour, [(chunk, (first, first))])
-    assert refused(one, peer, twice) == "a segment that was not asked for"
-    assert refused(one, peer, frames.shown(right.hour + 1, [(chunk, parts)])) == "an answer to no open challenge"
+    assert refused(one, peer, twice) == "a segment that was not requested"
+    assert refused(one, peer, frames.shown(right.hour + 1, [(chunk, parts)])) == "a response to no open challenge"
     half = one.machine.on_frame(world.now, peer, frames.shown(right.hour, [(chunk, parts[:2])]))
     assert half == []  # an answer may come in several frames, each segment once
-    assert refused(one, peer, frames.shown(right.hour, [(chunk, parts[1:])])) == "a segment that was not asked for"
+    assert refused(one, peer, frames.shown(right.hour, [(chunk, parts[1:])])) == "a segment that was not requested"
     (passed,) = one.machine.on_frame(world.now, peer, frames.shown(right.hour, [(chunk, parts[2:])]))
     assert isinstance(passed, Noted)
     assert passed.fact.passed  # type: ignore[attr-defined]
@@ -674,10 +674,10 @@ def test_only_members_may_challenge_once_an_hour_for_an_hour_that_is_now() -> No
     stranger = next(node for node in one.world.sites if node not in {*one.world.holders(chunk), OWNER})
     assert one.machine.on_frame(one.world.now, stranger, frames.asked(hour, NONCE, [(chunk, name)])) == []
     for other in (hour + 1, hour - 10, 0, (1 << 64) - 1):
-        assert "not now" in refused(one, two.node, frames.asked(other, NONCE, [(chunk, name)]))
+        assert "not current" in refused(one, two.node, frames.asked(other, NONCE, [(chunk, name)]))
     assert one.machine.on_frame(one.world.now, OWNER, frames.asked(hour, NONCE, [(chunk, name)]))
-    assert refused(one, OWNER, frames.asked(hour, NONCE, [(chunk, name)])) == "a second challenge in one HOUR"
-    assert refused(one, OWNER, frames.asked(hour - 1, NONCE, [(chunk, name)])) == "a second challenge in one HOUR"
+    assert refused(one, OWNER, frames.asked(hour, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
+    assert refused(one, OWNER, frames.asked(hour - 1, NONCE, [(chunk, name)])) == "a second challenge in one epoch"
 
 
 def test_a_challenge_on_an_unknown_receipt_gets_the_current_one_and_on_an_unknown_chunk_a_release() -> None:
@@ -725,11 +725,11 @@ def test_a_receipt_is_rejected_without_its_holders_signature_or_from_one_who_has
     for site in (one, two, three):
         site.machine.on_seed(world.now, world.now // HOUR_MS, seed_of(1))
     good = receipt_of(two, chunk, **soon)
-    assert refused(one, two.node, frames.told((SignedReceipt(good.packed, bytes(64)),))).endswith("not signed")
+    assert refused(one, two.node, frames.told((SignedReceipt(good.packed, bytes(64)),))).endswith("invalid signature")
     new = receipt_of(two, chunk, holder=outside[0], **soon)
-    assert refused(one, outside[1], frames.told((new,))) == "a receipt from one who has no part in it"
+    assert refused(one, outside[1], frames.told((new,))) == "a receipt from a node that is not a member of the chunk"
     forged = SignedReceipt(new.packed, good.signature)
-    assert refused(one, outside[0], frames.told((forged,))).endswith("not signed")
+    assert refused(one, outside[0], frames.told((forged,))).endswith("invalid signature")
     assert one.machine.on_frame(world.now, two.node, frames.told((good,))) != []
     assert one.machine.on_frame(world.now, two.node, frames.told((good,))) == []  # a duplicate says nothing new
 
@@ -863,7 +863,7 @@ def test_receipts_that_do_not_count_use_up_the_frames_of_whoever_tells_them() ->
     while True:
         match one.machine.on_frame(world.now, two.node, frames.told((signed,))):
             case [Noted(Rejected(_, reason))]:
-                assert reason == "too many frames in one HOUR"
+                assert reason == "too many frames in one epoch"
                 break
             case _:
                 told += 1
@@ -997,8 +997,8 @@ def test_who_is_not_placed_or_of_the_owners_entity_or_knows_no_seed_refuses() ->
 def test_an_offer_that_is_not_its_owners_is_rejected_and_not_answered() -> None:
     site = candidate()
     good = offer_of(1)
-    assert "not signed" in refused(site, OWNER, frames.offer(good._replace(signature=bytes(64))), -1)
-    assert "nothing to offer" in refused(site, node_id(4), frames.offer(good), -1)
+    assert "invalid signature" in refused(site, OWNER, frames.offer(good._replace(signature=bytes(64))), -1)
+    assert "neither owns nor holds" in refused(site, node_id(4), frames.offer(good), -1)
     assert "our own" in refused(site, node_id(3), frames.offer(offer_of(1, owner=node_id(3))), -1)
     for exchange in (0, 5):
         assert "kind of stream" in refused(site, OWNER, frames.offer(good), exchange)
@@ -1017,9 +1017,9 @@ def test_the_receipts_in_an_offer_are_checked_one_by_one() -> None:
     first, second = receipt_of(one, chunk), receipt_of(two, chunk)
     assert "twice" in refused(new, one.node, offering(first, first), -1)
     assert "ourselves" in refused(new, one.node, offering(first, receipt_of(two, chunk, holder=new.node)), -1)
-    assert "not signed" in refused(new, one.node, offering(first, SignedReceipt(second.packed, bytes(64))), -1)
+    assert "invalid signature" in refused(new, one.node, offering(first, SignedReceipt(second.packed, bytes(64))), -1)
     assert "another time" in refused(new, one.node, offering(first, receipt_of(two, chunk, since=0, until=9)), -1)
-    assert "nothing to offer" in refused(new, one.node, offering(second), -1)
+    assert "neither owns nor holds" in refused(new, one.node, offering(second), -1)
     assert new.machine.on_frame(world.now, one.node, offering(first, second), -1)[1] == Send(
         one.node, Channel.REPLICAS, frames.reply(Answered.YES), -1
     )
@@ -1057,15 +1057,15 @@ def test_a_placement_goes_to_the_next_in_order_on_refusal_failure_and_silence() 
         site.machine.on_frame(world.now, offers[0].peer, frames.reply(Answered.FULL), offers[0].exchange)
     )
     second = candidate_after(site.machine.on_failed(world.now, first.peer, first.exchange))
-    assert "nothing that we asked" in refused(site, second.peer, frames.reply(Answered.YES), first.exchange)
-    assert "nothing that we asked" in refused(site, first.peer, frames.reply(Answered.YES), second.exchange)
+    assert "unsolicited reply" in refused(site, second.peer, frames.reply(Answered.YES), first.exchange)
+    assert "unsolicited reply" in refused(site, first.peer, frames.reply(Answered.YES), second.exchange)
     kept, serve = site.machine.on_frame(world.now, second.peer, frames.reply(Answered.YES), second.exchange)
     assert isinstance(kept, Persist)
     assert isinstance(serve, Noted)
     assert isinstance(serve.fact, Serve)
     assert (serve.fact.peer, serve.fact.root) == (second.peer, roots[serve.fact.j])
     candidate_after(site.machine.on_frame(world.now, second.peer, frames.undone(Digest(b"c" * 32), serve.fact.j)))
-    assert "no transfer" in refused(site, second.peer, frames.undone(Digest(b"c" * 32), serve.fact.j))
+    assert "unknown transfer" in refused(site, second.peer, frames.undone(Digest(b"c" * 32), serve.fact.j))
     late = type(world.now)(world.now + FAST.accept_ms)
     resent = [send for send in site.machine.on_timer(late, ("replicate", "jobs")) if isinstance(send, Send)]
     assert len({send.peer for send in resent}) == len(resent) == 3
@@ -1076,8 +1076,8 @@ def test_news_of_a_missing_holder_is_heard_from_its_fellows_only_and_not_against
     owner = world.sites[OWNER]
     stranger = next(node for node in world.sites if node not in {*world.holders(chunk), OWNER})
     frame = frames.missing(chunk, two.node)
-    assert "no part" in refused(owner, stranger, frame, -1)
-    assert "no part" in refused(one, three.node, frame, -1)
+    assert "not a live holder" in refused(owner, stranger, frame, -1)
+    assert "not a live holder" in refused(one, three.node, frame, -1)
     assert "kind of stream" in refused(owner, one.node, frame)
     world.run(24)
     assert owner.machine.on_frame(world.now, one.node, frame, -2) == [
@@ -1099,7 +1099,7 @@ def test_a_flood_is_rejected_once_the_hour_is_used_up_and_nothing_grows() -> Non
                 assert number < 50
             case [Noted(Rejected(_, reason))]:
                 assert number >= 50
-                assert reason == "too many frames in one HOUR"
+                assert reason == "too many frames in one epoch"
             case other:
                 raise AssertionError(other)
         sizes.append(len(repr(state(site.machine))))
@@ -1121,7 +1121,7 @@ def test_challenges_by_one_peer_are_bounded_in_an_hour() -> None:
     site = candidate(items_peer_max=64)
     many = [(Digest(bytes([number]) * 32), Digest(bytes(32))) for number in range(64)]
     assert len(site.machine.on_frame(site.world.now, OWNER, frames.asked(1000, NONCE, many))) == 64
-    assert refused(site, OWNER, frames.asked(1000, NONCE, many)) == "too many challenges in one HOUR"
+    assert refused(site, OWNER, frames.asked(1000, NONCE, many)) == "too many challenges in one epoch"
 
 
 @pytest.mark.component
@@ -1296,7 +1296,7 @@ def test_of_random_and_mutated_frames_none_raises_and_the_rejected_change_nothin
 
 
 def test_a_command_that_is_none_of_ours_is_a_mistake_of_the_hosts() -> None:
-    with pytest.raises(TypeError, match="no command"):
+    with pytest.raises(TypeError, match="not a replication command"):
         candidate().machine.on_command(candidate().world.now, 1, "place")
 
 

@@ -270,10 +270,10 @@ def rebuilt(**changed: bytes | None) -> bytes:
     [
         ({"sender": None}, "not the peer id of an Ed25519 key"),
         ({"sender": bytes.fromhex("1220") + bytes(32)}, "not the peer id of an Ed25519 key"),
-        ({"seqno": None}, "a message without seqno of 8 bytes and signature of 64"),
-        ({"seqno": bytes(7)}, "a message without seqno of 8 bytes and signature of 64"),
-        ({"signature": None}, "a message without seqno of 8 bytes and signature of 64"),
-        ({"signature": bytes(63)}, "a message without seqno of 8 bytes and signature of 64"),
+        ({"seqno": None}, "a message needs a seqno of 8 bytes and a signature of 64"),
+        ({"seqno": bytes(7)}, "a message needs a seqno of 8 bytes and a signature of 64"),
+        ({"signature": None}, "a message needs a seqno of 8 bytes and a signature of 64"),
+        ({"signature": bytes(63)}, "a message needs a seqno of 8 bytes and a signature of 64"),
         ({"topic": None}, "a topic of 0 bytes, 1 to 128 are allowed"),
         ({"topic": b""}, "a topic of 0 bytes, 1 to 128 are allowed"),
         ({"topic": b"\xff"}, "a topic that is not UTF-8"),
@@ -339,7 +339,7 @@ def test_every_cap_of_a_gossip_frame_is_kept(limits: RpcLimits, reason: str) -> 
         (KadMessage(KadType.PING, closer=(KadPeer(bytes(65)),)), "a peer id of 65 bytes, 64 at most"),
         (KadMessage(KadType.PING, closer=(KadPeer(b"", (b"",) * 17),)), "17 addresses, 16 at most"),
         (KadMessage(KadType.PING, closer=(KadPeer(b"", (bytes(257),)),)), "an address longer than 256 bytes"),
-        (KadMessage(KadType.PING, closer=(KadPeer(b"", (), 4),)), "no kind of connection is 4"),
+        (KadMessage(KadType.PING, closer=(KadPeer(b"", (), 4),)), "unknown connection type 4"),
     ],
 )
 def test_every_cap_of_a_dht_frame_is_kept(message: KadMessage, reason: str) -> None:

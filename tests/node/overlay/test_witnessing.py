@@ -336,7 +336,7 @@ def test_questions_for_samples_are_answered_for_what_is_claimed_and_bounded() ->
         for _ in range(SERVED_MAX - isinstance(question, SampleAsked)):
             assert rejection(one.witnessing.on_frame(now, asker, write_witness(question), -1)) is None
         refused = rejection(one.witnessing.on_frame(now, asker, write_witness(question), -1))
-        assert refused == "more questions than a witness has"
+        assert refused == "too many requests from a witness"
     assert len(one.witnessing._reading) == SERVED_MAX - 1
     assert one.witnessing.on_read(SegmentsRead(-999, ())) == []
 
@@ -376,14 +376,14 @@ def test_a_statement_counts_if_a_report_with_it_is_one_that_everybody_takes() ->
         one.witnessing._served.clear()
         return rejection(one.witnessing.on_frame(now, peer, write_witness(Stated(hour, place, statement)), -1))
 
-    assert judged(asker, place, more) == "a statement of more than there is, or of what was never asked"
-    assert judged(asker, place, other) == judged(drawn[0], 0, said) == "a statement that its witness has not signed"
-    assert judged(asker, 0, said) == judged(asker, 8, said) == "a statement in another's place"
+    assert judged(asker, place, more) == "a statement with an impossible uptime or about an unrequested claim"
+    assert judged(asker, place, other) == judged(drawn[0], 0, said) == "a statement with an invalid witness signature"
+    assert judged(asker, 0, said) == judged(asker, 8, said) == "a statement with the wrong witness index"
     assert one.witnessing.claims.stated(hour) == {}
     assert judged(asker, place, said) is None
     assert one.witnessing.claims.stated(hour) == {place: said}
     one.witnessing.claims = Claims(society.law.network, one.shelf, {})
-    assert judged(asker, place, said) == "a statement of more than there is, or of what was never asked"
+    assert judged(asker, place, said) == "a statement with an impossible uptime or about an unrequested claim"
 
 
 def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour() -> None:
@@ -397,9 +397,9 @@ def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour
         (peer, write_witness(Taken())),
         (other, claim),
     ):
-        assert rejection(me.on_frame(now, node, answer, send.exchange)) == "an answer that no witness waits for"
+        assert rejection(me.on_frame(now, node, answer, send.exchange)) == "an unsolicited witness response"
     assert me.on_frame(now, peer, claim, send.exchange) == []
-    assert rejection(me.on_frame(now, peer, claim, send.exchange)) == "an answer that no witness waits for"
+    assert rejection(me.on_frame(now, peer, claim, send.exchange)) == "an unsolicited witness response"
     (late,) = me._look(1, peer)
     assert isinstance(late, Send)
     me.on_timer(Millis(now + HOUR_MS), ("witness", "hour"))

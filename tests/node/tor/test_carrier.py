@@ -112,7 +112,7 @@ async def test_homes_of_a_systems_tor_and_of_an_external_onion_meet(
 
 async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: Path) -> None:
     home = home_of(folder, "my node", "")
-    with pytest.raises(UnavailableError, match=r"my node.* has a space, .* use another folder"):
+    with pytest.raises(UnavailableError, match=r"my node.* contains a space, .* use another directory"):
         async with carrier(home, home.config(), TERMS, EventLog()):
             pass
 
@@ -120,12 +120,12 @@ async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: 
 @pytest.mark.parametrize(
     ("settings", "mend"),
     [
-        (f'mode = "external"\nsocks = "/s"\nonion = "{"a" * 56}.onion:77"', "tor.onion: .* copy the address anew"),
+        (f'mode = "external"\nsocks = "/s"\nonion = "{"a" * 56}.onion:77"', "tor.onion: .* copy the address again"),
         (
             f'mode = "external"\nsocks = "/{"s" * 107}"\nonion = "{onion_of(bytes(32))}.onion:77"',
             "tor.socks: .* shorter",
         ),
-        (f'mode = "system"\ncontrol = "/{"c" * 107}"', "tor.control: .* use a shorter folder"),
+        (f'mode = "system"\ncontrol = "/{"c" * 107}"', "tor.control: .* use a shorter path"),
         (
             'mode = "system"\ncontrol = "/c"\nsocks = "192.0.2.1:9050"',
             "line 4: tor.socks .* must be a socket's whole path or 127",

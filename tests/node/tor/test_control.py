@@ -69,7 +69,7 @@ async def test_a_command_is_one_line_or_nothing_at_all(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         before = list(tor.lines)
         for bad in ("GETINFO x\r\nSIGNAL HALT", "SIGNAL\nHALT", "a\0b"):
-            with pytest.raises(ValueError, match="no line end"):
+            with pytest.raises(ValueError, match="not contain a line break"):
                 await control.command(bad)
         with pytest.raises(ValueError, match="space, comma or quote"):
             await control.add_onion(SEED, {80: Path("/tmp/x y")})
@@ -112,7 +112,7 @@ async def tor_dies(tor: FakeTor) -> None:
 async def test_what_is_not_tor_ends_the_connection(folder: Path) -> None:
     async with fake_tor(folder) as tor, open_control(tor.control) as control:
         await tor.say(b"250 nobody asked\r\n")
-        assert "not asked" in await control.wait_closed()
+        assert "unsolicited reply" in await control.wait_closed()
         with pytest.raises(TorClosedError):
             await control.version()
 
@@ -131,7 +131,7 @@ async def test_a_port_that_takes_no_more_connections_holds_nobody_up() -> None:
         with suppress(TimeoutError):
             while True:
                 waiting.enter_context(socket.create_connection(place, timeout=0.2))
-        with trio.fail_after(PATIENCE_S), pytest.raises(TorUnreachableError, match="takes no connection"):
+        with trio.fail_after(PATIENCE_S), pytest.raises(TorUnreachableError, match="connection timed out"):
             async with open_control(place, answer_s=0.1):
                 pass
         mode = ExternalOnion(onion_of(SEED), Path("/nonexistent"), 80, place)
@@ -140,7 +140,7 @@ async def test_a_port_that_takes_no_more_connections_holds_nobody_up() -> None:
             with trio.fail_after(PATIENCE_S):
                 while status.state is not TorState.DOWN:
                     status = await tor.changed(status)
-            assert "takes no connection" in status.reason
+            assert "connection timed out" in status.reason
 
 
 async def test_proof_of_work_is_asked_for_and_left_out_where_it_is_not_known(folder: Path) -> None:
@@ -176,7 +176,7 @@ async def test_a_collision_is_no_reason_to_try_without_proof_of_work(folder: Pat
         assert "PrivateKey" not in str(refused.value)
         assert "ED25519" not in str(refused.value)
         tor.answer = lambda line: f"250-ServiceID={onion_of(bytes([1] * 32))}\r\n250 OK\r\n".encode()
-        with pytest.raises(ControlProtocolError, match="another onion"):
+        with pytest.raises(ControlProtocolError, match="but the key belongs to"):
             await control.add_onion(SEED, {80: folder / "b"})
 
 
@@ -205,7 +205,7 @@ async def test_authentication_that_fails_names_the_method_the_path_and_the_mend(
         assert not any(line.startswith("AUTHENTICATE") for line in tor.lines)
         tor.cookie.unlink()
         with pytest.raises(
-            TorUnreachableError, match=f"SAFECOOKIE of tor at unix:{tor.control} should be in {tor.cookie}"
+            TorUnreachableError, match=f"cannot read {tor.cookie}, the SAFECOOKIE of tor at unix:{tor.control}"
         ):
             async with open_control(tor.control):
                 pass

@@ -112,7 +112,7 @@ async def test_a_frozen_tor_is_degraded_and_thaws_or_is_killed(private_tor: Priv
         first = await pid_of(folder)
         os.kill(first, signal.SIGSTOP)
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
-        assert "tor does not answer" in status.reason
+        assert "tor is not responding" in status.reason
         os.kill(first, signal.SIGCONT)
         await until(tor, lambda status: status.state is TorState.UP)
         assert await pid_of(folder) == first
@@ -146,7 +146,7 @@ async def test_a_tor_that_ends_at_once_is_told_with_its_own_words(private_tor: P
     async with ours(private_tor, "NoSuchOption 1\n") as (tor, _):
         status = await until(tor, lambda status: "NoSuchOption" in status.reason)
         assert status.state is TorState.CONNECTING
-        assert "tor ended and was started again" in status.reason
+        assert "tor exited and was restarted" in status.reason
 
 
 async def test_an_onion_of_somebody_elses_torrc_is_served_without_a_control_port(private_tor: PrivateTor) -> None:
@@ -162,7 +162,7 @@ async def test_an_onion_of_somebody_elses_torrc_is_served_without_a_control_port
             await somebody.add_onion(seed, {80: backend})
             status = await until(tor, lambda status: status.state is TorState.DEGRADED)
             assert status == TorStatus(
-                TorState.DEGRADED, f"nothing listens at unix:{backend}, where our onion leads", 100, "", (mode.onion,)
+                TorState.DEGRADED, f"nothing is listening at unix:{backend}, the target of this node's onion service", 100, "", (mode.onion,)
             )
             async with echo_at(backend):
                 await until(tor, lambda status: status.state is TorState.UP)

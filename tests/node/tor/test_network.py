@@ -171,7 +171,7 @@ async def test_a_missed_vote_begins_anew_with_keys_alone_and_more_time(monkeypat
     leads.clear()
     monkeypatch.setattr(network, "_ATTEMPTS", 2)
     with tempfile.TemporaryDirectory(prefix="tn") as place:
-        with pytest.raises(NoTorNetworkError, match=r"missed by a relay 2 times.*too busy"):
+        with pytest.raises(NoTorNetworkError, match=r"a relay missed the first vote 2 times.*too busy"):
             async with tor_network(Path(place), lead_s=4.0):
                 pass
 

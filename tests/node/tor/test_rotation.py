@@ -195,7 +195,7 @@ async def test_an_onion_that_cannot_be_dialled_is_told_to_nobody(autojump_clock:
     first = onion_of(disk.keys.current)
     with tempfile.TemporaryDirectory(prefix="ro") as place:
         async with running(disk.rotating(onions.tor()), Path(place, "b")) as node:
-            with pytest.raises(NewOnionUnreachableError, match="what should listen behind it does not"):
+            with pytest.raises(NewOnionUnreachableError, match="nothing is listening behind it"):
                 await node.rotate(IDENTITY, NETWORK)
             assert (node.onion, disk.keys.record) == (first, b"")
             begun = disk.keys.next

@@ -173,7 +173,7 @@ async def test_a_frozen_tor_is_degraded_and_recovers_when_it_answers(autojump_cl
         onion = await tor.serve(OnionService(seed, {80: NOWHERE}))
         script.frozen = True
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
-        assert "tor does not answer" in status.reason
+        assert "tor is not responding" in status.reason
         assert status.onions == (onion,)
         await trio.sleep(1000)  # not ours to kill
         assert tor.status() == status
@@ -198,7 +198,7 @@ async def test_a_tor_that_no_relay_answers_is_told_and_its_onions_are_published_
         assert tor.status().state is TorState.UP
         script.relays = set()
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
-        assert "no relay answers tor" in status.reason
+        assert "no relay responds to tor" in status.reason
         assert sent(fake, "ADD_ONION") == 1
         script.relays, script.heard = {"$B"}, True
         await until(tor, lambda status: status.state is TorState.UP)
@@ -225,7 +225,7 @@ async def test_what_we_send_is_not_taken_for_an_answer(autojump_clock: trio.test
             nursery.cancel_scope.cancel()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(talk, 0)
-            await until(tor, lambda status: "no relay answers tor" in status.reason)
+            await until(tor, lambda status: "no relay responds to tor" in status.reason)
             nursery.cancel_scope.cancel()
 
 
@@ -253,9 +253,9 @@ async def test_a_tor_that_was_frozen_from_the_start_is_named(autojump_clock: tri
             fake.reply = lambda line: None  # type: ignore[method-assign]
             async with open_tor(SystemTor(fake.control, Path(place, "no socks"))) as tor:
                 status = await until(tor, lambda status: status.state is TorState.CONNECTING)
-                assert status.reason == f"waiting for an answer at tor's control port unix:{fake.control}"
+                assert status.reason == f"waiting for a response from tor's control port unix:{fake.control}"
                 status = await until(tor, lambda status: status.state is TorState.DOWN)
-                assert "did not answer PROTOCOLINFO within 30 s: if it goes on, restart tor" in status.reason
+                assert "did not reply to PROTOCOLINFO within 30 s: if this persists, restart tor" in status.reason
 
 
 async def test_no_more_than_ten_onions_are_published_at_a_time(autojump_clock: trio.testing.MockClock) -> None:
@@ -337,7 +337,7 @@ async def test_an_onion_out_of_reach_is_published_anew_and_then_tor_is_begun_ane
         await trio.sleep(1)
         assert (sent(fake, "ADD_ONION"), len(fake.streams)) == (2, 1)
         status = await until(tor, lambda status: status.state is TorState.DOWN)
-        assert "stayed out of reach" in status.reason
+        assert "still unreachable after republishing" in status.reason
         await until(tor, lambda status: status.onions == (onion,))
         assert (sent(fake, "ADD_ONION"), len(fake.streams)) == (3, 2)
 
@@ -354,7 +354,7 @@ async def test_an_onion_that_newcomers_do_not_find_is_told_and_published_anew_at
             assert (tor.status().state, sent(fake, "ADD_ONION")) == (TorState.UP, 1)
             script.has_descriptors = False
             status = await until(tor, lambda status: status.state is TorState.DEGRADED)
-            assert "newcomers do not find it" in status.reason
+            assert "new peers cannot find it" in status.reason
             await trio.sleep(1)
             assert sent(fake, "ADD_ONION") == 2
             script.has_descriptors = True
@@ -374,7 +374,7 @@ async def test_directories_are_given_the_time_that_the_real_network_takes(
             await trio.sleep(630)
             await fake.say(f"650 HS_DESC FAILED {onion} NO_AUTH $A~a id REASON=NOT_FOUND\r\n".encode())
             status = await until(tor, lambda status: status.state is TorState.DEGRADED)
-            assert "newcomers do not find it" in status.reason
+            assert "new peers cannot find it" in status.reason
 
 
 async def test_who_is_dialled_again_is_dialled_with_a_newer_descriptor_whatever_became_of_the_first_dial(

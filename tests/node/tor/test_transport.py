@@ -80,12 +80,12 @@ async def test_an_onion_is_served_while_it_listens_and_withdrawn_after(unix: boo
             while not known.known:
                 await trio.lowlevel.checkpoint()
             assert await read(await other.dial(address, b"peer")) == b"here"
-            with pytest.raises(PeerUnreachableError, match="does not have that port"):
+            with pytest.raises(PeerUnreachableError, match="does not offer that port"):
                 await other.dial(multiaddr(onion_of(bytes(32)), 78), b"peer")
             nursery.cancel_scope.cancel()
         with pytest.raises(PeerUnreachableError, match="no descriptor"):
             await other.dial(address, b"peer")
-        with pytest.raises(PeerUnreachableError, match="not the address of an onion"):
+        with pytest.raises(PeerUnreachableError, match="not an onion address"):
             await other.dial(b"\x04\x7f\x00\x00\x01\x06\x0f\xa1", b"peer")
     assert known.known == {}
 
@@ -94,7 +94,7 @@ async def test_a_file_where_the_socket_would_be_is_kept(tmp_path: Path) -> None:
     (tmp_path / "b").write_text("mine")
     onions = Onions(LoopbackOnions().tor(), bytes(32), tmp_path / "b")
     async with trio.open_nursery() as nursery:
-        with pytest.raises(UnavailableError, match="did not make: remove it"):
+        with pytest.raises(UnavailableError, match="not created by lucid-node: remove it"):
             await nursery.start(onions.listen, collect)
     assert (tmp_path / "b").read_text() == "mine"
 

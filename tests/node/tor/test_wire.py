@@ -69,7 +69,7 @@ def test_a_reply_without_end_is_refused_in_bounded_memory() -> None:
 
 @pytest.mark.parametrize("text", ["GETINFO a\r\nSIGNAL HALT", "a\nb", "a\rb", "a\0b"])
 def test_one_command_is_never_two(text: str) -> None:
-    with pytest.raises(ValueError, match="no line end"):
+    with pytest.raises(ValueError, match="not contain a line break"):
         line_of(text)
 
 
