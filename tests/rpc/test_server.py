@@ -93,7 +93,10 @@ def test_too_much_is_refused_with_one_sentence() -> None:
         b"\xff\xfe",
         call("eth_getLogs", {"fromBlock": "0x0", "toBlock": "0xffffff"}),
     )
-    assert many["error"] == {"code": -32600, "message": f"a batch must have 1 to {BATCH_MAX} calls, but this one has 10000"}
+    assert many["error"] == {
+        "code": -32600,
+        "message": f"a batch must have 1 to {BATCH_MAX} calls, but this one has 10000",
+    }
     assert [one["error"]["code"] for one in (none, deep, junk)] == [-32600, -32700, -32700]
     assert wrong["error"]["code"] == -32602
     assert "beyond current head block" in wrong["error"]["message"]

@@ -166,7 +166,7 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
         on_built = on.deaths
         async with trio.open_nursery() as nursery:
             nursery.start_soon(kill)
-            with pytest.raises(PayloadRefusedError, match="ended 3 times over this question"):
+            with pytest.raises(PayloadRefusedError, match="exited 3 times while handling this request"):
                 await on.judge(terms(first, 2), name, payload)
             nursery.cancel_scope.cancel()
         assert on.deaths - on_built >= worker_rpc.LIVES_MAX
@@ -180,7 +180,7 @@ def test_one_that_cannot_live_ends_the_daemon_with_a_sentence(tmp_path: Path) ->
     (tmp_path / "chain").write_text("in the way")
     with pytest.raises(ExceptionGroup) as caught:
         served(tmp_path / "chain", lambda on: on.follow(FIRST))
-    assert caught.group_contains(UnavailableError, match="ended 3 times before it was up")
+    assert caught.group_contains(UnavailableError, match="exited 3 times before it was ready")
 
 
 def test_it_ends_with_its_parent_and_when_nobody_asks_any_more(tmp_path: Path) -> None:

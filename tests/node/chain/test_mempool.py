@@ -75,7 +75,9 @@ def test_another_transaction_takes_a_numbers_place_for_ten_percent_more_of_both(
     first = one(1, 0, tip=100)
     pool = filled(first)
     for tip, fee in ((100, 1_100), (109, 1_100), (110, 1_099)):
-        with pytest.raises(MalformedError, match=r"^replacement transaction underpriced: raise both fees by at least 10 %"):
+        with pytest.raises(
+            MalformedError, match=r"^replacement transaction underpriced: raise both fees by at least 10 %"
+        ):
             pool.take(*one(1, 0, tip=tip, fee=fee))
     better = one(1, 0, tip=110, fee=1_100)
     pool.take(*better)

@@ -148,7 +148,7 @@ def test_a_signature_has_one_form() -> None:
         (ORDER - int.from_bytes(fields[11], "big")).to_bytes(32, "big"),
     ]
     for wrong in (twin, [*fields[:9], b"\2", *fields[10:]], [*fields[:10], b"", fields[11]]):
-        with pytest.raises(MalformedError, match="one form"):
+        with pytest.raises(MalformedError, match="not canonical"):
             read(b"\2" + rlp.encode(wrong), CHAIN)
     with pytest.raises(MalformedError, match="not canonically encoded"):
         read(b"\2" + rlp.encode([b"\0" + fields[0], *fields[1:]]), CHAIN)

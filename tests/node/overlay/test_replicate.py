@@ -280,7 +280,9 @@ def test_a_holder_that_signed_and_has_not_the_bytes_is_found_out_and_replaced() 
     world.run(40)
     assert liar not in world.holders(chunk)
     assert sorted(world.holders(chunk).values()) == [0, 1, 2]
-    assert {(fact.peer, fact.reason) for fact in world.rejections()} == {(liar, "a segment that does not match the replica")}
+    assert {(fact.peer, fact.reason) for fact in world.rejections()} == {
+        (liar, "a segment that does not match the replica")
+    }
     assert not any(fact.passed for fact in facts(world, Challenged)[-1:] if fact.holder == liar)
 
 

@@ -41,7 +41,7 @@ def test_bridges_are_taken_as_web_pages_and_torrcs_have_them(tmp_path: Path) -> 
     for wrong in ("bridge.example:443", "192.0.2.7", f"{OBFS4}; rm", "192.0.2.7:70000"):
         with pytest.raises(UsageError, match=r"tor\.bridges is .* must be bridges as `obfs4 ADDRESS"):
             bridges_of(tmp_path, f'bridges = "{wrong}"')
-    with pytest.raises(UsageError, match="put them into the torrc of that tor"):
+    with pytest.raises(UsageError, match="put them in the torrc of that tor"):
         bridges_of(tmp_path, f'mode = "system"\ncontrol = "/c"\nbridges = "{OBFS4}"')
 
 

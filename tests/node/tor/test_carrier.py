@@ -128,7 +128,7 @@ async def test_a_home_that_tor_cannot_name_is_told_before_anything_runs(folder: 
         (f'mode = "system"\ncontrol = "/{"c" * 107}"', "tor.control: .* use a shorter path"),
         (
             'mode = "system"\ncontrol = "/c"\nsocks = "192.0.2.1:9050"',
-            "line 4: tor.socks .* must be a socket's whole path or 127",
+            "line 4: tor.socks .* must be an absolute socket path or 127",
         ),
     ],
 )

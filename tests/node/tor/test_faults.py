@@ -162,7 +162,11 @@ async def test_an_onion_of_somebody_elses_torrc_is_served_without_a_control_port
             await somebody.add_onion(seed, {80: backend})
             status = await until(tor, lambda status: status.state is TorState.DEGRADED)
             assert status == TorStatus(
-                TorState.DEGRADED, f"nothing is listening at unix:{backend}, the target of this node's onion service", 100, "", (mode.onion,)
+                TorState.DEGRADED,
+                f"nothing is listening at unix:{backend}, the target of this node's onion service",
+                100,
+                "",
+                (mode.onion,),
             )
             async with echo_at(backend):
                 await until(tor, lambda status: status.state is TorState.UP)
