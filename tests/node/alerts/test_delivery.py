@@ -185,7 +185,7 @@ def test_whatever_lies_where_alerts_are_kept_hinders_none(data: bytes) -> None:
 )  # fmt: skip
 def test_a_webhook_past_tor_is_refused_with_a_sentence(url: str, tmp_path: Path) -> None:
     (tmp_path / "config.toml").write_text(f"[alerts]\nwebhook = '{url}'\n")
-    with pytest.raises(UsageError, match=r"alerts\.webhook .* alerts leave this machine through tor alone"):
+    with pytest.raises(UsageError, match=r"alerts\.webhook .* alerts leave this machine only through tor"):
         Home(tmp_path).config()
 
 

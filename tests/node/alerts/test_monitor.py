@@ -46,7 +46,7 @@ def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there
     code, facts, _ = typed("alerts")
     firing, waits = (next(one for one in facts[name] if one["alert"] == "BackupLate") for name in ("firing", "told"))
     assert (code, waits["told"], "BackupLate" in typed("status")[1]["alerts"]) == (0, None, True)
-    assert firing["says"].startswith("this home was never backed up")
+    assert firing["says"].startswith("this node was never backed up")
     (tmp_path / "place").mkdir()
     assert typed("backup")[0] == 0
     assert looks(60) == [("BackupLate", AlertState.FIRING), ("BackupLate", AlertState.RESOLVED)]
@@ -98,7 +98,7 @@ def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path
         code, facts, _ = typed("alerts", "test")
         assert code == 3
         assert facts["channels"] == {
-            "file": {"taken": False, "says": f"{tmp_path} takes no alerts: it is a folder"},
+            "file": {"taken": False, "says": f"cannot write alerts to {tmp_path}: it is a directory"},
             "webhook": {"taken": True, "says": f"127.0.0.1:{there.port}, which responded with HTTP 200"},
         }
         assert there.names() == ["Test"]

@@ -40,12 +40,12 @@ def test_a_full_week() -> None:
         == """\
 Your node from 16 December to 23 December
 
-You recorded 5 sessions, 6 hours in all, 1.2 GB. 1 of them still waits for nodes that hold it.
-1 recording broke off; what was there until then is kept.
-Your node keeps 24.0 GB of other people's recordings, of 50.0 GB that you offer.
-It published 12 blocks of the network's chain, and earned 1,038 LUCID.
-It was off for 3 hours.
-It told you: there is no recent backup (over); the disk is nearly full.
+You recorded 5 sessions, 6 hours in total, 1.2 GB. 1 of them is not fully replicated yet.
+1 recording ended unexpectedly; everything recorded until then is kept.
+Your node stores 24.0 GB of other members' recordings, out of the 50.0 GB that you offer.
+It published 12 blocks and earned 1,038 LUCID.
+It was offline for 3 hours.
+Alerts: there is no recent backup (resolved); the disk is nearly full.
 
 What to do next:
 - only 0.9 GB are free: free 1 GB or more."""
@@ -59,9 +59,9 @@ def replace_end(complete: bool) -> PastSession:
 @pytest.mark.parametrize(
     ("week", "line"),
     [
-        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, safe=1), "You recorded 1 session, 60 minutes, 5.0 MB. It is safe on three other nodes."),
-        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000), "You recorded 1 session, 60 minutes, 5.0 MB. It still waits for nodes that hold it."),
-        (replace(QUIET, sessions=(HOUR_LONG,) * 2, session_bytes=5_000_000, safe=2), "You recorded 2 sessions, 2 hours in all, 5.0 MB. Each of them is safe on three other nodes."),
+        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, safe=1), "You recorded 1 session, 60 minutes, 5.0 MB. It is replicated on three other nodes."),
+        (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000), "You recorded 1 session, 60 minutes, 5.0 MB. It is not fully replicated yet."),
+        (replace(QUIET, sessions=(HOUR_LONG,) * 2, session_bytes=5_000_000, safe=2), "You recorded 2 sessions, 2 hours in total, 5.0 MB. Each of them is replicated on three other nodes."),
         (replace(QUIET, sessions=(HOUR_LONG,), session_bytes=5_000_000, is_alone=True), "You recorded 1 session, 60 minutes, 5.0 MB."),
         (replace(QUIET, blocks=1, lucid=3), "It published 1 block and earned 3 LUCID."),
     ],

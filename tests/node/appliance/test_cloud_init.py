@@ -105,14 +105,14 @@ def _valid(file: Path, user: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("option", "value", "said"),
     [
-        ("--wifi", "x" * 33, "no name of a Wi-Fi"),
+        ("--wifi", "x" * 33, "not a valid Wi-Fi name"),
         ("--country", "Germany", "two letters"),
         ("--time-zone", "Berlin", "Europe/Berlin"),
-        ("--name", "my_pi", "no name for a machine"),
-        ("--ssh-key", "private", "the private half"),
+        ("--name", "my_pi", "not a valid host name"),
+        ("--ssh-key", "private", "is a private key"),
         ("--ssh-key", "words", "no public SSH key"),
-        ("--package", "words", "no Debian package of lucid-node"),
-        ("--releases", "http://x.onion", "go together"),
+        ("--package", "words", "not a Debian package of lucid-node"),
+        ("--releases", "http://x.onion", "must be used together"),
     ],
 )
 def test_what_no_machine_could_use_is_refused_in_words(

@@ -145,7 +145,7 @@ def test_an_account_is_paid_elsewhere_only_by_its_own_word() -> None:
         if is_right:
             assert transactions(NETWORK, PAYOUTS, read_batch(data).batch)[1].to == to
         else:
-            with pytest.raises(MalformedError, match="has not signed"):
+            with pytest.raises(MalformedError, match="is not signed by"):
                 read_batch(data)
 
 

@@ -154,7 +154,7 @@ async def test_a_month_is_closed_alike_by_all_who_have_its_chain(
 
     second = await one.closed(2, tell)
     first = await one.closed(1)
-    assert told[0].startswith("MONTH 1")
+    assert told[0].startswith("payout period 1")
     assert first.income == 1_500 * USDT
     assert [(row.account, row.lucid // 10**18, row.due / USDT, row.is_worker) for row in first.rows()] == [
         (ME, 4, 60.0, False),
@@ -219,13 +219,13 @@ async def test_a_list_that_lies_is_told_where(tmp_path: Path) -> None:
 
     for node in (node_of(hall, tmp_path / "own"), node_of(later(hall, 5), tmp_path / "young")):
         found = await node.check(replace(first, income=first.income + 1))
-        assert found.difference == "the income is 1500.000000 USDT by this node, and 1500.000001 USDT in the list"
+        assert found.difference == "the income is 1500.000000 USDT on this node, but 1500.000001 USDT in the file"
     assert (await node_of(hall, tmp_path / "own").check(without(LATE))).difference == (
-        f"0x{LATE.hex()} has LUCID: 20.000000 by this node, and 0.000000 in the list"
+        f"0x{LATE.hex()} has LUCID: 20.000000 on this node, but 0.000000 in the file"
     )
     with pytest.raises(CheckFailedError, match="payout period 1 ended before block 999"):
         await node_of(later(hall, 9), tmp_path / "youngest").check(replace(first, block=999))
-    with pytest.raises(UnavailableError, match=r"holders of 15.000000 LUCID are not known"):
+    with pytest.raises(UnavailableError, match=r"holders of 15.000000 LUCID are unknown"):
         await node_of(later(hall, 5), tmp_path / "younger").check(without(OTHER))
 
 

@@ -171,5 +171,5 @@ async def test_energy_that_is_lent_to_the_treasury_stands_for_the_trx_that_it_la
 
 async def test_a_signer_who_is_named_twice_is_refused_before_tron_is_asked_anything() -> None:
     wanted = PayoutsWanted(PEOPLE[0], (PEOPLE[1], PEOPLE[2], PEOPLE[1]), PEOPLE[3], Caps(1, 1), 0)
-    with pytest.raises(UsageError, match="each another one"):
+    with pytest.raises(UsageError, match="three different signers"):
         await Founding(None, None, bytes(32), AUTHOR, None).found(bytes(32), wanted)

@@ -22,7 +22,7 @@ def test_status_names_the_months_whose_newest_payments_lack_signatures(home: Pat
     for command in ("sign", "send", "attest"):
         code, _, said = typed("payout", command, *(["--approved", "none"] if command == "attest" else []))
         assert code == 2
-        assert "no payments wait here" in said
+        assert "no batch is waiting" in said
     now = Millis(time.time_ns() // 1_000_000)
     once, twice = ([approved(BATCH, key) for key in SIGNERS[:count]] for count in (1, 2))
     for name, month, made, lasts, approvals in (

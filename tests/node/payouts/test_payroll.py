@@ -115,7 +115,7 @@ def test_no_other_bytes_are_a_payroll() -> None:
         [rows[0][:-1] + b"\2", *rows[1:]],
         rows[1:],
     ):
-        with pytest.raises(MalformedError, match="a payroll"):
+        with pytest.raises(MalformedError, match="the payroll"):
             read_payroll(pack(replace(payroll, holdings=b"".join(holdings))))
     with pytest.raises(MalformedError, match="ends in the middle"):
         read_payroll(pack(replace(payroll, holdings=payroll.holdings[:-1])))

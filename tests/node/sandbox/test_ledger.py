@@ -84,7 +84,7 @@ def test_two_of_three_open_an_account_and_the_second_signature_costs_one_trx(sta
     assert told["fee"] == 100 * TRX
     transfer = TrxTransfer(PEOPLE[0], FAUCET_ADDRESS, TRX)
     assert "has no key" in stage.broadcast(stage.signed(transfer, KEYS[0], permission=2))
-    assert "weigh 1" in stage.broadcast(stage.signed(transfer, KEYS[1], permission=2))
+    assert "weight of 1" in stage.broadcast(stage.signed(transfer, KEYS[1], permission=2))
     assert _fee(stage.done(transfer, KEYS[1], KEYS[3], permission=2)) == TRX
     staking = FreezeTrx(PEOPLE[0], TRX, Staked.ENERGY)
     assert "does not allow" in stage.broadcast(stage.signed(staking, KEYS[1], KEYS[2], permission=2))

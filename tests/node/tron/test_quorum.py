@@ -112,7 +112,7 @@ async def test_an_answer_that_is_none_is_asked_for_again_and_then_told(bad: Any,
         assert (await nodes.head()).ref.number == 20_000
         fake.changed["walletsolidity/getblock"] = [bad] * 10
         with pytest.raises(
-            UnavailableError, match=r"a\.example did not answer walletsolidity/getblock, 5 times \(.+\)"
+            UnavailableError, match=r"walletsolidity/getblock to the TRON node a\.example failed 5 times \(.+\)"
         ):
             await nodes.head()
 
@@ -122,7 +122,7 @@ async def test_one_that_never_answers_is_waited_for_no_longer_than_a_minute_or_t
         await trio.sleep_forever()
 
     async with asked(silent) as nodes:
-        with trio.fail_after(120), pytest.raises(UnavailableError, match="no answer within 20 s"):
+        with trio.fail_after(120), pytest.raises(UnavailableError, match="no response within 20 s"):
             await nodes.prices()
 
 
@@ -131,7 +131,7 @@ async def test_two_are_compared_and_the_one_that_is_ahead_waits_for_the_other(au
     async with asked(one, other) as nodes:
         assert (await nodes.head()).ref.number == 19_990
         other.changed["wallet/getblock"] = FakeTron().block(19_990) | {"blockID": f"{19_990:016x}" + "ee" * 24}
-        with pytest.raises(UnavailableError, match=r"(?s)contradict .* block 19990: .*example says .*example "):
+        with pytest.raises(UnavailableError, match=r"(?s)disagree .* block 19990: .*example reports .*example "):
             await nodes.head()
 
 
@@ -184,7 +184,7 @@ async def test_a_transaction_is_over_when_both_nodes_say_so(autojump_clock: Any)
         other.solid = one.solid
         one.changed[path] = info()
         assert (await nodes.outcome(NAME, before)).state is OutcomeState.WAITING
-        with pytest.raises(UnavailableError, match="contradict"):
+        with pytest.raises(UnavailableError, match="disagree"):
             await nodes.outcome(NAME, after)
         other.changed[path] = info()
         assert await nodes.outcome(NAME, after) == Outcome(OutcomeState.SOLID, 9, 7)
@@ -276,10 +276,10 @@ def test_whatever_a_node_says_is_read_or_odd(said: Any) -> None:
     [
         ([], True, "add two"),
         (["http://127.0.0.1:9090"], False, "would bypass Tor"),
-        (["http://api.example.org"], True, "no place"),
-        (["https://user:secret@api.example.org"], True, "no place"),
-        (["https://api.example.org/a?b"], True, "no place"),
-        (["ftp://api.example.org"], True, "no place"),
+        (["http://api.example.org"], True, "not a valid URL"),
+        (["https://user:secret@api.example.org"], True, "not a valid URL"),
+        (["https://api.example.org/a?b"], True, "not a valid URL"),
+        (["ftp://api.example.org"], True, "not a valid URL"),
         (["https://api.example.org"] * 2, True, "twice"),
     ],
 )

@@ -125,7 +125,7 @@ def test_one_mistyped_letter_is_noticed(at, letter) -> None:
     right = written(OWNER)
     wrong = right[:at] + letter + right[at + 1 :]
     if wrong != right:
-        with pytest.raises(UsageError, match="slip"):
+        with pytest.raises(UsageError, match="typo"):
             parse(wrong)
 
 
@@ -133,11 +133,11 @@ def test_one_mistyped_letter_is_noticed(at, letter) -> None:
     ("text", "says"),
     [
         ("", "does not start with T"),
-        ("TVzq3fNcJyN8kXSA3zSputCVyQFTh5h6H", "copy it whole"),
+        ("TVzq3fNcJyN8kXSA3zSputCVyQFTh5h6H", "copy the whole address"),
         ("TVzq3fNcJyN8kXSA3zSputCVyQFTh5h60T", "'0' is not allowed"),
         ("1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa", "does not start with T"),
-        ("0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAEd"[:-1] + "D", "slip"),
-        ("T" * 100_000, "copy it whole"),
+        ("0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAEd"[:-1] + "D", "typo"),
+        ("T" * 100_000, "copy the whole address"),
     ],
 )
 def test_what_is_no_address_is_refused_with_the_reason(text, says) -> None:
@@ -196,5 +196,5 @@ def test_a_signature_has_one_form() -> None:
 
 @pytest.mark.parametrize("sun", [-1, 1 << 63])
 def test_no_number_is_written_that_would_be_another_one(sun) -> None:
-    with pytest.raises(ValueError, match="no number"):
+    with pytest.raises(ValueError, match="out of range"):
         draft(TrxTransfer(OWNER, B, sun), BLOCK, NOW, LATER)

@@ -83,14 +83,14 @@ async def test_who_asks_is_told_that_the_process_does_not_come_up() -> None:
     asked._module = "node.tron.nowhere"
 
     async def run() -> None:
-        with pytest.raises(UnavailableError, match="ended 3 times before it was up"):
+        with pytest.raises(UnavailableError, match="exited 3 times before it was ready"):
             await asked.run()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run)
         with (
             trio.fail_after(PATIENCE_S),
-            pytest.raises(UnavailableError, match="talks to TRON ended 3 times before it was up"),
+            pytest.raises(UnavailableError, match="talks to TRON exited 3 times before it was ready"),
         ):
             await asked.newest()
 

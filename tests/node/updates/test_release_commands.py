@@ -127,7 +127,7 @@ def test_a_machine_follows_releases_by_one_command(
 
 @pytest.mark.parametrize("text", ["", "5%", "5% soon", "120% 0h", "50% 2h, 20% 4h", "20% 4h, 50% 2h"])
 def test_stages_that_do_not_rise_are_refused(text: str) -> None:
-    with pytest.raises(ArgumentTypeError, match=r"stage|rise|length of time"):
+    with pytest.raises(ArgumentTypeError, match=r"stage|rise|not a duration"):
         stages(text)
 
 

@@ -69,13 +69,13 @@ def test_an_account_is_let_in_by_passphrase_and_code_and_each_code_is_good_once(
         (b"correct horse", code_at(secret, step + 2)),  # of later
         (b"correct horse", ""),
     ):
-        with pytest.raises(CheckFailedError, match="do not fit"):
+        with pytest.raises(CheckFailedError, match="wrong name, passphrase or TOTP code"):
             accounts.sign_in("ann", phrase, code)
     for nobody in ("bob", "", "../accounts/ann", "ann\0"):
-        with pytest.raises(CheckFailedError, match="do not fit"):
+        with pytest.raises(CheckFailedError, match="wrong name, passphrase or TOTP code"):
             accounts.sign_in(nobody, b"correct horse", code_at(secret, step + 1))
     accounts.confirm(who, code_at(secret, step + 1))
-    with pytest.raises(CheckFailedError, match="was used"):
+    with pytest.raises(CheckFailedError, match="was already used"):
         accounts.confirm(who, code_at(secret, step + 1))
     clock.now += LOGIN_S
     assert accounts.visitor(login) is None
@@ -103,7 +103,7 @@ def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, cloc
         accounts.confirm(who, "000000")
     clock.now += LINK_S
     for link in (used, late, "", "../logins/x"):
-        with pytest.raises(CheckFailedError, match="was used"):
+        with pytest.raises(CheckFailedError, match="was already used"):
             accounts.follow(link)
     accounts.sign_out(login)
     assert accounts.visitor(login) is None
@@ -128,7 +128,7 @@ def test_a_token_opens_until_it_is_revoked_and_is_nowhere_on_the_disk(accounts: 
 @pytest.mark.parametrize("name", ["", "a b", "../x", "-x", "é", "a" * 33])
 def test_a_name_is_a_file_name_that_leads_nowhere_else(accounts: Accounts, name: str) -> None:
     for make in (lambda: accounts.add(name, "observer", b"correct horse"), lambda: accounts.remove(name)):
-        with pytest.raises(UsageError, match="is no name"):
+        with pytest.raises(UsageError, match="is not a valid name"):
             make()
 
 

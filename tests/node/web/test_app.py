@@ -48,7 +48,7 @@ class Node:
         ids = [row.get("session") for row in self.rows]
         before, limit = request.args.get("before"), request.args.get("limit")
         if before is not None and before not in ids:
-            raise UsageError("there is no such session")
+            raise UsageError("no such session")
         rows = self.rows[: None if before is None else ids.index(before)]
         return {"sessions": rows if limit is None else rows[-limit:]}
 

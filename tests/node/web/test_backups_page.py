@@ -23,7 +23,7 @@ async def test_the_page_tells_where_to_what_the_copies_hold_and_what_is_wrong(tm
         csrf = await signed_in(client, accounts)
         assert "config.toml" in (await client.get("/backups")).text
         home.choose({"backup_to": place.title})
-        assert "this home was never backed up" in (await client.get("/backups")).text
+        assert "this node was never backed up" in (await client.get("/backups")).text
 
         known = KnownCopies(home, place)
         for at, sessions in ((5, 1111), (9, 2222)):

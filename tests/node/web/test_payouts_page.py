@@ -105,7 +105,7 @@ async def test_a_signer_approves_and_pays_on_the_page_with_a_new_code_each_time(
             await tab.send("/login", name="ann", passphrase="correct horse", code=used)
             await tab.says("Sign out")
             await tab.show(f"{page.address}payouts")
-            await tab.says("worth nothing")
+            await tab.says("has no value")
             await tab.says("to 3 accounts")
             await tab.send("/payouts/sign", code=used)
             await tab.says("request failed\n\nthis TOTP code is wrong or was already used")

@@ -45,7 +45,7 @@ async def test_who_may_operate_says_it_by_plain_forms_and_others_see(tmp_path: P
             "&lt;u&gt;",
             "forbidden by the session",
             "They never get: copy.",
-            "does not answer",
+            "is not responding",
         ):
             assert said in page
         assert page.count('aria-checked="true"') == 3

@@ -38,7 +38,7 @@ def test_a_vote_can_be_given_while_it_is_voted_on(state: str) -> None:
     changes = [{"parameter": "cooldownSlots", "value": 20}, {"signers": ["aa", "bb", "cc"]}]
     page = shown("governance.html", proposals=[proposal(state, change) for change in changes], **facts)
     assert page.count('value="against"') == (2 if state == "active" else 0)
-    assert "becomes 20, and is 16" in page
+    assert "changes from 16 to 20" in page
     assert "&lt;b&gt;why" in page
 
 
@@ -57,8 +57,8 @@ def test_payouts_tell_what_became_of_them() -> None:
         unknown="",
     )
     for said in (
-        "worth nothing",
-        "TRON shows no payment yet",
+        "has no value",
+        "no payment on TRON yet",
         "less than 10 USDT",
         "paid on 23 Dec 2026",
         "11.00",
