@@ -1,4 +1,6 @@
-"""What every node must compute identically: integers, canonical bytes, no effects."""
+"""The consensus rules. Every node must compute them identically, so they use integers and canonical bytes and do no
+I/O.
+"""
 
 from consensus.module_aliases import install
 

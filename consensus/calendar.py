@@ -1,4 +1,4 @@
-"""Slots, HOURs and ERAs of a network, and to which of them a moment belongs. Source: docs/protocol.md §1."""
+"""Conversion between time and a network's slots, epochs and eras. Source: docs/protocol.md §1."""
 
 from dataclasses import dataclass
 
@@ -8,7 +8,7 @@ from consensus.signing import digest
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """The calendar of a network, from its genesis on."""
+    """A network's calendar, starting at its genesis. In its names, `hour` means epoch."""
 
     began: Millis
     slot_ms: int
@@ -17,30 +17,31 @@ class Timeline:
 
     @property
     def hour_ms(self) -> int:
-        """How long an HOUR is."""
+        """The length of an epoch in milliseconds."""
         return self.slot_ms * self.hour_slots
 
     def slot(self, now: Millis) -> int:
-        """The slot of a moment; 0 before the genesis."""
+        """Return the slot that contains a time, or 0 before the genesis."""
         return max(0, now - self.began) // self.slot_ms
 
     def hour(self, now: Millis) -> int:
-        """The HOUR of a moment."""
+        """Return the epoch that contains a time."""
         return self.slot(now) // self.hour_slots
 
     def era(self, now: Millis) -> int:
-        """The ERA of a moment."""
+        """Return the era that contains a time."""
         return self.hour(now) // self.era_hours
 
     def starts(self, hour: int) -> Millis:
-        """When an HOUR begins."""
+        """Return the start time of an epoch."""
         return Millis(self.began + hour * self.hour_ms)
 
 
 def interim_seed(network: Network, slot: int) -> Digest:
-    """The seed of a slot where there is no chain to draw it, and of an HOUR's lots: the same for everybody, and known in advance.
+    """Return a predictable seed, the same on every node. It is used for slots without a chain and for per-epoch lots.
 
-    So on a network without a chain an owner could choose a slot, or seal a chunk again and again, until its placement suits
-    it. Of challenges only who makes them is known: what is asked for its challenger draws (node/overlay/replicas/challenges).
+    On a network without a chain, an owner could therefore choose a slot, or seal a chunk repeatedly, until the
+    placement suits them. For challenges, only the challenger is predictable: it picks the segments itself
+    (node/overlay/replicas/challenges).
     """
     return digest("interim seed", network, slot.to_bytes(8, "big"))

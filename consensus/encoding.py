@@ -1,8 +1,11 @@
-"""The one canonical encoding: value to bytes and back, rejecting every other spelling.
+"""The canonical encoding: converts values to bytes and back, and rejects every other representation.
 
-Deterministic CBOR (RFC 8949 §4.2.1) cut down to what a record needs: integers of 64 bits, byte strings, text, arrays,
-maps with integer or text keys, booleans and null. Shortest heads, definite lengths, keys in the order of their encoded
-bytes, no tags, no floats. So two equal values have one spelling, and a signature over bytes is one over the value.
+This is a subset of deterministic CBOR (RFC 8949 §4.2.1): 64-bit integers, byte strings, text, arrays, maps with integer
+or text keys, booleans and null. Heads are as short as possible, lengths are definite, keys are sorted by their encoded
+bytes, and there are no tags or floats. Each value has exactly one encoding, so a signature over the bytes is a
+signature over the value.
+
+The auditor's page (pipeline/proofs/page/cbor.mjs) reports the same decoding errors in the same words.
 """
 
 from collections.abc import Callable
@@ -13,28 +16,30 @@ from consensus.errors import LucidError
 Value: TypeAlias = "int | bytes | str | bool | list[Value] | tuple[Value, ...] | dict[int | str, Value] | None"
 
 _MANY: Final = 16
-"""Longer lists of digests are joined in one go: a state has hundreds, and is spelled with each HOUR."""
+"""Longer lists of digests are encoded with a single join. A state has hundreds and is encoded once per epoch."""
 
 DEPTH_MAX: Final = 16
-"""Nested arrays and maps; deeper input is refused before it can exhaust the stack."""
+"""The maximum nesting of arrays and maps. Deeper input is rejected before it can exhaust the stack."""
 
 _UINT64_MAX: Final = (1 << 64) - 1
-_FALSE, _TRUE, _NULL = b"\xf4", b"\xf5", b"\xf6"
+_FALSE = b"\xf4"
+_TRUE = b"\xf5"
+_NULL = b"\xf6"
 
 
 class MalformedError(LucidError):
-    """The bytes are not the canonical encoding of anything that was expected."""
+    """The data is not a valid canonical encoding of the expected type."""
 
 
 def encode(value: Value) -> bytes:
-    """The canonical bytes of a value; raises Malformed for a value that has none (float, too deep, out of 64 bits)."""
+    """Return the canonical encoding of a value. Raise MalformedError for floats, deep nesting or oversized integers."""
     out: list[bytes] = []
     _encode(value, out, DEPTH_MAX)
     return b"".join(out)
 
 
 def decode(data: bytes) -> Value:
-    """The value whose canonical encoding is exactly data; raises Malformed for anything else, at a cost linear in data."""
+    """Decode one canonically encoded value in linear time. Raise MalformedError for any other input."""
     value, end = _decode(data, 0, DEPTH_MAX)
     if end != len(data):
         raise MalformedError(f"{len(data) - end} bytes after the end of the value")
@@ -55,7 +60,7 @@ def _head(major: int, argument: int) -> bytes:
 
 def _encode_int(value: int) -> bytes:
     if value > _UINT64_MAX or value < -_UINT64_MAX - 1:
-        raise MalformedError("an integer beyond 64 bits has no encoding")
+        raise MalformedError("cannot encode an integer beyond 64 bits")
     return _head(0x00, value) if value >= 0 else _head(0x20, -1 - value)
 
 
@@ -63,7 +68,7 @@ def _encode_text(value: str) -> bytes:
     try:
         raw = value.encode()
     except UnicodeEncodeError as error:
-        raise MalformedError("text with a lone surrogate has no encoding") from error
+        raise MalformedError("cannot encode text with a lone surrogate") from error
     return _head(0x60, len(raw)) + raw
 
 
@@ -96,7 +101,7 @@ def _encode(value: Value, out: list[bytes], depth: int) -> None:
                 out.append(key)
                 _encode(item, out, depth - 1)
         case _:
-            raise MalformedError(f"a {type(value).__name__} has no encoding")
+            raise MalformedError(f"cannot encode a {type(value).__name__}")
 
 
 def _encode_key(key: object) -> bytes:
@@ -117,7 +122,7 @@ def _enter(depth: int) -> None:
 
 
 def _argument(data: bytes, at: int) -> tuple[int, int]:
-    """The argument of the head at a position and where the head ends; refuses any head but the shortest."""
+    """Return the argument of the head at offset `at` and the offset after it. Reject a head that is not minimal."""
     low = data[at] & 0x1F
     if low < 24:
         return low, at + 1
@@ -170,7 +175,7 @@ def _decode_text(data: bytes, at: int, _depth: int) -> tuple[Value, int]:
 def _decode_array(data: bytes, at: int, depth: int) -> tuple[Value, int]:
     _enter(depth)
     count, at = _argument(data, at)
-    if count > len(data) - at:  # each item takes a byte at least: refuse before a list of that length exists
+    if count > len(data) - at:  # each item needs at least one byte, so reject this before allocating the list
         raise MalformedError("an array announces more items than there are bytes")
     items: list[Value] = []
     for _ in range(count):

@@ -1,7 +1,8 @@
-"""BLAKE3 Merkle trees with inclusion proofs, for sessions, sealed files and later blocks and payouts.
+"""BLAKE3 Merkle trees with inclusion proofs, used for sessions, sealed files, blocks and payouts.
 
-Node = H(01 ‖ left ‖ right); an odd node is promoted, never paired with itself, so no two lists share a tree; the root
-binds the number of leaves: H(02 ‖ count u64 ‖ top). A leaf is whatever the caller hashed under 00 (see `leaf`).
+An inner node is H(01 ‖ left ‖ right). An odd node is promoted rather than paired with itself, so no two lists have the
+same tree. The root commits to the number of leaves: H(02 ‖ count u64 ‖ top). The caller hashes leaves with the prefix
+00 (see `leaf`).
 
     root = H(02 ‖ 5 ‖ •)        proof of c: [d right, ab left, e right]
                      ├── • ── ab ── a, b
@@ -16,11 +17,11 @@ from blake3 import blake3
 from consensus.ids import Digest
 
 SEGMENT = 16384
-"""Bytes of a segment of a sealed file: what a storage challenge asks for (docs/protocol.md §4)."""
+"""The size in bytes of a sealed file's segments, the unit of a storage challenge (docs/protocol.md §4)."""
 
 
 def leaf(content: bytes) -> Digest:
-    """H(00 ‖ content): the form of a leaf, which no inner node can have."""
+    """Return the leaf hash H(00 ‖ content). The prefix distinguishes leaves from inner nodes."""
     return Digest(blake3(b"\x00" + content).digest())
 
 
@@ -40,21 +41,21 @@ def _bind(count: int, top: bytes) -> Digest:
 
 
 def root(leaves: Sequence[bytes]) -> Digest:
-    """The root over the leaves in their order; of no leaves, the root that binds the count 0 to an empty top."""
+    """Return the root of the leaves in order. The root of an empty list commits to the count 0 and an empty top."""
     if not leaves:
         return _bind(0, b"")
     return _bind(len(leaves), _levels(leaves)[-1][0])
 
 
 def prove(leaves: Sequence[bytes], index: int) -> tuple[Digest, ...]:
-    """The siblings from the leaf at index up to the top; ≤ ⌈log2 count⌉ of 32 bytes. Raises IndexError."""
+    """Return the siblings from a leaf to the top, at most ⌈log2 count⌉ hashes. Raise IndexError for a bad index."""
     if not 0 <= index < len(leaves):
         raise IndexError(f"no leaf {index} among {len(leaves)}")
     return _climb(_levels(leaves), index)
 
 
 def prove_all(leaves: Sequence[bytes]) -> list[tuple[Digest, ...]]:
-    """Every leaf's proof, in order; one tree is built for all."""
+    """Return the proof of every leaf, in order, building the tree only once."""
     levels = _levels(leaves) if leaves else []
     return [_climb(levels, index) for index in range(len(leaves))]
 
@@ -70,24 +71,28 @@ def _climb(levels: list[list[bytes]], index: int) -> tuple[Digest, ...]:
 
 
 def included(root: Digest, count: int, index: int, leaf: bytes, proof: Sequence[bytes]) -> bool:
-    """Whether the leaf stands at index among the count leaves of the root; False for a proof of any other shape."""
+    """Return whether a proof places `leaf` at `index` among the root's `count` leaves. A malformed proof is False."""
     if not 0 <= index < count < 1 << 64:
         return False
-    node, at, width, used = leaf, index, count, 0
+    node = leaf
+    at = index
+    width = count
+    used = 0
     while width > 1:
-        if at & 1 or at + 1 < width:  # else promoted: this level has no sibling for it
+        if at & 1 or at + 1 < width:  # otherwise the node is promoted and has no sibling on this level
             if used == len(proof) or len(proof[used]) != 32:
                 return False
             node = blake3(b"\x01" + (proof[used] + node if at & 1 else node + proof[used])).digest()
             used += 1
-        at, width = at >> 1, (width + 1) >> 1
+        at = at >> 1
+        width = (width + 1) >> 1
     return used == len(proof) and _bind(count, node) == root
 
 
 def segment_root(data: memoryview | bytes) -> Digest:
-    """The root over the 16 KiB segments of a sealed file, the last one as short as it is.
+    """Return the root over the 16 KiB segments of a sealed file. The last segment may be shorter.
 
-    A segment's leaf is plain BLAKE3 of the segment, which saves a copy of the whole file: the count that the root binds
-    fixes the depth of every leaf, so no inner node can pose as one.
+    Each leaf is the plain BLAKE3 hash of its segment, which avoids copying the file. This is safe because the count in
+    the root fixes the depth of every leaf, so an inner node cannot pose as one.
     """
     return root([blake3(data[at : at + SEGMENT]).digest() for at in range(0, len(data), SEGMENT)])

@@ -1,6 +1,7 @@
-"""What a genesis fixes for ever, and the constants that all networks share: unit, bounds and section of each.
+"""The consensus parameters that a genesis fixes permanently, and the constants that all networks share.
 
-Source: docs/protocol.md §1 to §7. docs/simulations.md tells how they were tried.
+Source: docs/protocol.md §1 to §7. docs/simulations.md describes how the values were tested. In names, `hour` means
+epoch and `month` means payout period.
 """
 
 from dataclasses import dataclass, fields
@@ -8,46 +9,46 @@ from enum import IntEnum
 from typing import Annotated, Final, NamedTuple, get_type_hints
 
 RANKS: Final = 6
-"""Ranked proposers of a slot (§5); the Server stands behind them, at rank 6."""
+"""The number of ranked leaders per slot (§5). The fallback proposer follows them at rank 6."""
 
 SERVER_RANK: Final = RANKS
 
 WITNESSES: Final = 9
-"""Of a node and HOUR, at the most (§4)."""
+"""The maximum number of witnesses per node and epoch (§4)."""
 
 UNCLE_SLOTS: Final = 8
-"""In slots: within so many a header of a passed-over rank saves it from a miss (§6)."""
+"""A skipped leader is not charged a miss if its header is included within this many slots (§6)."""
 
 OMISSION_SLOTS: Final = 10
-"""In slots: a block that leaves out a report which a voter has held for longer, and had room, gets no vote of its (§4)."""
+"""A voter does not vote for a block that had space but omits a report pending for more than this many slots (§4)."""
 
 EARLY_MS: Final = 2_000
-"""In ms: a block that is earlier waits (§6)."""
+"""A block that arrives more than this many ms early is held back (§6)."""
 
 LATE_MS: Final = 20_000
-"""In ms: a block that came later than its rank's time and this counts as of the last rank (§7)."""
+"""A block that arrives more than this many ms after its rank's time ranks last (§7)."""
 
 ERA_LOT: Final = 512
-"""Voters of an ERA, at the most (§7)."""
+"""The maximum number of voters in an era (§7)."""
 
 SMALL: Final = 7
-"""Voters from which on a quorum needs no Server (§6, §7)."""
+"""The smallest number of voters at which a quorum does not need the fallback proposer (§6, §7)."""
 
 ACTIVE_HOURS: Final = 24
-"""In HOURs: a voter none of whose votes was included for so long is not active (§7)."""
+"""A voter is inactive if none of its votes was included for this many epochs (§7)."""
 
 USUAL_HOURS: Final = 24
-"""In HOURs: the median of so many is what a node is used to, and half as much again counts at the most (§4)."""
+"""A node's usual work is the median of this many epochs. At most 1.5 times that is credited (§4)."""
 
 STATE_HOURS: Final = 2
-"""In HOURs: validity looks at the last checkpoint at least so long before a block (§2)."""
+"""Validation uses the last checkpoint that is at least this many epochs older than the block (§2)."""
 
 PPM: Final = 1_000_000
 PER_MILLE: Final = 1_000
 
 
 class LeaderRule(IntEnum):
-    """How the leader of a slot is found (§5)."""
+    """The rule that selects the leaders of a slot (§5)."""
 
     SORTITION = 1
     RANK = 2
@@ -55,7 +56,7 @@ class LeaderRule(IntEnum):
 
 
 class Allowed(NamedTuple):
-    """What a parameter counts, its least and its greatest value, and where it is from."""
+    """A parameter's unit, minimum and maximum, and the section of docs/protocol.md that defines it."""
 
     unit: str
     low: int
@@ -65,30 +66,30 @@ class Allowed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Params:
-    """The parameters of one network."""
+    """The consensus parameters of one network."""
 
     slot_ms: Annotated[int, Allowed("ms", 1_000, 3_600_000, "§1")]
     hour_slots: Annotated[int, Allowed("slots", 3, 3_600, "§1")]
-    """Slots in an HOUR."""
-    era_hours: Annotated[int, Allowed("HOURs", 3, 10_000, "§1")]
-    """Three at the least: who registers in its first HOUR is in the state that the next ERA begins from."""
-    month_hours: Annotated[int, Allowed("HOURs", 1, 100_000, "§1")]
+    """The number of slots in an epoch."""
+    era_hours: Annotated[int, Allowed("epochs", 3, 10_000, "§1")]
+    """At least three, so that a registration in an era's first epoch is in the state that the next era starts from."""
+    month_hours: Annotated[int, Allowed("epochs", 1, 100_000, "§1")]
     rank_ms: Annotated[int, Allowed("ms", 100, 10_000, "§1")]
-    """T: rank r may propose from r·T into the slot."""
+    """Rank r may propose from r × `rank_ms` after the start of the slot."""
     vote_ms: Annotated[int, Allowed("ms", 601, 2_400_000, "§1")]
-    """When in its slot a voter votes."""
-    window_hours: Annotated[int, Allowed("HOURs", 24, 8_760, "§4")]
-    """leaderWindowDays: how long work counts."""
+    """The time within its slot at which a voter votes."""
+    window_hours: Annotated[int, Allowed("epochs", 24, 8_760, "§4")]
+    """The number of epochs for which work counts (leaderWindowDays)."""
     cooldown_slots: Annotated[int, Allowed("slots", 0, 256, "§5")]
-    """How long who has published does not lead; where few share the work it is shorter (`schedule.cooldown`)."""
+    """The longest time for which a proposer cannot lead again. It is shorter if few entities share the work."""
     report_slots: Annotated[int, Allowed("slots", 1, 3_600, "§4")]
-    """How long after its HOUR a report may be included."""
+    """How long after the end of its epoch a report may be included."""
     cap_mb: Annotated[int, Allowed("MB", 1, 1_000_000_000, "§4")]
-    """Work of a node and HOUR that counts, at the most."""
-    voter_hours: Annotated[int, Allowed("HOURs", 0, 8_760, "§7")]
-    """How long a node has to be registered before it may vote."""
-    miss_hours: Annotated[int, Allowed("HOURs", 1, 8_760, "§4")]
-    """How long a missed slot tells."""
+    """The maximum work credited per node and epoch."""
+    voter_hours: Annotated[int, Allowed("epochs", 0, 8_760, "§7")]
+    """How long a node must be registered before it may vote."""
+    miss_hours: Annotated[int, Allowed("epochs", 1, 8_760, "§4")]
+    """How long a missed slot counts against an entity."""
     leader_rule: Annotated[LeaderRule, Allowed("rule", 1, 3, "§5")]
 
 
@@ -107,7 +108,7 @@ MAINNET: Final = Params(
     miss_hours=720,
     leader_rule=LeaderRule.SORTITION,
 )
-"""The values of mainnet and sandbox."""
+"""The parameters of mainnet and sandbox networks."""
 
 DEVNET: Final = Params(
     slot_ms=5_000,
@@ -124,37 +125,38 @@ DEVNET: Final = Params(
     miss_hours=12,
     leader_rule=LeaderRule.SORTITION,
 )
-"""The values of a devnet: an HOUR is twenty seconds."""
+"""The parameters of a devnet, where an epoch lasts twenty seconds."""
 
 
 def bounds() -> dict[str, Allowed]:
-    """Every parameter's bounds, by its name."""
+    """Return the bounds of every parameter, by name."""
     hints = get_type_hints(Params, include_extras=True)
     return {field.name: hints[field.name].__metadata__[0] for field in fields(Params)}
 
 
 def complaints(params: Params) -> list[str]:
-    """What is wrong with parameters, a sentence each; empty when a network can run on them."""
+    """Return one message for each invalid parameter or combination. The list is empty if the parameters are valid."""
     wrong = []
     for name, limit in bounds().items():
         value = getattr(params, name)
         if not limit.low <= value <= limit.high:
             wrong.append(
-                f"{name} is {value}: from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md {limit.section})"
+                f"{name} is {value}: must be from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md "
+                f"{limit.section})"
             )
     rules = (
-        (RANKS * params.rank_ms < params.vote_ms, "six times rank_ms has to be below vote_ms"),
-        (3 * params.vote_ms < 2 * params.slot_ms, "vote_ms has to be below two thirds of a slot"),
-        (params.era_hours <= params.month_hours, "an ERA is no longer than a MONTH"),
+        (RANKS * params.rank_ms < params.vote_ms, "six times rank_ms must be below vote_ms"),
+        (3 * params.vote_ms < 2 * params.slot_ms, "vote_ms must be below two thirds of a slot"),
+        (params.era_hours <= params.month_hours, "era_hours must not exceed month_hours"),
     )
     return wrong + [f"{rule} (docs/protocol.md)" for holds, rule in rules if not holds]
 
 
 def settled_hours(params: Params) -> int:
-    """HOURs from one's beginning to the checkpoint that settles it: no report of it can be included any more."""
+    """Return the number of epochs from an epoch's start until it is settled and accepts no more reports."""
     return 1 + -(-params.report_slots // params.hour_slots)
 
 
 def usual_hours(params: Params) -> int:
-    """Of how many HOURs the median is what a node is used to: a day's, or an ERA's where that is shorter."""
+    """Return the number of epochs whose median is a node's usual work: 24, or one era if that is shorter."""
     return min(USUAL_HOURS, params.era_hours)

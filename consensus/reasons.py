@@ -1,6 +1,7 @@
-"""What becomes of a message that was heard, and why a record cannot be put into a block: each reason a sentence.
+"""Validation results for incoming messages, and the reasons why a record cannot be included in a block.
 
-What depends on the branch or on the time is nobody's fault: the same record may be right elsewhere, or in a moment.
+A sender is not at fault for a failure that depends on the branch or the time, because the same record may be valid on
+another branch or a moment later.
 """
 
 from enum import StrEnum
@@ -8,48 +9,48 @@ from typing import Final
 
 
 class Acceptance(StrEnum):
-    """What becomes of a heard message, in gossipsub's words (v1.1, "Extended Validators")."""
+    """The validation result for a gossip message, as defined by gossipsub v1.1 ("Extended Validators")."""
 
     ACCEPT = "accept"
-    """Good: delivered and passed on."""
+    """Valid: delivered and forwarded."""
     IGNORE = "ignore"
-    """Neither, and nobody's fault: known, too old, not for us, or not to be judged yet."""
+    """Dropped without a penalty: a duplicate, too old, irrelevant or not yet verifiable."""
     REJECT = "reject"
-    """No honest peer passes this on: it changes nothing, and whoever brought it pays for it."""
+    """Invalid: dropped, and the sender is penalised because an honest peer would not have forwarded it."""
 
 
 class Reason(StrEnum):
-    """Why not."""
+    """The reason why a record cannot be included."""
 
-    OTHER_CHECKPOINT = "a vote for another checkpoint"
-    NOT_JUSTIFIED = "a vote from a checkpoint that is not justified"
-    OTHER_SUCCESSORS = "a vote for other successors than the checkpoint has"
-    SECOND_VOTE = "a second vote"
-    NO_VOTER = "a vote by no voter"
-    VOTE_UNSIGNED = "a vote that its voter has not signed"
-    OUT_OF_TIME = "a report out of time"
-    UNKNOWN_HOUR = "a report of an HOUR that is not known"
-    UNREGISTERED = "a report by nobody registered"
-    SECOND_REPORT = "a second report"
-    REPORT_UNSIGNED = "a report that its node has not signed"
-    STATEMENT_OF_NOBODY = "a statement of nobody"
-    STATEMENT_UNSIGNED = "a statement that its witness has not signed"
-    FEW_WITNESSES = "a report with too few of its witnesses"
-    OTHER_ERA = "a registration for another ERA"
-    SECOND_REGISTRATION = "a second registration"
-    EXPELLED = "a registration of a node that was expelled"
-    STALE_CHECKPOINT = "a registration with a checkpoint that is too old, or of another branch"
-    NO_VRF_KEY = "a registration whose VRF key is none"
-    REGISTRATION_UNSIGNED = "a registration that its node has not signed"
-    NO_WORK = "a registration without its proof of work"
-    LITTLE_WORK = "a registration with less work than any ERA asks for"
-    NO_CONTRADICTION = "evidence of two things that do not contradict each other"
-    KNOWN_FAULT = "evidence against who was expelled before"
-    EVIDENCE_UNSIGNED = "evidence that the accused has not signed"
-    NO_UNCLE = "an uncle of no slot in which its rank was passed over"
-    SECOND_UNCLE = "a second uncle"
-    UNCLE_INVALID = "an uncle that is invalid"
+    OTHER_CHECKPOINT = "vote targets another checkpoint"
+    NOT_JUSTIFIED = "vote's source checkpoint is not justified"
+    OTHER_SUCCESSORS = "vote's successors do not match the checkpoint"
+    SECOND_VOTE = "duplicate vote"
+    NO_VOTER = "vote from a node that is not a voter"
+    VOTE_UNSIGNED = "vote has an invalid signature"
+    OUT_OF_TIME = "report is outside its inclusion window"
+    UNKNOWN_HOUR = "report is for an unknown epoch"
+    UNREGISTERED = "report from an unregistered node"
+    SECOND_REPORT = "duplicate report"
+    REPORT_UNSIGNED = "report has an invalid signature"
+    STATEMENT_OF_NOBODY = "statement from a witness that was not selected"
+    STATEMENT_UNSIGNED = "statement has an invalid signature"
+    FEW_WITNESSES = "report has too few witness statements"
+    OTHER_ERA = "registration is not for the next era"
+    SECOND_REGISTRATION = "duplicate registration"
+    EXPELLED = "registration from an expelled node"
+    STALE_CHECKPOINT = "registration's checkpoint is too old or on another branch"
+    NO_VRF_KEY = "registration has an invalid VRF key"
+    REGISTRATION_UNSIGNED = "registration has an invalid signature"
+    NO_WORK = "registration's proof of work is below the current difficulty"
+    LITTLE_WORK = "registration's proof of work is below the minimum difficulty"
+    NO_CONTRADICTION = "evidence contains no conflicting messages"
+    KNOWN_FAULT = "evidence against a node that is already expelled"
+    EVIDENCE_UNSIGNED = "evidence is not signed by the accused"
+    NO_UNCLE = "uncle is not for a recent slot in which its rank was skipped"
+    SECOND_UNCLE = "duplicate uncle"
+    UNCLE_INVALID = "uncle has an invalid header"
 
 
 BLAMED: Final = frozenset({Reason.VOTE_UNSIGNED, Reason.NO_VRF_KEY, Reason.REGISTRATION_UNSIGNED, Reason.LITTLE_WORK})
-"""What no branch and no time can make right; keys of reports and an ERA's difficulty depend on the branch."""
+"""The reasons that hold on every branch and at any time. Report keys and an era's difficulty depend on the branch."""

@@ -1,8 +1,10 @@
-"""Frozen dataclasses to canonical bytes and back, checked field by field on the way in.
+"""Records: converts frozen dataclasses to canonical bytes and back, validating every field.
 
-A record is a map from field name to value, plus "v", its version: `class Head: VERSION: ClassVar = 1`. Limits stand in
-the type: `Annotated[bytes, Size(32)]`, `Annotated[str, Most(200)]`, `Annotated[int, Between(0, 9)]`; a plain int is
-0 ≤ n < 2⁶⁴. What comes out of `unpack` satisfies them all, so that nobody needs to check again.
+A record is encoded as a map from field name to value, plus its version under "v" (`class Head: VERSION: ClassVar = 1`).
+Limits are declared in the type: `Annotated[bytes, Size(32)]`, `Annotated[str, Most(200)]`, `Annotated[int, Between(0,
+9)]`. A plain int is 0 ≤ n < 2⁶⁴. `unpack` enforces all limits, so callers need not check them again.
+
+The auditor's page (pipeline/proofs/page/records.mjs) reports the same decoding errors in the same words.
 """
 
 import types
@@ -21,44 +23,44 @@ _Writer = Callable[[Any], Value]
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """Exactly so many bytes."""
+    """Field limit: exactly `size` bytes."""
 
     size: int
 
 
 @dataclass(frozen=True, slots=True)
 class Most:
-    """At most so many bytes, characters or items."""
+    """Field limit: at most `count` bytes, characters or items."""
 
     count: int
 
 
 @dataclass(frozen=True, slots=True)
 class Between:
-    """An integer from low to high, both included."""
+    """Field limit: an integer from `low` to `high`, inclusive."""
 
     low: int
     high: int
 
 
 def pack(record: Any) -> bytes:
-    """The canonical bytes of a record; raises Malformed if a field breaks its own limits."""
+    """Return the canonical encoding of a record. Raise MalformedError if a field violates its limits."""
     return encode(to_value(record))
 
 
 def unpack(kind: type[Record], data: bytes) -> Record:
-    """The record of that kind which data spells; raises Malformed for every other byte string."""
+    """Decode a record of type `kind`. Raise MalformedError unless `data` is its canonical encoding."""
     return from_value(kind, decode(data))
 
 
 def to_value(record: Any) -> Value:
-    """The record as a map of plain values, for embedding in a larger one or for rendering."""
+    """Convert a record to a map of plain values, for embedding in a larger value or for display."""
     kind: Any = type(record)
     return _codec(kind)[1](record)
 
 
 def from_value(kind: type[Record], value: Value) -> Record:
-    """The record that a decoded map spells; raises Malformed."""
+    """Convert a decoded map to a record of type `kind`. Raise MalformedError if it does not match."""
     hashable: Any = kind
     result: Record = _codec(hashable)[0](value)
     return result
@@ -126,7 +128,7 @@ def _plain(kind: Any, limits: tuple[Any, ...], where: str) -> tuple[_Reader, _Wr
                 case Between(low, high):
                     fits = low <= value <= high
                 case _:
-                    raise TypeError(f"{where}: {limit!r} is no limit")
+                    raise TypeError(f"{where}: {limit!r} is not a limit")
             if not fits:
                 raise MalformedError(f"{where} breaks its limit {limit}")
         return value

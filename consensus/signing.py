@@ -1,7 +1,8 @@
-"""Domain-separated Ed25519: what is signed under one name on one network means nothing under another.
+"""Domain-separated Ed25519: a signature is valid only for one purpose on one network.
 
-The signed bytes are "lucid/‹name›/v1" ‖ network ‖ message (docs/protocol.md §1). Signatures are checked by libsodium alone, one
-by one: other implementations differ on small-order keys and non-canonical encodings, and nodes that differ would split.
+The signed bytes are "lucid/‹name›/v1" ‖ network ‖ message (docs/protocol.md §1). Signatures are verified individually
+and only by libsodium. Other implementations treat small-order keys and non-canonical encodings differently, and such a
+disagreement would split the chain.
 """
 
 from dataclasses import dataclass, field
@@ -14,43 +15,47 @@ from consensus.ids import Digest, Network
 
 
 def domain(name: str, network: Network) -> bytes:
-    """The prefix of everything signed or hashed under a name: "lucid/‹name›/v1" ‖ network."""
+    """Return the prefix for everything signed or hashed under a name: "lucid/‹name›/v1" ‖ network."""
     return b"lucid/%s/v1" % name.encode() + network
 
 
 def digest(name: str, network: Network, message: bytes) -> Digest:
-    """BLAKE3-256 of a message in its domain."""
+    """Return the BLAKE3-256 hash of a message with its domain prefix."""
     return Digest(blake3(domain(name, network) + message).digest())
 
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
-    """An Ed25519 key; `public` is 32 bytes, `secret` is libsodium's 64 (seed ‖ public) and never printed."""
+    """An Ed25519 key pair. `public` is 32 bytes. `secret` is libsodium's 64 bytes (seed ‖ public) and is never
+    printed.
+    """
 
     public: bytes
     secret: bytes = field(repr=False)
 
     @classmethod
     def from_seed(cls, seed: bytes) -> "KeyPair":
-        """The key pair of a 32-byte seed (RFC 8032)."""
+        """Derive the key pair from a 32-byte seed (RFC 8032)."""
         return cls(*crypto_sign_seed_keypair(seed))
 
     def sign(self, name: str, network: Network, message: bytes) -> bytes:
-        """The 64-byte signature over the message in its domain."""
+        """Return the 64-byte signature of a message with its domain prefix."""
         return self.sign_as_is(domain(name, network) + message)
 
     def sign_as_is(self, message: bytes) -> bytes:
-        """The 64-byte signature over bytes that carry a domain already, such as libp2p's."""
+        """Return the 64-byte signature of bytes that already have a domain prefix, such as libp2p messages."""
         return bytes(crypto_sign(message, self.secret)[:crypto_sign_BYTES])
 
 
 def verify(public: bytes, signature: bytes, name: str, network: Network, message: bytes) -> bool:
-    """Whether the signature is the key's, over that message in that domain; False for keys and signatures of odd sizes."""
+    """Return whether a signature is valid for a message in a domain. A key or signature of the wrong size is
+    invalid.
+    """
     return verify_as_is(public, signature, domain(name, network) + message)
 
 
 def verify_as_is(public: bytes, signature: bytes, message: bytes) -> bool:
-    """Whether the signature is the key's, over bytes that carry a domain already; ~60 µs."""
+    """Return whether a signature is valid for bytes that already have a domain prefix. Takes about 60 µs."""
     if len(public) != 32 or len(signature) != crypto_sign_BYTES:
         return False
     try:

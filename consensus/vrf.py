@@ -1,18 +1,21 @@
-"""A verifiable random function: for a key and an input one output, which its owner alone can make and everybody can check.
+"""A verifiable random function (ECVRF): one output per key and input, which only the key's owner can compute.
+
+Anyone can verify the output with the public key and a proof:
 
     H = encode to curve (Y, alpha)      Gamma = x·H      beta = SHA-512(suite ‖ 03 ‖ 8·Gamma ‖ 00)
-    pi = Gamma ‖ c ‖ s shows that Gamma is to H as the public key Y is to the base point B:
-
+    pi = Gamma ‖ c ‖ s proves that Gamma is to H as the public key Y is to the base point B:
     prover      U = k·B          V = k·H              s = k + c·x
     verifier    U = s·B − c·Y    V = s·H − c·Gamma    c = SHA-512(suite ‖ 02 ‖ Y ‖ H ‖ Gamma ‖ U ‖ V ‖ 00)[:16]
 
-The owner of a key can make as many proofs of one output as there are nonces k, so only beta may be drawn from: whoever hashes
-pi lets its maker choose. Points are their 32 bytes of RFC 8032 and scalars 32 bytes, little-endian. Arithmetic on both is
-libsodium's, in constant time; Python computes Elligator's map alone, and that sees what is public.
+Use only beta as randomness. The key's owner can produce a different proof of the same output for each nonce k, so a
+hash of pi can be biased. Points use the 32-byte encoding of RFC 8032, and scalars are 32 bytes, little-endian.
+libsodium does all point and scalar arithmetic in constant time. Python computes only the Elligator map, whose input is
+public.
 
-Verification is one step stricter than the RFC: a key or a Gamma outside the subgroup of prime order is refused, where the RFC
-refuses a key of small order only. Beta would be the same; this way there is one set of valid points, libsodium's as PyNaCl
-has it since 1.6.2 (before, CVE-2025-69277 let in some points of mixed order, and nodes that differ would split).
+Verification is stricter than the RFC. A key or Gamma outside the prime-order subgroup is rejected, whereas the RFC
+rejects only keys of small order. Beta would be the same either way, but this gives a single set of valid points:
+libsodium's, as shipped since PyNaCl 1.6.2. Earlier versions accept some points of mixed order (CVE-2025-69277), and
+such a disagreement would split the chain.
 
 Source: docs/protocol.md §6, RFC 9381, RFC 9380 (Elligator).
 """
@@ -36,7 +39,7 @@ from nacl.exceptions import CryptoError
 
 
 class Suite(IntEnum):
-    """The suites over edwards25519 and SHA-512 (RFC 9381 §5.5), which differ in how they find H; the protocol's is ELL2."""
+    """The edwards25519 SHA-512 suites (RFC 9381 §5.5), which differ in how they compute H. The protocol uses ELL2."""
 
     TAI = 3
     ELL2 = 4
@@ -51,39 +54,39 @@ _ELL2_DOMAIN: Final = b"ECVRF_edwards25519_XMD:SHA-512_ELL2_NU_" + bytes([Suite.
 
 _P: Final = 2**255 - 19
 _J: Final = 486662
-"""Curve25519 is y² = x³ + J·x² + x, edwards25519 its image."""
+"""Curve25519 is y² = x³ + J·x² + x, and edwards25519 is its image."""
 
 _I: Final = pow(2, (_P - 1) // 4, _P)
 """A square root of −1."""
 
 _TWO: Final = pow(2, (_P + 3) // 8, _P)
-"""2 is no square: this is a square root of 2·i or of −2·i."""
+"""A square root of 2·i or −2·i, since 2 is not a square."""
 
 _SCALE: Final = 6853475219497561581579357271197624642482790079785650197046958215289687604742
 """The even square root of −J − 2 (RFC 9380 §6.8.2)."""
 
 
 def public_key(secret: bytes) -> bytes:
-    """The 32-byte public key Y of a 32-byte secret, as in Ed25519; ~0.05 ms. Raises ValueError for a secret of another size.
+    """Return the 32-byte public key Y of a 32-byte secret, as in Ed25519. Raise ValueError for any other size.
 
-    Source: RFC 9381 §5.5, RFC 8032 §5.1.5.
+    Takes about 0.05 ms. Source: RFC 9381 §5.5, RFC 8032 §5.1.5.
     """
     return bytes(crypto_sign_seed_keypair(secret)[0])
 
 
 def valid_key(public: bytes) -> bool:
-    """Whether verify can accept anything under the key: 32 bytes, canonical, of prime order; ~0.1 ms.
+    """Return whether a public key is usable: 32 bytes, canonical and of prime order. Takes about 0.1 ms.
 
-    Source: RFC 9381 §5.4.5, and stricter (see above).
+    Source: RFC 9381 §5.4.5, with the stricter rule in the module docstring.
     """
     return len(public) == len(_IDENTITY) and crypto_core_ed25519_is_valid_point(public)
 
 
 def prove(secret: bytes, alpha: bytes, suite: Suite = Suite.ELL2) -> bytes:
-    """The proof pi = Gamma ‖ c ‖ s of alpha's output, 32 + 16 + 32 bytes, always the same; ~0.5 ms.
+    """Return the deterministic proof pi = Gamma ‖ c ‖ s (32 + 16 + 32 bytes) for `alpha`. Takes about 0.5 ms.
 
-    The secret is 32 bytes, alpha public and of any size. Raises ValueError for a secret of another size.
-    Source: RFC 9381 §5.1, nonce of §5.4.2.2.
+    `alpha` is public and may have any size. Raise ValueError unless the secret is 32 bytes.
+    Source: RFC 9381 §5.1, with the nonce of §5.4.2.2.
     """
     public = public_key(secret)
     expanded = sha512(secret).digest()
@@ -97,17 +100,20 @@ def prove(secret: bytes, alpha: bytes, suite: Suite = Suite.ELL2) -> bytes:
 
 
 def verify(public: bytes, alpha: bytes, proof: bytes, suite: Suite = Suite.ELL2) -> bytes | None:
-    """The 64-byte output beta that the proof shows to be alpha's under the key; None for every other key, alpha or proof.
+    """Return the 64-byte output beta if the proof is valid for the key and `alpha`, or else None.
 
-    Sizes are checked here, and nothing is raised for what others may send; ~1 ms.
+    Sizes are checked here, and untrusted input never raises an exception. Takes about 1 ms.
     Source: RFC 9381 §5.3.
     """
     if len(proof) != PROOF_BYTES or not valid_key(public):
         return None
-    gamma, challenge, response = proof[:32], proof[32:48], proof[48:]
+    gamma = proof[:32]
+    challenge = proof[32:48]
+    response = proof[48:]
     if int.from_bytes(response, "little") >= _ORDER or not crypto_core_ed25519_is_valid_point(gamma):
         return None
-    base, multiplier = _encode_to_curve(public, alpha, suite), _widen(challenge)
+    base = _encode_to_curve(public, alpha, suite)
+    multiplier = _widen(challenge)
     u = crypto_core_ed25519_sub(_multiply_base(response), _multiply(multiplier, public))
     v = crypto_core_ed25519_sub(_multiply(response, base), _multiply(multiplier, gamma))
     if _challenge(suite, public, base, gamma, u, v) != challenge:
@@ -124,7 +130,7 @@ def _widen(challenge: bytes) -> bytes:
 
 
 def _multiply(scalar: bytes, point: bytes) -> bytes:
-    # The point is of prime order or the identity. Where the product is the identity, libsodium fails instead.
+    # The point has prime order or is the identity. libsodium raises an error if the product is the identity.
     if scalar == _ZERO or point == _IDENTITY:
         return _IDENTITY
     return crypto_scalarmult_ed25519_noclamp(scalar, point)
@@ -135,7 +141,7 @@ def _multiply_base(scalar: bytes) -> bytes:
 
 
 def _clear_cofactor(point: bytes) -> bytes:
-    # By addition, which libsodium does for every point of the curve; its multiplication wants a prime order.
+    # Use addition, which libsodium supports for every point on the curve. Its multiplication requires prime order.
     for _ in range(3):
         point = crypto_core_ed25519_add(point, point)
     return point
@@ -148,8 +154,9 @@ def _encode_to_curve(public: bytes, alpha: bytes, suite: Suite) -> bytes:
 
 
 def _try_and_increment(message: bytes) -> bytes:
-    # Each try succeeds with a chance of one half; that all 256 fail, for which the RFC has no answer, one of 2⁻²⁵⁶.
-    point, counter = _IDENTITY, 0
+    # Each attempt succeeds with probability 1/2. The RFC does not cover 256 failures, which have probability 2⁻²⁵⁶.
+    point = _IDENTITY
+    counter = 0
     while point == _IDENTITY:
         point = _interpret(sha512(bytes([Suite.TAI, 1]) + message + bytes([counter, 0])).digest()[:32])
         counter += 1
@@ -157,7 +164,7 @@ def _try_and_increment(message: bytes) -> bytes:
 
 
 def _interpret(candidate: bytes) -> bytes:
-    # 8 times the point, and the identity for bytes that encode none (RFC 8032 §5.1.3) as for points of small order.
+    # Return 8 times the point, or the identity for an invalid encoding (RFC 8032 §5.1.3) or a point of small order.
     if int.from_bytes(candidate, "little") % (1 << 255) >= _P:  # libsodium would reduce it
         return _IDENTITY
     try:
@@ -167,25 +174,26 @@ def _interpret(candidate: bytes) -> bytes:
 
 
 def _hash_to_field(message: bytes, domain: bytes) -> int:
-    # RFC 9380 §5.2 and §5.3.1: of expand_message_xmd's blocks, the first holds all 48 bytes.
+    # RFC 9380 §5.2 and §5.3.1. The first block of expand_message_xmd contains all 48 bytes.
     tail = domain + bytes([len(domain)])
     first = sha512(bytes(128) + message + b"\x00\x30\x00" + tail).digest()
     return int.from_bytes(sha512(first + b"\x01" + tail).digest()[:48], "big") % _P
 
 
 def _elligator(u: int) -> bytes:
-    # RFC 9380 §6.7.1 and §6.8.2. Of x₁ and x₂ = −x₁ − J exactly one is on the curve, for g(x₂) = 2u²·g(x₁) and 2 is no
-    # square. One power gives, up to a factor i, the root of either: the same steps for every u.
+    # RFC 9380 §6.7.1 and §6.8.2. Exactly one of x₁ and x₂ = −x₁ − J is on the curve, because g(x₂) = 2u²·g(x₁) and 2 is
+    # not a square. One exponentiation gives the root of either, up to a factor i, so the steps are the same for every
+    # u.
     ratio = 2 * u * u % _P
-    x1 = -_J * pow(1 + ratio, -1, _P) % _P  # −1 is a square and 2u² none, so this is no division by 0
+    x1 = -_J * pow(1 + ratio, -1, _P) % _P  # −1 is a square and 2u² is not, so the divisor is never 0
     x2 = (-x1 - _J) % _P
     root1 = pow(_curve(x1), (_P + 3) // 8, _P)
     root2 = root1 * u * _TWO % _P
     candidates = [(x1, root1, 1), (x1, root1 * _I % _P, 1), (x2, root2, 0), (x2, root2 * _I % _P, 0)]
     x, root, parity = next(found for found in candidates if found[1] * found[1] % _P == _curve(found[0]))
     y = root if root & 1 == parity else _P - root
-    # To edwards25519: (scale·x ÷ y, (x − 1) ÷ (x + 1)), where x + 1 is never 0. At u = 0 both x and y are: the RFC then says
-    # (0, 1) and this (0, −1), of which the cofactor makes the same.
+    # Map to edwards25519: (scale·x ÷ y, (x − 1) ÷ (x + 1)), where x + 1 is never 0. At u = 0 both x and y are 0. The
+    # RFC then gives (0, 1) and this code gives (0, −1), which are equal after clearing the cofactor.
     edwards_x = _SCALE * x * pow(y or 1, -1, _P) % _P
     edwards_y = (x - 1) * pow(x + 1, -1, _P) % _P
     return (edwards_y | (edwards_x & 1) << 255).to_bytes(32, "little")

@@ -1,1 +1,1 @@
-"""The contracts of the chain's genesis: sources for people, artefacts for the node (`node.chain.execution.genesis` reads them)."""
+"""The chain's genesis contracts: Solidity sources, and the artefacts that `node.chain.execution.genesis` reads."""

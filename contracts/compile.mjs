@@ -1,7 +1,8 @@
-// Compiles src/ with the pinned solc and writes one artefact a contract into built/: node compile.mjs PACKAGES SOURCES OUT genesis|tron
+// Compiles src/ with the pinned solc and writes one artefact per contract to built/.
+// Usage: node compile.mjs PACKAGES SOURCES OUT genesis|tron
 //
-// An artefact holds what the chain needs and what tells whether it is still that of its source: ABI, code, storage layout, and the
-// SHA-256 of every source that went into it. The genesis puts the code at the contract's address; on TRON a transaction creates it.
+// An artefact holds the ABI, code and storage layout, and the SHA-256 of every source file so that a stale artefact can
+// be detected. The genesis places the code at the contract's address. On TRON, a transaction deploys it.
 import { createHash } from "node:crypto"
 import { mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs"
 import { createRequire } from "node:module"
@@ -15,9 +16,9 @@ const used = new Map()
 const take = (name) => used.set(name, read(name)).get(name)
 const sources = Object.fromEntries(readdirSync(from).filter((name) => name.endsWith(".sol")).sort().map((name) => [`src/${name}`, { content: take(`src/${name}`) }]))
 const settings = {
-  evmVersion: { genesis: "prague", tron: "shanghai" }[chain], // frozen in the genesis; known to each of TRON's networks
+  evmVersion: { genesis: "prague", tron: "shanghai" }[chain], // fixed by the genesis; supported by all TRON networks
   optimizer: { enabled: true, runs: 200 },
-  metadata: { bytecodeHash: "none", appendCBOR: false }, // else the path of a checkout would be a part of the code
+  metadata: { bytecodeHash: "none", appendCBOR: false }, // keeps the checkout path out of the code
   outputSelection: { "*": { "*": ["abi", "evm.bytecode.object", "evm.deployedBytecode.object", "evm.deployedBytecode.immutableReferences", "storageLayout"], "": ["ast"] } },
 }
 const output = JSON.parse(solc.compile(JSON.stringify({ language: "Solidity", sources, settings }), { import: (name) => ({ contents: take(name) }) }))
@@ -25,7 +26,7 @@ const problems = (output.errors ?? []).filter((one) => one.severity === "error" 
 for (const one of problems) console.error(one.formattedMessage)
 if (problems.length) process.exit(1)
 
-// A source's imports, its own first, to the last.
+// Returns a source file and its transitive imports.
 const imports = (name, found = new Set()) => {
   if (found.has(name)) return found
   found.add(name)
@@ -33,7 +34,7 @@ const imports = (name, found = new Set()) => {
   return found
 }
 
-// A library of internal functions is a part of the contracts that use it, and has no code of its own on the chain.
+// A library of internal functions is inlined into the contracts that use it and is not deployed.
 const isLibrary = (name, contract) => output.sources[name].ast.nodes.some((node) => node.name === contract && node.contractKind === "library")
 
 mkdirSync(to, { recursive: true })
@@ -50,7 +51,7 @@ for (const [name, contracts] of Object.entries(output.contracts)) {
       sources: Object.fromEntries([...imports(name)].sort().map((one) => [one, createHash("sha256").update(used.get(one)).digest("hex")])),
       abi: made.abi,
       ...(chain === "genesis" ? { code: code.object } : { creation: made.evm.bytecode.object }),
-      // Types without the numbers of the compiler's tree, which another source would shift.
+      // Strip AST node IDs from the types, because a change to any other source would shift them.
       storage: made.storageLayout.storage.map(({ label, slot, offset, type }) => ({ label, slot, offset, type: type.replace(/\)\d+_/g, ")_") })),
     }
     writeFileSync(join(to, `${contract}.json`), JSON.stringify(artefact, null, 1) + "\n")

@@ -1,11 +1,11 @@
-"""The network in one process, on virtual time, from one seed.
+"""A deterministic network simulator: a whole network in one process, on virtual time, from one seed.
 
     Plan ──→ World ←── LinkModel          a World runs any node.overlay.machine.Machine as the daemon would
-               │ facts, samples
+               │ events, samples
                ▼
-             Check ──→ Broken ──→ Tape    a broken invariant leaves what is needed to see it again
+             Check ──→ Broken ──→ replay file    a violated invariant is saved so that it can be reproduced
 
-Nothing here is imported by the daemon, and no machine can tell that it is simulated.
+The daemon imports nothing from this package, and a state machine cannot detect that it is being simulated.
 """
 
 from consensus.module_aliases import install

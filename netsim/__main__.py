@@ -1,7 +1,7 @@
-"""lucid-netsim: what its commands do (netsim.arguments has their words).
+"""The commands of lucid-netsim. Their arguments are defined in netsim.arguments.
 
-Exit codes: 0 every invariant held, 1 one broke, 2 usage or a contradictory plan, 3 could not be done now (interrupted, no
-place to write), 4 a fault of this program.
+Exit codes: 0 all invariants held, 1 an invariant was violated, 2 usage error or invalid fault plan, 3 temporary failure
+(interrupted, or output not writable), 4 internal error.
 """
 
 import argparse
@@ -43,14 +43,19 @@ from node.overlay.feeds.own_log import Append
 from node.overlay.kademlia.queries import FindNode, FindProviders, Provide
 from node.overlay.replicas.custody import Place
 
-HELD, BROKE = 0, 1
+HELD = 0
+BROKE = 1
 ORDERS: Final = (Append, FindNode, FindProviders, Provide, LogName, Place, Enter, Registrant, Strike, Arrive)
-"""Commands that the scenarios give, and so may stand on a tape."""
+"""The command types that scenarios issue, and that a replay file may therefore contain."""
 
 
 def perform(made: Any, what: Recipe, *, as_lines: bool = False) -> tuple[float, float, bool]:
-    """Play what was set up to its end or to Ctrl-C: seconds of real time and of the processor, and whether it was interrupted."""
-    began, spent, interrupted = time.monotonic(), time.process_time(), False
+    """Run a simulation until it ends or is interrupted. Return wall seconds, CPU seconds and whether it was
+    interrupted.
+    """
+    began = time.monotonic()
+    spent = time.process_time()
+    interrupted = False
     try:
         kind_of(what.scenario).play(made, what.duration_ms, as_lines)
     except KeyboardInterrupt:
@@ -59,21 +64,19 @@ def perform(made: Any, what: Recipe, *, as_lines: bool = False) -> tuple[float, 
 
 
 def run(args: argparse.Namespace) -> int:
-    """`lucid-netsim run`."""
+    """Run a scenario (`lucid-netsim run`)."""
     if args.example:
         print(explaining.example(named(args.scenario or "bootstrap")), end="")
         return HELD
     if args.scenario is None:
         raise UnknownScenarioError(
-            "run needs a SCENARIO: `list` names them, and --example prints a file of your own to begin with"
+            "run requires a SCENARIO: choose one from `lucid-netsim list`, or use --example to print a scenario file"
         )
     base, table, more = _chosen(args.scenario)
     settings = _law(base, args.network, table.get("network"), Path(args.scenario).parent)
     settings |= {str(key): str(value) for key, value in table.get("options", {}).items()} | dict(args.option)
-    nodes, seed = (
-        args.nodes or int(table.get("nodes", 100)),
-        args.seed if args.seed is not None else int(table.get("seed", 1)),
-    )
+    nodes = args.nodes or int(table.get("nodes", 100))
+    seed = args.seed if args.seed is not None else int(table.get("seed", 1))
     minutes = args.minutes or table.get("minutes")
     what = recipe(base, nodes, seed, minutes, settings, more)
     out = Path(args.out) if args.out else None
@@ -83,7 +86,8 @@ def run(args: argparse.Namespace) -> int:
         _writable(out)
     if args.seeds:
         return _run_seeds(args, out)
-    kind, scrutiny = KINDS[base.kind], Scrutiny(args.real_signatures, counts_cpu=out is not None)
+    kind = KINDS[base.kind]
+    scrutiny = Scrutiny(args.real_signatures, counts_cpu=out is not None)
     made, numbers, interrupted = _played(what, command, out, scrutiny, as_lines=args.progress)
     _say(numbers, lines_of(kind.report.say(numbers)), out, as_json=args.json)
     if interrupted:
@@ -96,7 +100,7 @@ def run(args: argparse.Namespace) -> int:
 def _played(
     what: Recipe, command: str, out: Path | None, scrutiny: Scrutiny, *, as_lines: bool = False
 ) -> tuple[Any, dict[str, Any], bool]:
-    """Play a recipe and leave its report, where a folder is named: the stage, the numbers, and whether it was interrupted."""
+    """Run a recipe and write its report if `out` is given. Return the stage, the results and the interruption flag."""
     kind = kind_of(what.scenario)
     made = kind.stage(what, (), scrutiny)
     seen = Animation(made, kind.travels, what.duration_ms) if out is not None and kind.travels is not None else None
@@ -110,19 +114,22 @@ def _played(
 
 
 def _law(base: Scenario, asked: str | None, written: str | None, beside: Path) -> dict[str, str]:
-    """The rules of the network whose file was named, as options; a file of one's own names it from where it lies itself."""
+    """Return the consensus parameters of a network file as options. A path in a scenario file is relative to that
+    file.
+    """
     file = Path(asked) if asked else beside / written if written else None
     if file is None:
         return {}
     if not KINDS[base.kind].has_slots:
         raise UnknownScenarioError(
-            f"{base.name} has no slots and no leaders, so the rules of {file} change nothing: leave it out"
+            f"{base.name} does not simulate consensus, so the parameters in {file} have no effect: "
+            "omit the network file"
         )
     return {key: str(value) for key, value in network_rules.options_of(file).items()}
 
 
 def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
-    """`lucid-netsim run --seeds`: the same from several seeds, on all cores."""
+    """Run a scenario with several seeds in parallel (`lucid-netsim run --seeds`)."""
     words = [args.scenario, *(["--nodes", str(args.nodes)] if args.nodes else [])]
     words += ["--minutes", str(args.minutes)] if args.minutes else []
     words += ["--network", args.network] if args.network else []
@@ -141,7 +148,7 @@ def _run_seeds(args: argparse.Namespace, out: Path | None) -> int:
         if (broken := one.get("broken")) is not None:
             folder = Path() if out is None else batch.folder(out, one["seed"])
             path = _tape_in(folder, one["scenario"], one["seed"])
-            kept = f" Kept: lucid-netsim replay {path}" if path.exists() else ""
+            kept = f" To reproduce: lucid-netsim replay {path}" if path.exists() else ""
             print(f"seed {one['seed']}: {broken['check']}: {broken['sentence']}.{kept}", file=sys.stderr)
     return UNAVAILABLE if played.partial else HELD if played.ok else BROKE
 
@@ -151,7 +158,7 @@ def _tell_runs(done: float, of: int, part: str = "") -> None:
 
 
 def _command(scenario: str, what: Recipe, settings: Mapping[str, str]) -> str:
-    """The words that run the same again."""
+    """Return the command line that repeats a run."""
     words = ["lucid-netsim", "run", scenario, "--nodes", str(what.nodes), "--seed", str(what.seed)]
     words += ["--minutes", str(what.duration_ms // 60_000)]
     for key, value in settings.items():
@@ -164,20 +171,26 @@ def _chosen(name: str) -> tuple[Scenario, dict[str, Any], Plan]:
         return from_file(Path(name))
     if name not in SCENARIOS and Path(name).is_file():
         raise UnknownScenarioError(
-            f"{name} is a file, and no scenario: one of your own ends in .toml, and the file of a network stands behind --network"
+            f"{name} is a file, not a scenario: a scenario file must end in .toml, "
+            "and a network file is passed with --network"
         )
     return named(name), {}, Plan()
 
 
 def _ours(folder: Path, command: str | None) -> None:
-    """See that a folder has no report of another run, of which some would stay and be taken for this one's; of seeds: none."""
+    """Raise an error if a directory holds another run's report, whose files could be mistaken for this run's.
+
+    `command` is None for a run with several seeds.
+    """
     kept = folder / "result.json"
     if command is None:
         taken = kept.exists()
     else:
         taken = (folder / batch.FILE).exists() or (kept.exists() and comparison.read(kept).get("command") != command)
     if taken:
-        raise UnknownScenarioError(f"{folder} has the report of another run: name another folder, or remove it first")
+        raise UnknownScenarioError(
+            f"{folder} contains the report of another run: choose another directory, or remove it first"
+        )
 
 
 def _writable(folder: Path) -> None:
@@ -192,7 +205,7 @@ def _tape_in(folder: Path, scenario: str, seed: int) -> Path:
 
 
 def _keep_tape(what: Recipe, broken: Broken, digest: str, folder: Path, *, shrink: int) -> None:
-    """Leave what broke on a tape, its fault plan shrunk within a budget of runs."""
+    """Write a replay file for a failed run, using at most `shrink` runs to minimise its fault plan."""
     kept, runs = tape.smallest(what, build, broken, digest, shrink)
     if runs:
         faults = kept.recipe.plan.faults
@@ -201,7 +214,7 @@ def _keep_tape(what: Recipe, broken: Broken, digest: str, folder: Path, *, shrin
             print(f"  {described(fault)}", file=sys.stderr)
     path = _tape_in(folder, what.scenario, what.seed)
     tape.write(path, kept)
-    print(f"{broken.check}: {broken.sentence}. Kept: lucid-netsim replay {path}", file=sys.stderr)
+    print(f"{broken.check}: {broken.sentence}. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
 
 
 def _say(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json: bool) -> None:
@@ -211,14 +224,15 @@ def _say(numbers: dict[str, Any], lines: list[str], out: Path | None, *, as_json
 
 
 def _undrawn() -> list[str]:
-    """Why there are no PNG files, where there are none."""
-    mend = f"{sys.executable} -m pip install matplotlib draws them the next time; the figures are there as SVG"
-    return [] if can_draw() else [f"  without PNG files, for matplotlib is not installed: {mend}"]
+    """Return a note that explains why there are no PNG files, if matplotlib is missing."""
+    fix = f"the charts are available as SVG; for PNG, run {sys.executable} -m pip install matplotlib"
+    return [] if can_draw() else [f"  no PNG files because matplotlib is not installed: {fix}"]
 
 
 def replay(args: argparse.Namespace) -> int:
-    """`lucid-netsim replay`: 1 when what broke breaks again, exactly."""
-    kept, out = tape.read(Path(args.tape), ORDERS), Path(args.out) if args.out else None
+    """Reproduce a failed run (`lucid-netsim replay`). The exit code is 1 if the same violation occurs."""
+    kept = tape.read(Path(args.tape), ORDERS)
+    out = Path(args.out) if args.out else None
     command = shlex.join(["lucid-netsim", "replay", args.tape])
     if out is not None:
         _ours(out, command)
@@ -231,7 +245,7 @@ def replay(args: argparse.Namespace) -> int:
     if args.json:
         print(json.dumps(facts))
     else:
-        print(f"{kept.recipe.scenario}, seed {kept.recipe.seed}: the same run again, to the same end at {broken.now}:")
+        print(f"{kept.recipe.scenario}, seed {kept.recipe.seed}: reproduced the same violation at {broken.now}:")
         print(f"  {broken.check}: {broken.sentence}")
         if out is not None:
             print(f"  report: {out / page.NAME}")
@@ -239,8 +253,9 @@ def replay(args: argparse.Namespace) -> int:
 
 
 def compare(args: argparse.Namespace) -> int:
-    """`lucid-netsim compare`: 0 whatever it shows, if the two can be compared."""
-    runs, out = [Path(args.a), Path(args.b)], Path(args.out) if args.out else None
+    """Compare two runs (`lucid-netsim compare`). The exit code is 0 whenever they can be compared."""
+    runs = [Path(args.a), Path(args.b)]
+    out = Path(args.out) if args.out else None
     a, b = map(comparison.read, runs)
     comparison.one_kind(a, b)
     if out is not None:
@@ -266,7 +281,7 @@ def compare(args: argparse.Namespace) -> int:
 
 
 def listing(args: argparse.Namespace) -> int:
-    """`lucid-netsim list`."""
+    """List the scenarios (`lucid-netsim list`)."""
     if args.json:
         rows = [
             {"name": one.name, "kind": one.kind, "shows": one.shows, "minutes": one.minutes, "options": one.options}
@@ -282,16 +297,18 @@ def listing(args: argparse.Namespace) -> int:
 
 
 def hunt(args: argparse.Namespace) -> int:
-    """`lucid-netsim hunt`: 1 when something broke."""
-    out, counts, spent = Path(args.out), Counter[str](), time.monotonic()
+    """Fuzz with random simulations (`lucid-netsim hunt`). The exit code is 1 if an invariant was violated."""
+    out = Path(args.out)
+    counts = Counter[str]()
+    spent = time.monotonic()
     _writable(out)
 
     def tell(prey: fuzz.Prey) -> None:
         counts[prey.recipe.scenario] += 1
-        overwrite(f"{sum(counts.values())} worlds, {time.monotonic() - spent:.0f} s")
+        overwrite(f"{sum(counts.values())} simulations, {time.monotonic() - spent:.0f} s")
         if prey.is_found and prey.broken is not None:
             print(
-                f"world {prey.world}, {prey.recipe.scenario}: {prey.broken.check}: {prey.broken.sentence}",
+                f"simulation {prey.world}, {prey.recipe.scenario}: {prey.broken.check}: {prey.broken.sentence}",
                 file=sys.stderr,
             )
 
@@ -310,7 +327,7 @@ def hunt(args: argparse.Namespace) -> int:
                 "of": of,
             }
         )
-        print(f"{left} of {of} faults suffice. Kept: lucid-netsim replay {path}", file=sys.stderr)
+        print(f"{left} of {of} faults suffice. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
     told = {
         "seed": args.seed,
         "worlds": sum(counts.values()),
@@ -320,13 +337,17 @@ def hunt(args: argparse.Namespace) -> int:
     if args.json:
         print(json.dumps(told))
     else:
-        print(f"{told['worlds']} worlds of seed {args.seed} in {time.monotonic() - spent:.0f} s: {len(found)} broke")
+        print(
+            f"{told['worlds']} simulations from seed {args.seed} in {time.monotonic() - spent:.0f} s: "
+            f"{len(found)} failed"
+        )
     return BROKE if found else HELD
 
 
 def rehearse(args: argparse.Namespace) -> int:
-    """`lucid-netsim rehearse`: 1 when an invariant broke."""
-    broke, told = False, []
+    """Run real hosts on virtual time (`lucid-netsim rehearse`). The exit code is 1 if an invariant was violated."""
+    broke = False
+    told = []
     for seed in range(args.seed, args.seed + args.seeds):
         found = rehearsal.rehearse(seed, args.nodes, args.minutes)
         broke |= bool(found.complaints)
@@ -339,20 +360,21 @@ def rehearse(args: argparse.Namespace) -> int:
 
 
 def explain(args: argparse.Namespace) -> int:
-    """`lucid-netsim explain`."""
+    """Describe a scenario's model (`lucid-netsim explain`)."""
     told = explaining.explained(named(args.scenario))
     print(json.dumps(told, ensure_ascii=False) if args.json else "\n".join(explaining.say(told)))
     return HELD
 
 
 def what_if(args: argparse.Namespace) -> int:
-    """`lucid-netsim what-if`: 1 when an invariant broke in one of its runs."""
+    """Forecast a described network (`lucid-netsim what-if`). The exit code is 1 if any run violated an invariant."""
     if args.example:
         print(whatif.example(), end="")
         return HELD
     if args.file is None:
-        raise UnknownScenarioError("what-if needs a FILE; --example prints one to begin with")
-    network, out = whatif.read(Path(args.file)), Path(args.out) if args.out else None
+        raise UnknownScenarioError("what-if requires a FILE: use --example to print one")
+    network = whatif.read(Path(args.file))
+    out = Path(args.out) if args.out else None
     if out is not None:
         _writable(out)
     played = whatif.parts(network, whole=args.whole)
@@ -385,7 +407,7 @@ DOES: Final = {
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; what ends it early is one sentence on stderr, and an object where --json asked for one."""
+    """Run one command. An error is printed as one line on stderr and, with --json, also as an object on stdout."""
     entrypoint.open_streams()
     words = sys.argv[1:] if argv is None else argv
 
@@ -408,7 +430,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         ) as error:
             raise UnavailableError(str(error)) from error
         except KeyboardInterrupt:
-            raise UnavailableError("interrupted before there was a result; nothing more was written") from None
+            raise UnavailableError("interrupted before any result was available; nothing more was written") from None
         return code
 
     return entrypoint.run(work, tell)

@@ -1,24 +1,39 @@
-"""The words of lucid-netsim's command line, and what they may be."""
+"""The command-line arguments of lucid-netsim."""
 
 import argparse
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 Does: TypeAlias = Mapping[str, Callable[[argparse.Namespace], int]]
-Subparsers: TypeAlias = Any  # argparse has no public name for it
+Subparsers: TypeAlias = Any  # argparse has no public name for this type
+EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
+    "list": ("list",),
+    "run": (
+        "run bootstrap --nodes 20 --minutes 20 --out report",
+        "run churn --seeds 8 --option rate=50",
+        "run churn --example > mine.toml",
+    ),
+    "explain": ("explain gossip-cold-boot",),
+    "what-if": ("what-if --example > network.toml", "what-if network.toml --out forecast"),
+    "hunt": ("hunt --minutes 10 --out failures",),
+    "rehearse": ("rehearse --nodes 20 --minutes 60",),
+    "replay": ("replay bootstrap-7.tape --out report",),
+    "compare": ("compare before after --out comparison",),
+}
+"""The example command lines in each command's help."""
 
 
 def _option(text: str) -> tuple[str, str]:
     key, sign, value = text.partition("=")
     if not (key and sign and value):
-        raise argparse.ArgumentTypeError("KEY=NUMBER")
+        raise argparse.ArgumentTypeError(f"expected KEY=NUMBER, got {text}")
     return key, value
 
 
 def _count(text: str, least: int = 1) -> int:
     if not text.isdecimal() or int(text) < least:
-        raise argparse.ArgumentTypeError(f"a whole number, at least {least}, and not {text}")
+        raise argparse.ArgumentTypeError(f"expected a whole number of at least {least}, got {text}")
     return int(text)
 
 
@@ -28,132 +43,196 @@ def _minutes(text: str) -> float:
     except ValueError:
         minutes = 0.0
     if not 0 < minutes < 1e6:
-        raise argparse.ArgumentTypeError(f"minutes above 0, and not {text}")
+        raise argparse.ArgumentTypeError(f"expected a number of minutes above 0, got {text}")
     return minutes
 
 
 def _folder(text: str) -> str:
     if not text:
-        raise argparse.ArgumentTypeError("the name of a folder, and not nothing")
+        raise argparse.ArgumentTypeError("the directory name must not be empty")
     return text
 
 
 def parser(does: Does) -> argparse.ArgumentParser:
-    """The command line; `does` has what each command does."""
-    whole = argparse.ArgumentParser(
+    """Build the argument parser. `does` maps each command name to its handler."""
+    top = argparse.ArgumentParser(
         prog="lucid-netsim",
-        description="Simulate the overlay and the consensus on virtual time: the daemon's own code, one seed, one trace.",
-        epilog="Exit codes: 0 every invariant held · 1 one broke · 2 usage or a contradictory plan · 3 could not be done now · 4 a fault of this program.",
+        description=(
+            "Simulate a Lucid network on virtual time, using the daemon's own overlay and consensus code. "
+            "The same seed always produces the same run."
+        ),
+        epilog=(
+            "Exit codes: 0 all invariants held; 1 an invariant was violated; 2 usage error or invalid fault plan; "
+            "3 temporary failure; 4 internal error."
+        ),
     )
-    commands = whole.add_subparsers(metavar="COMMAND", required=True)
+    commands = top.add_subparsers(metavar="COMMAND", required=True)
     _of_runs(commands, does)
     _of_questions(commands, does)
     _of_results(commands, does)
-    return whole
+    return top
+
+
+def _add_command(commands: Subparsers, does: Does, name: str, summary: str) -> argparse.ArgumentParser:
+    """Add a command with its handler, its summary and its examples."""
+    command: argparse.ArgumentParser = commands.add_parser(
+        name,
+        help=summary,
+        description=f"{summary[0].upper()}{summary[1:]}.",
+        epilog="examples:\n" + "\n".join(f"  lucid-netsim {example}" for example in EXAMPLES[name]),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    command.set_defaults(does=does[name])
+    return command
 
 
 def _of_runs(commands: Subparsers, does: Does) -> None:
-    """Commands that run a scenario."""
-    made = commands.add_parser("list", help="the scenarios and their options")
-    made.set_defaults(does=does["list"])
-    made.add_argument("--json", action="store_true", help="one JSON object")
-    made = commands.add_parser("run", help="run a scenario, or the TOML file of your own")
-    made.set_defaults(does=does["run"])
-    made.add_argument(
+    """Add the commands that list and run scenarios."""
+    command = _add_command(commands, does, "list", "list the scenarios and their options")
+    command.add_argument("--json", action="store_true", help="print the result as JSON")
+    command = _add_command(commands, does, "run", "run a built-in scenario or a scenario file")
+    command.add_argument(
         "scenario",
         metavar="SCENARIO",
         nargs="?",
-        help="a name from `list`, or a file that ends in .toml",
+        help="a scenario name from `list`, or a scenario file ending in .toml",
     )
-    made.add_argument(
+    command.add_argument(
         "--example",
         action="store_true",
-        help="run nothing, and print a file of your own on top of the scenario to begin with",
+        help="print a scenario file based on SCENARIO instead of running it",
     )
-    made.add_argument(
-        "--network", metavar="FILE", help="the file of a network, whose rules the world goes by: slots, HOURs, leaders"
+    command.add_argument(
+        "--network",
+        metavar="FILE",
+        help="use the consensus parameters of this network file (default: those of mainnet)",
     )
-    made.add_argument("--nodes", type=_count, metavar="N", help="how many nodes (100)")
-    made.add_argument("--seed", type=int, metavar="S", help="what all randomness follows from (1)")
-    made.add_argument("--seeds", type=_count, metavar="K", help="so many seeds from S on, and what they say together")
-    made.add_argument("--jobs", type=_count, metavar="J", help="so many of them at a time (as many as there are cores)")
-    made.add_argument("--minutes", type=_count, metavar="M", help="virtual minutes, if not the scenario's own")
-    made.add_argument(
-        "--option", type=_option, action="append", default=[], metavar="KEY=N", help="an option of the scenario"
+    command.add_argument("--nodes", type=_count, metavar="N", help="number of nodes (default: 100)")
+    command.add_argument("--seed", type=int, metavar="S", help="random seed (default: 1)")
+    command.add_argument(
+        "--seeds", type=_count, metavar="K", help="run K seeds starting at S and report statistics over them"
     )
-    made.add_argument(
+    command.add_argument(
+        "--jobs", type=_count, metavar="J", help="number of seeds to run in parallel (default: the number of CPU cores)"
+    )
+    command.add_argument(
+        "--minutes", type=_count, metavar="M", help="duration in virtual minutes (default: the scenario's duration)"
+    )
+    command.add_argument(
+        "--option",
+        type=_option,
+        action="append",
+        default=[],
+        metavar="KEY=N",
+        help="set a scenario option; can be repeated",
+    )
+    command.add_argument(
         "--out",
         type=_folder,
         metavar="DIR",
-        help="a folder for the report, its figures and tables; counts each node's processor time, which costs some",
+        help="write a report with charts and tables to DIR; also measures each node's CPU time, which slows the run",
     )
-    made.add_argument(
-        "--progress", action="store_true", help="say on stderr how far it is, a line a second, for logs and programs"
+    command.add_argument(
+        "--progress", action="store_true", help="print progress to stderr once per second, for logs and scripts"
     )
-    made.add_argument("--real-signatures", action="store_true", help="check each signature each time; for small N")
-    made.add_argument(
-        "--shrink", type=int, default=0, metavar="RUNS", help="after a failure, shrink the fault plan by so many runs"
+    command.add_argument(
+        "--real-signatures",
+        action="store_true",
+        help="verify every signature at every node instead of once; slow, so use few nodes",
     )
-    made.add_argument("--json", action="store_true", help="one JSON object on the last line")
+    command.add_argument(
+        "--shrink",
+        type=int,
+        default=0,
+        metavar="RUNS",
+        help="after a failure, use up to RUNS runs to minimise the fault plan (default: 0)",
+    )
+    command.add_argument("--json", action="store_true", help="print the result as JSON on the last line")
 
 
 def _of_questions(commands: Subparsers, does: Does) -> None:
-    """Commands that ask the simulator something else."""
-    made = commands.add_parser("explain", help="what a scenario models, what it assumes, and what it leaves out")
-    made.set_defaults(does=does["explain"])
-    made.add_argument("scenario", metavar="SCENARIO", help="a name from `list`")
-    made.add_argument("--json", action="store_true", help="one JSON object")
-    made = commands.add_parser(
-        "what-if", help="what to expect of a network that you describe: losses, finality, traffic, disk, credits"
+    """Add the commands explain, what-if, hunt and rehearse."""
+    command = _add_command(commands, does, "explain", "describe what a scenario models, assumes and omits")
+    command.add_argument("scenario", metavar="SCENARIO", help="a scenario name from `list`")
+    command.add_argument("--json", action="store_true", help="print the result as JSON")
+    command = _add_command(
+        commands, does, "what-if", "forecast data loss, finality, traffic, disk use and rewards for a network"
     )
-    made.set_defaults(does=does["what-if"])
-    made.add_argument("file", metavar="FILE", nargs="?", help="TOML, --example shows one; or a network's own file")
-    made.add_argument("--example", action="store_true", help="print a file with every key, its default and its meaning")
-    made.add_argument("--seeds", type=_count, default=4, metavar="K", help="so many seeds of each part (4)")
-    made.add_argument("--jobs", type=_count, metavar="J", help="so many of them at a time (as many as there are cores)")
-    made.add_argument("--whole", action="store_true", help="run every part with all nodes, however long it takes")
-    made.add_argument("--out", type=_folder, metavar="DIR", help="a folder for the page and the numbers")
-    made.add_argument("--json", action="store_true", help="one JSON object on the last line")
-    made = commands.add_parser("hunt", help="draw random worlds and fault plans, and keep what breaks an invariant")
-    made.set_defaults(does=does["hunt"])
-    made.add_argument("--minutes", type=_minutes, default=10.0, metavar="M", help="how long, in real time (10)")
-    made.add_argument("--seed", type=int, default=1, metavar="S", help="what the worlds are drawn from (1)")
-    made.add_argument(
-        "--world", type=partial(_count, least=0), metavar="K", help="this world alone, as a hunt named it"
+    command.add_argument(
+        "file", metavar="FILE", nargs="?", help="a network description in TOML (see --example), or a network file"
     )
-    made.add_argument(
-        "--out", type=_folder, metavar="DIR", default=".", help="where tapes of what broke are left (here)"
+    command.add_argument(
+        "--example", action="store_true", help="print a description file with every key, its default and its meaning"
     )
-    made.add_argument("--json", action="store_true", help="one JSON object on the last line")
-    made = commands.add_parser(
-        "rehearse", help="play the daemon's own hosts under virtual time, with crashes and slow disks"
+    command.add_argument(
+        "--seeds", type=_count, default=4, metavar="K", help="number of seeds for each part (default: 4)"
     )
-    made.set_defaults(does=does["rehearse"])
-    made.add_argument("--nodes", type=_count, default=8, metavar="N", help="5 to 50 hosts (8)")
-    made.add_argument("--minutes", type=_count, default=20, metavar="M", help="virtual minutes (20)")
-    made.add_argument("--seed", type=int, default=1, metavar="S", help="what all follows from, the scheduling too (1)")
-    made.add_argument("--seeds", type=_count, default=1, metavar="K", help="so many seeds from S on (1)")
-    made.add_argument("--json", action="store_true", help="one JSON object")
+    command.add_argument(
+        "--jobs", type=_count, metavar="J", help="number of seeds to run in parallel (default: the number of CPU cores)"
+    )
+    command.add_argument("--whole", action="store_true", help="simulate all nodes in every part, however long it takes")
+    command.add_argument("--out", type=_folder, metavar="DIR", help="write an HTML report and the results to DIR")
+    command.add_argument("--json", action="store_true", help="print the result as JSON on the last line")
+    command = _add_command(commands, does, "hunt", "fuzz with random simulations and faults, and save every failure")
+    command.add_argument(
+        "--minutes", type=_minutes, default=10.0, metavar="M", help="how long to search, in real minutes (default: 10)"
+    )
+    command.add_argument(
+        "--seed", type=int, default=1, metavar="S", help="seed from which the simulations are generated (default: 1)"
+    )
+    command.add_argument(
+        "--world",
+        type=partial(_count, least=0),
+        metavar="K",
+        help="run only simulation number K, as reported by an earlier hunt",
+    )
+    command.add_argument(
+        "--out",
+        type=_folder,
+        metavar="DIR",
+        default=".",
+        help="write replay files to DIR (default: the current directory)",
+    )
+    command.add_argument("--json", action="store_true", help="print the result as JSON on the last line")
+    command = _add_command(
+        commands, does, "rehearse", "run the daemon's network host on virtual time, with crashes and slow disks"
+    )
+    command.add_argument(
+        "--nodes", type=_count, default=8, metavar="N", help="number of hosts, from 5 to 50 (default: 8)"
+    )
+    command.add_argument(
+        "--minutes", type=_count, default=20, metavar="M", help="duration in virtual minutes (default: 20)"
+    )
+    command.add_argument(
+        "--seed",
+        type=int,
+        default=1,
+        metavar="S",
+        help="random seed, which also determines task scheduling (default: 1)",
+    )
+    command.add_argument("--seeds", type=_count, default=1, metavar="K", help="run K seeds starting at S (default: 1)")
+    command.add_argument("--json", action="store_true", help="print the result as JSON")
 
 
 def _of_results(commands: Subparsers, does: Does) -> None:
-    """Commands that take what a run left."""
-    made = commands.add_parser("replay", help="run what broke again, exactly")
-    made.set_defaults(does=does["replay"])
-    made.add_argument("tape", metavar="TAPE", help="a file that a broken run left")
-    made.add_argument(
-        "--out", type=_folder, metavar="DIR", help="a folder for a report of it, in whose page it can be played"
+    """Add the commands that read the output of earlier runs."""
+    command = _add_command(commands, does, "replay", "reproduce a failed run exactly")
+    command.add_argument("tape", metavar="TAPE", help="a replay file (.tape) written by a failed run")
+    command.add_argument(
+        "--out", type=_folder, metavar="DIR", help="write a report with an animation of the run to DIR"
     )
-    made.add_argument("--json", action="store_true", help="one JSON object")
-    made = commands.add_parser(
-        "compare", help="lay two runs side by side, or two sets of seeds, and tell luck from difference"
+    command.add_argument("--json", action="store_true", help="print the result as JSON")
+    command = _add_command(
+        commands, does, "compare", "compare two runs, or test two sets of seeds for significant differences"
     )
-    made.set_defaults(does=does["compare"])
     for name in "ab":
-        made.add_argument(
-            name, metavar=name.upper(), help="a folder that `run --out` wrote, or its result.json or seeds.json"
+        command.add_argument(
+            name, metavar=name.upper(), help="a directory written by `run --out`, or its result.json or seeds.json"
         )
-    made.add_argument(
-        "--out", type=_folder, metavar="DIR", help="a folder of its own for a page with both side by side"
+    command.add_argument(
+        "--out",
+        type=_folder,
+        metavar="DIR",
+        help="write an HTML page with both runs side by side to DIR, which must not hold a run's report",
     )
-    made.add_argument("--json", action="store_true", help="one JSON object")
+    command.add_argument("--json", action="store_true", help="print the result as JSON")

@@ -1,8 +1,8 @@
-"""What sessions take of the chain: room in its blocks, and the disk of every node, which keeps all of it.
+"""Estimates of what sessions cost on the chain: block space, and disk space on every node, which stores all blocks.
 
-No world executes payloads, so this is reckoned: the calls of a session are those that daemons make (node.sessions.onchain.anchoring and
-vouching), their gas is contracts/gas.json's, and bytes are what the chain's own engine wrote for such sessions
-(tests/netsim/test_blocks.py has it write them again).
+No simulation executes payloads, so these values are calculated. A session makes the same calls as in the daemon
+(node.sessions.onchain), their gas comes from contracts/gas.json, and the sizes are those that the execution engine
+wrote for such sessions. tests/netsim/test_blocks.py checks the sizes against the engine.
 """
 
 import json
@@ -15,36 +15,37 @@ from consensus.replicas.placement import REPLICAS
 from node.chain.execution.genesis import GAS_LIMIT
 
 BLOCK_BYTES: Final = 20_000
-"""Rows and payload of a block in which nobody called anything, but which mints for the one before it; of some hundred accounts."""
+"""The stored size of a block that only mints the previous block's reward, with a few hundred accounts."""
 CALL_BYTES: Final = 3_600
-"""What a call of a session adds to them, in the mean."""
+"""The mean number of stored bytes that one session call adds."""
 PAYLOAD_BYTES: Final = 360
-"""Of a call, as it travels."""
+"""The size of one call on the wire."""
 HEAD_SLOTS: Final = 5
-"""A session that is recorded has a head on the chain every so many slots."""
+"""The number of slots between the on-chain heads of a session that is being recorded."""
 CHUNK_S: Final = 300
-"""A chunk is cut after that, however small it is."""
+"""The maximum duration of a chunk, whatever its size."""
 
 
 def calls_of(chunks: int, slot_s: float) -> dict[str, int]:
-    """The calls that a session of so many chunks makes, by the names of gas.json: its owner's, and those of who holds it."""
+    """Count the calls that a session's owner and storage nodes make, keyed by the names in gas.json."""
     return {
         "LucidAnchors.open": 1,
         "LucidAnchors.head": int(chunks * CHUNK_S / slot_s) // HEAD_SLOTS,
         "LucidAnchors.close": 1,
         "LucidChunkStore.commit, 1 chunk": chunks,
-        "LucidChunkStore.hold, 256 chunks": REPLICAS * chunks,  # holders are drawn for each chunk: hardly one has two
+        # each chunk has its own storage nodes, so batches are rare
+        "LucidChunkStore.hold, 256 chunks": REPLICAS * chunks,
         "LucidChunkStore.probe": 1,
     }
 
 
 def gas_of(calls: Mapping[str, int]) -> int:
-    """The gas of some calls."""
+    """Return the total gas of the calls."""
     return sum(_gas()[name] * count for name, count in calls.items())
 
 
 def share_of_block(calls: Mapping[str, int]) -> float:
-    """How much of a block some calls take."""
+    """Return the fraction of a block's gas limit that the calls use."""
     return gas_of(calls) / GAS_LIMIT
 
 

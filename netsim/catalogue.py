@@ -1,7 +1,7 @@
-"""The named worlds: what happens in each, what is measured, and what must hold.
+"""The built-in scenarios.
 
-A scenario is data: its minutes, its options with defaults, its faults, and the checks that it runs under. What its kind of world
-is made of stands in netsim.scenario_kinds.
+A scenario is data: its duration, its options with defaults, its faults and its workload. The code for each kind of
+scenario is listed in netsim.scenario_kinds.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,19 +28,19 @@ from netsim.peers.metrics import Measures
 
 MINUTE: Final = 60_000
 WEEK: Final = 7 * 24 * 60
-"""In minutes."""
+"""One week in minutes."""
 SEEDS: Final = 3
 SAMPLES: Final = 120
 Options = Mapping[str, int]
 
 
 class UnknownScenarioError(LucidError):
-    """There is no such scenario or option, or it makes no sense; the sentence says what there is."""
+    """A scenario or option does not exist or is invalid. The message lists the valid choices."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A named world."""
+    """A named simulation with its defaults."""
 
     name: str
     shows: str
@@ -49,21 +49,21 @@ class Scenario:
     faults: Callable[[int, Options], tuple[Fault, ...]]
     work: Callable[[Measures, int, Options], None]
     settle_min: int = 10
-    """The end of the run in which nothing new happens and everything must have come together."""
+    """The quiet period at the end of the run, during which the network must converge."""
     look_ups_found: int = 950
-    """Of 1,000 look-ups, how many must find their node."""
+    """The number of lookups per 1,000 that must find their node."""
     kind: str = "overlay"
-    """What makes its world, by its name in netsim.scenario_kinds."""
+    """The kind of simulation, as named in netsim.scenario_kinds."""
     adversary: Recruit | None = None
-    """What the option `adversaries` says how many of: in thousandths of all nodes, none of them a bootstrap node."""
+    """The adversary type. The option `adversaries` sets their number per 1,000 nodes. None is a bootstrap node."""
     is_aimed: bool = False
-    """Whether the adversaries' ids are ground to lie beside one honest node's, or a key."""
+    """Whether the adversaries' IDs are ground to be close to one honest node or key."""
     links: Callable[[Options], LinkModel] = lambda _options: TOR
-    """How its connections are, which its options may say."""
+    """Returns the link model for the given options."""
 
 
 def keys_of(seed: int, number: int) -> KeyPair:
-    """The key pair of a node of a run."""
+    """Return the key pair of a node in a run."""
     return KeyPair.from_seed(Random(f"{seed}/{number}").randbytes(32))  # noqa: S311 - a simulation, no secret
 
 
@@ -72,24 +72,24 @@ def _nothing(_nodes: int, _options: Options) -> tuple[Fault, ...]:
 
 
 def _no_work(_measures: Measures, _until: int, _options: Options) -> None:
-    """All that happens follows from the options."""
+    """Schedule nothing, for scenarios whose workload is determined by their options."""
 
 
 def _steady(measures: Measures, until: int, options: Options) -> None:
-    """Messages and look-ups from the moment everybody has joined until the network is left to settle."""
+    """Schedule messages and lookups from the time all nodes have joined until the quiet period."""
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.messages(options["messages"], start, max(1, until - start))
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
 
 
 def _burst(measures: Measures, _until: int, options: Options) -> None:
-    """All messages at once, from a few nodes in turn."""
+    """Schedule all messages in one burst."""
     start = measures.begun + options["join_s"] * 1000 + 5 * MINUTE
     measures.messages(options["messages"], start, options["burst_ms"])
 
 
 def _churn(nodes: int, options: Options) -> tuple[Fault, ...]:
-    """Each node but the seeds goes `rate` per cent of an hour's worth: mean session 1 h · 100 / rate, ten minutes away."""
+    """Return churn for all but the bootstrap nodes: a mean uptime of 1 h · 100 / `rate`, then ten minutes offline."""
     if not options["rate"]:
         return ()
     begin = options["join_s"] * 1000 + 3 * MINUTE
@@ -98,24 +98,30 @@ def _churn(nodes: int, options: Options) -> tuple[Fault, ...]:
 
 
 def _datagrams(options: Options) -> LinkModel:
-    """Tor's figures, with frames as datagrams."""
+    """Return the Tor link model with frames treated as unreliable datagrams."""
     return replace(LOSSY, loss=options["loss"], doubled=options["doubled"], overtaken=options["overtaken"])
 
 
 def _partition(nodes: int, options: Options) -> tuple[Fault, ...]:
-    """Two halves that hear nothing of each other for a while."""
-    begin, half = options["join_s"] * 1000 + 5 * MINUTE, nodes // 2
-    one, other, span = tuple(range(half)), tuple(range(half, nodes)), options["cut_min"] * MINUTE
+    """Return a temporary partition of the network into two halves."""
+    begin = options["join_s"] * 1000 + 5 * MINUTE
+    half = nodes // 2
+    one = tuple(range(half))
+    other = tuple(range(half, nodes))
+    span = options["cut_min"] * MINUTE
     return (Cut("east", begin, one, other, span), Cut("west", begin, other, one, span))
 
 
 def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
-    """All bootstrap nodes leave for good; later a third of the others restarts within a minute.
+    """Return faults that remove all bootstrap nodes permanently and later restart a third of the others within a
+    minute.
 
-    These are named one by one, for a MassRestart may draw nodes that have gone, and so bring them back.
+    The restarts are listed individually, because a MassRestart could select departed nodes and bring them back.
     """
-    begin, seeds = options["join_s"] * 1000 + 5 * MINUTE, min(SEEDS, nodes - 1)
-    gone, others = Gone(tuple(range(seeds)), begin), nodes - seeds
+    begin = options["join_s"] * 1000 + 5 * MINUTE
+    seeds = min(SEEDS, nodes - 1)
+    gone = Gone(tuple(range(seeds)), begin)
+    others = nodes - seeds
     count = others * min(options["share"], 100) // 100
     again = (
         Crash(seeds + others * turn // count, begin + 5 * MINUTE + MINUTE * turn // count, 2 * MINUTE)
@@ -125,7 +131,7 @@ def _seeds_gone(nodes: int, options: Options) -> tuple[Fault, ...]:
 
 
 def _besieged(measures: Measures, until: int, options: Options) -> None:
-    """As ever, and one honest node is looked for again and again: the one that the adversaries are after."""
+    """Schedule the steady workload plus repeated lookups of the node that the adversaries target."""
     _steady(measures, until, options)
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.message_of_target(start)
@@ -133,7 +139,7 @@ def _besieged(measures: Measures, until: int, options: Options) -> None:
 
 
 def _forgotten(measures: Measures, until: int, options: Options) -> None:
-    """As ever, and one honest node provides a content that others look for again and again."""
+    """Schedule the steady workload plus repeated lookups of content that one honest node provides."""
     _steady(measures, until, options)
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.provide_of_target(CONTENT, start)
@@ -142,12 +148,13 @@ def _forgotten(measures: Measures, until: int, options: Options) -> None:
 
 
 def _desktops(measures: Measures, until: int, options: Options) -> None:
-    """Look-ups as ever, messages from the bootstrap nodes, and desktops that the others share with each other."""
+    """Schedule lookups, messages from the bootstrap nodes, and shared desktops between the other nodes."""
     start = measures.begun + options["join_s"] * 1000 + 2 * MINUTE
     measures.messages(options["messages"], start, max(1, until - start), senders=[*range(SEEDS)])
     measures.look_ups_between(options["look_ups"], start, max(1, until - start))
-    measures.desktops = Desktops(measures, keys_of, options["stay_min"], SEEDS)
-    measures.desktops.share(options["desktops"], start, until)
+    desktops = Desktops(measures, keys_of, options["stay_min"], SEEDS)
+    desktops.share(options["desktops"], start, until)
+    measures.desktops = desktops
 
 
 _COMMON: Final = {"join_s": 60, "messages": 60, "look_ups": 200}
@@ -158,7 +165,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
     for one in (
         Scenario(
             "bootstrap",
-            "a network builds itself from three bootstrap nodes, gossips, looks up and compares directories",
+            "a network forms around three bootstrap nodes, then gossips, runs lookups and syncs its peer directories",
             60,
             _COMMON,
             _nothing,
@@ -166,7 +173,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "churn",
-            "nodes come and go: `rate` per cent of them an hour (5, 20, 50)",
+            "`rate` per cent of the nodes go offline each hour and return (try 5, 20 or 50)",
             60,
             {**_COMMON, "rate": 20, "churn_min": 40},
             _churn,
@@ -175,7 +182,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "desktops",
-            "guests find hosts by their sessions' ids, sit there for `stay_min` minutes, lose the line and come back, under churn",
+            "under churn, guests find hosts by session ID, stay for `stay_min` minutes, disconnect and reconnect",
             180,
             {**_COMMON, "rate": 20, "churn_min": 160, "desktops": 100, "stay_min": 45},
             _churn,
@@ -184,7 +191,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "partition",
-            "the network falls into two halves and heals; both went on writing",
+            "the network splits into two halves that both keep writing, then heals",
             50,
             {**_COMMON, "cut_min": 15},
             _partition,
@@ -202,7 +209,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "bootstrap-gone",
-            "all bootstrap nodes leave for good, then a third of the others restarts: the directory brings them back",
+            "all bootstrap nodes leave, then a third of the others restart and rejoin through the peer directory",
             45,
             {**_COMMON, "share": 33},
             _seeds_gone,
@@ -212,17 +219,17 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "lossy",
-            "frames are datagrams: of 1,000 so many are lost, doubled and overtaken; anti-entropy brings what is missing",
+            "frames are lost, duplicated and reordered like datagrams; anti-entropy fills the gaps",
             45,
             {**_COMMON, "loss": 50, "doubled": 20, "overtaken": 100},
             _nothing,
             _steady,
-            look_ups_found=750,  # an exchange that is lost is not asked again
+            look_ups_found=750,  # a lost request is not retried
             links=_datagrams,
         ),
         Scenario(
             "eclipse",
-            "`adversaries` in 1,000 nodes answer every look-up with the names of each other",
+            "`adversaries` per 1,000 nodes answer every lookup with each other's IDs",
             45,
             {**_COMMON, "adversaries": 200},
             _nothing,
@@ -231,7 +238,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "sybil-flood",
-            "adversaries with ids ground beside one honest node hide it from look-ups; the directory still has it",
+            "adversaries with IDs close to one honest node hide it from lookups, but not from the peer directory",
             45,
             {**_COMMON, "adversaries": 200, "sought": 40},
             _nothing,
@@ -241,7 +248,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "content-eclipse",
-            "adversaries with ids ground beside a key forget who provides it, and half of them name providers that are none",
+            "adversaries with IDs close to a key drop its provider records, and half of them return false providers",
             45,
             {**_COMMON, "adversaries": 200, "sought": 40},
             _nothing,
@@ -260,7 +267,7 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "replay",
-            "adversaries send what they heard again, later and to others",
+            "adversaries resend old messages to other nodes",
             45,
             {**_COMMON, "adversaries": 200},
             _nothing,
@@ -269,7 +276,8 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         ),
         Scenario(
             "durability",
-            "chunks over a year: `departures` per cent of the holders leave each month, `liars` per cent have no true copy",
+            "a year of storage: `departures` per cent of the storage nodes leave monthly, "
+            "`liars` per cent fake replicas",
             367 * 24 * 60,
             {
                 "departures": 20,
@@ -294,50 +302,55 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         *(
             Scenario(name, shows, minutes, {**_SIEGE, **options}, _nothing, _no_work, settle_min=0, kind="siege")
             for name, shows, minutes, options in (
-                ("gossip-calm", "the routers of the published attacks, with nobody who attacks", 4, {"sybils": 0}),
+                ("gossip-calm", "the baseline for the published gossip attacks, without attackers", 4, {"sybils": 0}),
                 (
                     "gossip-eclipse-one",
-                    "`sybils` Sybils for every 100 honest nodes connect to one publisher, after a minute",
+                    "after one minute, `sybils` Sybils per 100 honest nodes connect to one publisher",
                     4,
                     {"sybils": 100, "links": 1},
                 ),
                 (
                     "gossip-eclipse-net",
-                    "Sybils with `links` connections each join everybody's meshes and drop all",
+                    "Sybils with `links` connections each join every mesh and drop all messages",
                     4,
                     {},
                 ),
                 (
                     "gossip-eclipse-publishers",
-                    "Sybils do so to all publishers, a tenth of the nodes",
+                    "Sybils join the meshes of all publishers (a tenth of the nodes) and drop all messages",
                     4,
                     {"sybils": 100},
                 ),
                 (
                     "gossip-censor",
-                    "Sybils in everybody's meshes drop the messages of one publisher and pass on the others'",
+                    "Sybils in every mesh drop the messages of one publisher and forward the rest",
                     4,
                     {"sybils": 200},
                 ),
-                ("gossip-degrade", "Sybils in everybody's meshes drop every other message", 4, {"sybils": 200}),
+                ("gossip-degrade", "Sybils in every mesh drop half of all messages", 4, {"sybils": 200}),
                 (
                     "gossip-degrade-little",
                     "Sybils with 20 connections each drop one message in ten",
                     4,
                     {"sybils": 250, "links": 20},
                 ),
-                ("gossip-cold-boot", "Sybils join with the honest nodes, before there is any mesh", 4, {"links": 20}),
-                ("gossip-cold-boot-dense", "the same with 100 connections each", 4, {}),
+                (
+                    "gossip-cold-boot",
+                    "Sybils join together with the honest nodes, before any mesh exists",
+                    4,
+                    {"links": 20},
+                ),
+                ("gossip-cold-boot-dense", "like gossip-cold-boot, with 100 connections per Sybil", 4, {}),
                 (
                     "gossip-covert-flash",
-                    "Sybils join with the honest nodes, behave for two minutes, and then drop all at once",
+                    "Sybils join with the honest nodes, behave for two minutes, then all start dropping messages",
                     6,
                     {"links": 20},
                 ),
-                ("gossip-dawn", "Sybils are there ten seconds before the honest nodes", 4, {"links": 20}),
+                ("gossip-dawn", "Sybils join ten seconds before the honest nodes", 4, {"links": 20}),
                 (
                     "gossip-colocation",
-                    "Sybils behind few addresses: behind Tor there is none to see, so it is a cold boot",
+                    "Sybils share a few IP addresses; Tor hides addresses, so this equals a cold boot",
                     4,
                     {"links": 20},
                 ),
@@ -346,27 +359,38 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
         *(
             Scenario(name, shows, 12 * 60, options, _nothing, _no_work, settle_min=0, kind="agreement")
             for name, shows, options in (
-                ("agree-steady", "consensus machines that nothing happens to", {}),
+                ("agree-steady", "consensus without faults", {}),
                 (
                     "agree-partition",
-                    "`share` per cent of the nodes, the Server among them, are cut off for a third of the time, in `times` pieces",
+                    (
+                        "`share` per cent of the nodes, including the fallback proposer, "
+                        "are cut off for a third of the run in `times` intervals"
+                    ),
                     {"share": 30, "times": 1},
                 ),
-                ("agree-dead", "`dead` per cent of the nodes die after an HOUR and stay dead", {"dead": 20}),
-                ("agree-attrition", "`lost` per cent of the nodes leave for good, one after the other", {"lost": 10}),
+                ("agree-dead", "`dead` per cent of the nodes fail permanently after one epoch", {"dead": 20}),
+                ("agree-attrition", "`lost` per cent of the nodes leave permanently, one at a time", {"lost": 10}),
                 (
                     "agree-churn",
-                    "each node but the Server is down for `down` per cent of the time",
+                    "every node except the fallback proposer is offline for `down` per cent of the time",
                     {"down": 10, "latency_ms": 0, "rank_ms": MAINNET.rank_ms, "rule": int(MAINNET.leader_rule)},
                 ),
-                ("agree-skew", "a third of the clocks is `skew` seconds fast, a third as slow", {"skew": 2}),
+                (
+                    "agree-skew",
+                    "a third of the clocks are `skew` seconds fast and a third are equally slow",
+                    {"skew": 2},
+                ),
                 (
                     "agree-slow",
-                    "links of `latency_ms`, or `share` per cent of the nodes that are so much slower than the others",
+                    "all links, or those of `share` per cent of the nodes, have a latency of `latency_ms`",
                     {"latency_ms": 5_000, "share": 100},
                 ),
-                ("agree-equivocate", "`crooked` per cent of the nodes sign two votes and two blocks", {"crooked": 20}),
-                ("agree-leaderless", "the first leader of every slot is killed before it", {}),
+                (
+                    "agree-equivocate",
+                    "`crooked` per cent of the nodes sign conflicting votes and blocks",
+                    {"crooked": 20},
+                ),
+                ("agree-leaderless", "the first leader of every slot is killed just before the slot", {}),
             )
         ),
         *(
@@ -374,37 +398,43 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
             for name, shows, options in (
                 (
                     "poot-baseline",
-                    "who leads and earns where everybody keeps to the rules",
+                    "the distribution of slots and rewards when all nodes are honest",
                     {"rule": 1, "stored_gb": 50, "away": 5},
                 ),
                 (
                     "poot-rank17",
-                    "17 identities just above the best node, under each leader rule, or under `rule` (1 sortition, 2 rank, 3 bands)",
+                    (
+                        "17 identities each just outweigh the best node, "
+                        "under every leader rule or `rule` (1 sortition, 2 rank, 3 bands)"
+                    ),
                     {"rule": 0, "identities": 17},
                 ),
                 (
                     "poot-split",
-                    "an operator of `share` per cent of the work splits it into 1 to 50 identities, or into `n`",
+                    "an operator with `share` per cent of the work splits it into 1 to 50 identities, or into `n`",
                     {"share": 10, "n": 0, "rule": 1},
                 ),
                 (
                     "poot-collude",
-                    "5 to 33 per cent of the nodes, or `share`, witness `times` the truth for each other and nothing for the rest",
+                    (
+                        "5 to 33 per cent of the nodes, or `share`, attest `times` the real work for each other and "
+                        "none for the rest"
+                    ),
                     {"share": 0, "times": 10, "real": 100},
                 ),
                 (
                     "poot-wash",
-                    "an operator has sessions counted that it opens for it, under `owners` accounts or none, 10 and 100",
+                    "an operator opens sessions only to earn rewards, with `owners` accounts, or with 0, 10 and 100",
                     {"share": 10, "identities": 10, "owners": 0},
                 ),
                 (
                     "poot-censor",
-                    "an operator's blocks leave out everybody else's reports",
+                    "an operator's blocks omit the reports of all other nodes",
                     {"share": 20, "identities": 10},
                 ),
                 (
                     "poot-withhold",
-                    "an operator publishes or lets pass as the next draw suits it, under one identity and under several",
+                    "an operator withholds blocks to bias the next leader election, with one identity and with several",
                     {"share": 20, "identities": 20},
                 ),
             )
@@ -414,9 +444,9 @@ SCENARIOS: Final[Mapping[str, Scenario]] = {
 
 
 def named(name: str) -> Scenario:
-    """A scenario by its name; raises Unknown."""
+    """Return the scenario with the given name, or raise UnknownScenarioError."""
     if name not in SCENARIOS:
         raise UnknownScenarioError(
-            f"there is no scenario {name}: there are {', '.join(SCENARIOS)}, or the TOML file of your own"
+            f"there is no scenario {name}: choose one of {', '.join(SCENARIOS)}, or a scenario file ending in .toml"
         )
     return SCENARIOS[name]

@@ -1,6 +1,6 @@
-"""What a scenario models and what it does not: for whoever has to decide how far to believe its numbers.
+"""Descriptions of scenarios and their options, which help a user judge how far to trust the results.
 
-kind of world ──→ what runs for real, what stands in for something, what is left out          option ──→ its meaning and unit
+For each kind of simulation, they state which code really runs, what is replaced by assumptions and what is omitted.
 """
 
 from collections.abc import Iterator, Mapping
@@ -12,76 +12,80 @@ from netsim.network_rules import RULES, law_of
 from netsim.scenario_kinds import KINDS
 
 OPTIONS: Final[Mapping[str, str]] = {
-    "adversaries": "adversaries in 1,000 nodes",
-    "away": "per cent of the time for which a machine is away, in the median",
-    "burst_ms": "milliseconds in which all messages are written",
-    "challenge_h": "hours between two challenges of a replica; 0: what keeps the promise at least cost",
-    "chunk_mb": "MB of a chunk",
-    "chunks": "chunks that are placed",
-    "churn_min": "minutes for which nodes come and go",
-    "crooked": "per cent of the nodes that sign two votes and two blocks",
-    "cut_min": "minutes for which the halves hear nothing of each other",
-    "dead": "per cent of the nodes that die after an HOUR",
-    "departures": "per cent of the holders that leave for good in a month",
-    "desktops": "sessions that are shared with a guest over the run",
-    "disks": "per cent of the disks that fail within a year while their node lives on",
-    "doubled": "of 1,000 frames those that come twice",
-    "down": "per cent of the time for which each node is away",
-    "flood": "1: honest nodes flood, as a baseline: everything new to everybody they are connected with",
-    "identities": "identities of the operator who is watched",
-    "join_s": "seconds over which the nodes start",
-    "kb_s": "kB a second and link for transfers",
-    "latency_ms": "milliseconds one way, in the median",
-    "least": "of 1,000 deliveries those that have to come",
-    "liars": "per cent of the holders that sign and have no true copy",
-    "links": "connections that each Sybil makes",
-    "look_ups": "look-ups that are made",
-    "loss": "of 1,000 frames those that are lost",
-    "lost": "per cent of the nodes that leave for good over the run",
-    "messages": "directory entries that are written",
-    "n": "identities into which the work is split; 0: 1 to 50, a row each",
-    "overtaken": "of 1,000 frames those that others overtake",
-    "owners": "accounts under which sessions are opened; 0: none, 10 and 100, a row each",
-    "owners_online": "per cent of the owners that stay, and can encode anew",
-    "real": "per cent of what it claims that a colluding node really does",
-    "rot": "of 10,000 copies those that are damaged within a year",
-    "repair_h": "hours without a passed challenge after which a holder is replaced",
-    "rank_ms": "slotTimeout: milliseconds after which the next rank may publish",
-    "rule": "the leader rule: 1 sortition, 2 rank, 3 bands",
-    "sessions": "sessions that close in an HOUR, for every 100 nodes",
-    "skew": "seconds by which clocks are fast or slow",
-    "sought": "look-ups of the one who is hidden",
+    "adversaries": "number of adversaries per 1,000 nodes",
+    "away": "median percentage of the time that a computer is offline",
+    "burst_ms": "duration of the message burst, in ms",
+    "challenge_h": "hours between challenges of a replica (0: an eighth of repair_h)",
+    "chunk_mb": "chunk size in MB",
+    "chunks": "number of chunks to store",
+    "churn_min": "duration of the churn, in minutes",
+    "crooked": "percentage of nodes that sign conflicting votes and blocks",
+    "cut_min": "duration of the partition, in minutes",
+    "dead": "percentage of nodes that fail after one epoch",
+    "departures": "percentage of storage nodes that leave permanently each month",
+    "desktops": "number of sessions shared with a guest during the run",
+    "disks": "percentage of disks that fail each year while their node keeps running",
+    "doubled": "frames per 1,000 that are duplicated",
+    "down": "percentage of the time that each node is offline",
+    "flood": "1: honest nodes flood every new message to all peers, as a baseline",
+    "identities": "number of identities of the operator under test",
+    "join_s": "period over which the nodes start, in seconds",
+    "kb_s": "transfer rate per link, in kB/s",
+    "latency_ms": "median one-way latency in ms",
+    "least": "deliveries per 1,000 that must succeed",
+    "liars": "percentage of storage nodes that sign receipts but keep no valid replica",
+    "links": "number of connections per Sybil",
+    "look_ups": "number of lookups",
+    "loss": "frames per 1,000 that are lost",
+    "lost": "percentage of nodes that leave permanently during the run",
+    "messages": "number of peer directory entries to write",
+    "n": "number of identities that share the work (0: one row each for 1 to 50)",
+    "overtaken": "frames per 1,000 that are reordered",
+    "owners": "number of accounts that open sessions (0: one row each for 0, 10 and 100)",
+    "owners_online": "percentage of owners that stay online and can re-encode replicas",
+    "real": "percentage of its claimed work that a colluding node really does",
+    "rot": "replicas per 10,000 that are damaged each year",
+    "repair_h": "hours without a passed challenge before a storage node is replaced",
+    "rank_ms": "slot timeout: ms until the next rank may publish",
+    "rule": "leader rule: 1 sortition, 2 rank, 3 bands",
+    "sessions": "sessions closed per epoch and 100 nodes",
+    "skew": "clock error in seconds",
+    "sought": "number of lookups for the hidden node or content",
     "spread": "sigma of the log-normal latencies, in thousandths",
-    "stay_min": "minutes for which a guest stays, in the mean",
-    "stored_gb": "GB that a machine stores, in the median",
-    "sybils": "Sybils for every 100 honest nodes",
-    "target_ppm": "lost chunks in a million chunk-years that are allowed",
-    "withholders": "per cent of the holders that answer challenges truly and serve corrupt bytes",
+    "stay_min": "mean length of a guest's visit, in minutes",
+    "stored_gb": "median GB stored per computer",
+    "sybils": "number of Sybils per 100 honest nodes",
+    "target_ppm": "acceptable number of lost chunks per million chunk-years",
+    "withholders": "percentage of storage nodes that pass challenges but serve corrupt data",
 }
 
 MEANS_IN: Final[Mapping[str, Mapping[str, str]]] = {
-    "agree-churn": {"latency_ms": "milliseconds one way, in the median; 0: 250, as in the other agreements"},
-    "agree-partition": {"share": "per cent of the nodes that are cut off", "times": "pieces of the cut"},
-    "agree-slow": {"share": "per cent of the nodes that are slow; below 100 the others have 250 ms"},
-    "poot-rank17": {"rule": "the leader rule: 1 sortition, 2 rank, 3 bands; 0: each of them, a row each"},
+    "agree-churn": {"latency_ms": "median one-way latency in ms (0: 250, as in the other consensus scenarios)"},
+    "agree-partition": {
+        "share": "percentage of nodes that are cut off",
+        "times": "number of intervals in which they are cut off",
+    },
+    "agree-slow": {"share": "percentage of nodes that are slow; the others have 250 ms"},
+    "poot-rank17": {"rule": "leader rule: 1 sortition, 2 rank, 3 bands (0: one row for each)"},
     "poot-collude": {
-        "share": "per cent of the nodes that collude; 0: 5, 10, 20 and 33, three rows each",
-        "times": "how many times the truth they witness for each other",
+        "share": "percentage of nodes that collude (0: three rows each for 5, 10, 20 and 33)",
+        "times": "factor by which they inflate each other's work",
     },
 }
-"""Options that mean something of their own in a scenario; those of a whole kind stand in netsim.scenario_kinds."""
+"""Options with a scenario-specific meaning. Those specific to a whole kind are in netsim.scenario_kinds."""
 
 
 def means(scenario: Scenario, option: str) -> str:
-    """What an option means in a scenario."""
-    own, kind = MEANS_IN.get(scenario.name, {}), KINDS[scenario.kind].means
+    """Return the description of an option in a scenario."""
+    own = MEANS_IN.get(scenario.name, {})
+    kind = KINDS[scenario.kind].means
     return own.get(option) or kind.get(option) or OPTIONS.get(option) or RULES[option]
 
 
 def example(scenario: Scenario) -> str:
-    """A file of one's own on top of a scenario: every option with its default and meaning, and one fault of each kind as a comment."""
+    """Return a scenario file with every option at its default, and one commented-out fault of each kind."""
     lines = [
-        "# A scenario of your own, for `lucid-netsim run FILE.toml`. Each line may be left out: this is what then stands for it.",
+        "# A scenario file for `lucid-netsim run FILE.toml`. Every line is optional and shows the default.",
         f'base = "{scenario.name}"',
         "nodes = 100",
         f"minutes = {scenario.minutes}",
@@ -93,7 +97,7 @@ def example(scenario: Scenario) -> str:
     if faults := KINDS[scenario.kind].faults:
         lines += [
             "",
-            "# Faults, as many of each kind as you like, once the # is gone; times in milliseconds from the beginning.",
+            "# Faults: uncomment a table to use it, and repeat it as needed. Times are in ms from the start.",
         ]
         for name, kind in faults.items():
             lines += ["", f"# {(kind.__doc__ or '').splitlines()[0]}", f"# [[faults.{name}]]"]
@@ -121,7 +125,7 @@ def _sample(field: Field[Any]) -> str:
 
 
 def explained(scenario: Scenario) -> dict[str, Any]:
-    """A scenario with its model, as JSON has it."""
+    """Return a scenario and its model as JSON data."""
     model = KINDS[scenario.kind].model
     return {
         "name": scenario.name,
@@ -135,7 +139,7 @@ def explained(scenario: Scenario) -> dict[str, Any]:
 
 
 def _rules(scenario: Scenario) -> dict[str, dict[str, int | str]]:
-    """The rules of its network that are options, too, where it has slots."""
+    """Return the consensus parameters that a scenario accepts as options, if it simulates slots."""
     if not KINDS[scenario.kind].has_slots:
         return {}
     usual = asdict(law_of({}))
@@ -147,24 +151,24 @@ def _rules(scenario: Scenario) -> dict[str, dict[str, int | str]]:
 
 
 def say(told: Mapping[str, Any]) -> Iterator[str]:
-    """The same for people, line by line."""
+    """Yield the lines that `lucid-netsim explain` prints."""
     yield f"{told['name']}: {told['shows']}"
     for title, name in (
-        ("What runs for real", "runs"),
-        ("What is assumed in the place of something", "stands_in"),
-        ("What is left out", "leaves_out"),
-        ("What breaks a run", "checks"),
+        ("Real code", "runs"),
+        ("Assumptions", "stands_in"),
+        ("Not modelled", "leaves_out"),
+        ("Invariants", "checks"),
     ):
         yield ""
         yield f"{title}:"
         yield from (f"  - {sentence}" for sentence in told[name])
     yield ""
-    yield f"{told['minutes']:,} virtual minutes unless --minutes says otherwise. Options:"
+    yield f"Default duration: {told['minutes']:,} virtual minutes. Options:"
     width = max((len(name) for name in told["options"]), default=0)
     for name, one in told["options"].items():
         yield f"  {name:<{width}} = {one['default']:<6} {one['means']}"
     if told["rules"]:
         yield ""
-        yield "The rules of its network are mainnet's, or those of a file (--network), or options as well:"
+        yield "Consensus parameters default to mainnet. Set them with --network FILE or as options:"
     for name, one in told["rules"].items():
         yield f"  {name:<14} = {one['default']:<8} {one['means']}"

@@ -1,10 +1,10 @@
-"""Swarm testing: random small worlds under random fault plans, for as long as one likes; what breaks is shrunk and kept.
+"""Swarm testing: runs small random simulations under random fault plans, and shrinks and saves the failures.
 
-    seed, number ──→ scenario, size, options, faults (all over before the network is left to settle) ──→ run under its checks
-                          └── broken? ── the plan shrunk by delta debugging ──→ a tape that runs again, exactly
+    seed, number ──→ scenario, size, options, faults (ending before the quiet period) ──→ run under its checks
+                          └── failed? ── plan shrunk by delta debugging ──→ replay file
 
-Each world leaves out some kinds of faults and repeats others, so that rare combinations come up (Groce et al., Swarm Testing,
-ISSTA 2012). World number k of a seed is the same whatever ran before it: what a hunt finds is found again by `--world k`.
+Each simulation omits some kinds of faults and repeats others, so that rare combinations occur (Groce et al., Swarm
+Testing, ISSTA 2012). Simulation k of a seed does not depend on earlier ones, so `--world k` reproduces it.
 """
 
 import time
@@ -35,7 +35,7 @@ from netsim.scenarios import named, recipe
 
 SHRINK_RUNS: Final = 40
 VACUOUS: Final = frozenset({"FaultsTook", "LinksTook", "LiesTold", "AttackTook", "Filled"})
-"""Checks that say that a run proves little, since what was to happen in it did not, or how many slots have a block, which faults lower."""
+"""Checks whose failure is not a bug: the intended faults did not occur, or faults reduced the share of filled slots."""
 FAULTS_MAX: Final = 12
 HOUR_MS: Final = 60 * MINUTE
 LIVES: Final = ("crash", "freeze", "step", "drift", "slow", "cut", "mass")
@@ -44,7 +44,7 @@ AGREEING: Final = (HOUR_MS, 4 * HOUR_MS)
 
 
 class Ground(NamedTuple):
-    """A scenario that is hunted in: how large its worlds are, and what in its options is drawn."""
+    """A scenario to fuzz, with the ranges from which its size and options are sampled."""
 
     scenario: str
     nodes: tuple[int, int]
@@ -52,16 +52,27 @@ class Ground(NamedTuple):
     options: tuple[tuple[str, tuple[int, int]], ...] = ()
     faults: tuple[str, ...] = LIVES
     longest_ms: int = 4 * MINUTE
-    """Of a fault."""
+    """The maximum duration of a fault."""
     quiet_ms: tuple[int, int] = (3 * MINUTE, 18 * MINUTE)
-    """Without faults: after the last has joined, and before the end."""
+    """The fault-free periods after the last node joins and before the end."""
     torn: tuple[str, ...] = ("", "lost", "half")
-    """What can become of a last write: the machine answers for its rows, but the consensus's journal is the store's to keep whole."""
+    """The torn writes to inject. The overlay must tolerate them, but the signing journal relies on an intact store."""
 
 
 GROUNDS: Final = (
     Ground("bootstrap", (4, 14), 32, (("messages", (1, 40)), ("look_ups", (0, 0)), ("join_s", (1, 60)))),
-    Ground("lossy", (4, 12), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("loss", (0, 200)), ("doubled", (0, 200)), ("overtaken", (0, 300)))),
+    Ground(
+        "lossy",
+        (4, 12),
+        32,
+        (
+            ("messages", (1, 30)),
+            ("look_ups", (0, 0)),
+            ("loss", (0, 200)),
+            ("doubled", (0, 200)),
+            ("overtaken", (0, 300)),
+        ),
+    ),
     Ground("replay", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
     Ground("spam", (8, 14), 32, (("messages", (1, 30)), ("look_ups", (0, 0)), ("adversaries", (100, 300)))),
     Ground("agree-steady", (3, 9), 10 * 60, quiet_ms=AGREEING, torn=("",)),
@@ -69,15 +80,27 @@ GROUNDS: Final = (
     Ground("agree-partition", (4, 9), 12 * 60, (("share", (26, 45)), ("times", (1, 4))), quiet_ms=AGREEING, torn=("",)),
     Ground("gossip-cold-boot", (12, 20), 4, (("sybils", (20, 200)), ("rate", (20, 60)), ("links", (1, 20))), ()),
     Ground(
-        "durability", (14, 24), 12 * 24 * 60,
-        (("chunks", (4, 12)), ("departures", (5, 40)), ("liars", (0, 0)), ("away", (0, 10)), ("disks", (0, 50)), ("rot", (0, 2_000))),
-        DISKS, 8 * HOUR_MS, (26 * HOUR_MS, 72 * HOUR_MS), ("",),  # once all is placed, and with the time that a repair may take left
+        "durability",
+        (14, 24),
+        12 * 24 * 60,
+        (
+            ("chunks", (4, 12)),
+            ("departures", (5, 40)),
+            ("liars", (0, 0)),
+            ("away", (0, 10)),
+            ("disks", (0, 50)),
+            ("rot", (0, 2_000)),
+        ),
+        DISKS,
+        8 * HOUR_MS,
+        (26 * HOUR_MS, 72 * HOUR_MS),
+        ("",),  # after placement, leaving time for repairs
     ),
-)  # fmt: skip
+)
 
 
 class Prey(NamedTuple):
-    """What one world showed."""
+    """The result of one random simulation."""
 
     world: int
     recipe: Recipe
@@ -86,12 +109,12 @@ class Prey(NamedTuple):
 
     @property
     def is_found(self) -> bool:
-        """Whether an invariant of the protocol broke."""
+        """Whether a protocol invariant was violated."""
         return self.broken is not None and self.broken.check not in VACUOUS
 
 
 def drawn(seed: int, number: int) -> Recipe:
-    """World number k of a hunt: scenario, size, options and faults."""
+    """Generate the recipe of simulation `number`: scenario, size, options and faults."""
     rng = derive(seed, "hunt", number)
     ground = rng.choice(GROUNDS)
     nodes = rng.randint(*ground.nodes)
@@ -99,17 +122,18 @@ def drawn(seed: int, number: int) -> Recipe:
     plain = recipe(named(ground.scenario), nodes, rng.randrange(1 << 32), ground.minutes, options, Plan())
     if not ground.faults:
         return plain
-    joined, (before, after) = 1_000 * int(dict(plain.options).get("join_s", 0)), ground.quiet_ms
+    joined = 1_000 * int(dict(plain.options).get("join_s", 0))
+    (before, after) = ground.quiet_ms
     faults = _faults(rng, ground, nodes, joined + before, plain.duration_ms - after)
     plan = Plan((*plain.plan.faults, *faults))
-    while complaints(plan, nodes):  # what contradicts itself is drawn again, fault by fault
+    while complaints(plan, nodes):  # drop faults until the plan is consistent
         faults = faults[:-1]
         plan = Plan((*plain.plan.faults, *faults))
     return Recipe(plain.scenario, plain.seed, nodes, plain.duration_ms, plain.options, plan)
 
 
 def _faults(rng: Random, ground: Ground, nodes: int, first: int, last: int) -> tuple[Fault, ...]:
-    """Some faults of some kinds; all of them are over at the end of the window, but for what a disk has lost."""
+    """Generate faults of a few random kinds. All end within the window, except for data lost from disks."""
     kinds = rng.sample(ground.faults, rng.randint(1, 4))
     made: list[Fault] = []
     for turn in range(rng.randint(0, FAULTS_MAX)):
@@ -144,8 +168,10 @@ def _faults(rng: Random, ground: Ground, nodes: int, first: int, last: int) -> t
 def hunt(
     seed: int, worlds: Sequence[int] | None, minutes: float, build: Build, tell: Callable[[Prey], None]
 ) -> list[Prey]:
-    """Try worlds one after the other, those named or as many as fit into the time; what broke."""
-    until, found, number = time.monotonic() + 60 * minutes, list[Prey](), 0
+    """Run the listed simulations, or as many as fit in `minutes`, and return those that failed."""
+    until = time.monotonic() + 60 * minutes
+    found = list[Prey]()
+    number = 0
     while (number < len(worlds)) if worlds is not None else time.monotonic() < until:
         which = number if worlds is None else worlds[number]
         what = drawn(seed, which)
@@ -159,9 +185,9 @@ def hunt(
 
 
 def kept(prey: Prey, build: Build, folder: Path) -> tuple[Path, int, int]:
-    """The tape of what broke, its plan shrunk: its file, how many faults are left, and of how many."""
+    """Shrink a failure and write its replay file. Return the path and the remaining and original numbers of faults."""
     what = prey.recipe
-    assert prey.broken is not None, "what did not break is no prey"
+    assert prey.broken is not None, "only a failed run can be saved"
     made, _ = replay.smallest(what, build, prey.broken, prey.digest, SHRINK_RUNS)
     path = folder / f"hunt-{what.scenario}-{prey.world}.tape"
     replay.write(path, made)

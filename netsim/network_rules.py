@@ -1,8 +1,8 @@
-"""The rules of the network that a world plays: mainnet's, with what options or a network's own file say otherwise.
+"""The consensus parameters of a simulation: those of mainnet, overridden by options or by a network file.
 
-    a network's file ── `options_of` ──→ options of a recipe: slot_ms = 60000, … ── `law_of` ──→ consensus.params.Params
+    network file ──→ recipe options (slot_ms = 60000, …) ──→ consensus.params.Params
 
-Every number of the law is an option by its name in `Params`, so a tape and a command carry the whole law and need no file.
+Each parameter is an option with the same name as in `Params`, so a replay file or command line needs no network file.
 """
 
 from collections.abc import Mapping
@@ -16,33 +16,35 @@ from node.network_spec.membership import load
 from node.overlay.replicas.custody import ReplicateLimits
 
 NETWORK_FILE: Final = "lucid-network "
-"""How the file of a network begins."""
+"""The prefix of a network file."""
 
 RULES: Final[Mapping[str, str]] = {
-    "slot_ms": "milliseconds of a slot; vote_ms and rank_ms are shortened where they would not fit into it",
-    "hour_slots": "slots of an HOUR",
-    "era_hours": "HOURs of an ERA",
-    "month_hours": "HOURs of a MONTH",
-    "rank_ms": "slotTimeout: milliseconds after which the next rank may publish",
-    "vote_ms": "milliseconds into its slot at which a voter votes",
-    "window_hours": "HOURs for which work counts",
-    "cooldown_slots": "slots for which who has published does not lead",
-    "report_slots": "slots within which the report of an HOUR may be included",
-    "cap_mb": "MB of work of a node and HOUR that count at the most",
-    "miss_hours": "HOURs for which a missed slot tells",
-    "leader_rule": "the leader rule: 1 sortition, 2 rank, 3 bands",
+    "slot_ms": "slot length in ms; vote_ms and rank_ms are shortened to fit if necessary",
+    "hour_slots": "slots per epoch",
+    "era_hours": "epochs per era",
+    "month_hours": "epochs per payout period",
+    "rank_ms": "slot timeout: ms until the next rank may publish",
+    "vote_ms": "time within its slot at which a voter votes, in ms",
+    "window_hours": "number of epochs for which work counts",
+    "cooldown_slots": "number of slots for which a proposer cannot lead again",
+    "report_slots": "number of slots in which an epoch's report may be included",
+    "cap_mb": "maximum work credited per node and epoch, in MB",
+    "miss_hours": "number of epochs for which a missed slot counts",
+    "leader_rule": "leader rule: 1 sortition, 2 rank, 3 bands",
 }
 
 
 def options_of(file: Path) -> dict[str, int]:
-    """What the file of a network says otherwise than mainnet, as options; raises Usage for a file that is none, Unavailable."""
-    law, usual = asdict(params_of(load(file)[1].genesis)), asdict(MAINNET)
-    of_slots = {"vote_ms", "rank_ms"} if law["slot_ms"] != usual["slot_ms"] else set()  # else they would be shortened
+    """Return the parameters in which a network file differs from mainnet. Raise UsageError or UnavailableError."""
+    law = asdict(params_of(load(file)[1].genesis))
+    usual = asdict(MAINNET)
+    # otherwise they would be shortened
+    of_slots = {"vote_ms", "rank_ms"} if law["slot_ms"] != usual["slot_ms"] else set()
     return {name: int(law[name]) for name in RULES if law[name] != usual[name] or name in of_slots}
 
 
 def law_of(options: Mapping[str, int]) -> Params:
-    """Mainnet's law with what the options say; `complaints` tells whether a network can run on it."""
+    """Return mainnet's parameters with the options applied. The result is not validated."""
     said = {name: options[name] for name in RULES if name in options and name != "leader_rule"}
     rule = options.get("rule", 0) or options.get("leader_rule", 0)
     law = replace(MAINNET, **said, leader_rule=LeaderRule(rule) if rule in {*LeaderRule} else MAINNET.leader_rule)
@@ -55,20 +57,20 @@ def law_of(options: Mapping[str, int]) -> Params:
 
 
 def hour_ms(options: Mapping[str, int]) -> int:
-    """Milliseconds of an HOUR."""
+    """Return the length of an epoch in milliseconds."""
     law = law_of(options)
     return law.slot_ms * law.hour_slots
 
 
 def broken_by(options: Mapping[str, int]) -> list[str]:
-    """Why no network can run on the law of these options, a sentence each."""
+    """Return one message for each reason why the options are not valid consensus parameters."""
     rules = {options.get("rule", 0), options.get("leader_rule", 0)} - {0, *LeaderRule}
     named = ", ".join(f"{rule} for {rule.name.lower()}" for rule in LeaderRule)
-    return [*(f"the leader rule is {named}, and not {rule}" for rule in rules), *complaints(law_of(options))]
+    return [*(f"the leader rule must be {named}, not {rule}" for rule in rules), *complaints(law_of(options))]
 
 
 def limits_of(law: Params, *, challenge_hours: int, repair_hours: int) -> ReplicateLimits:
-    """Replication's limits on a network with this law, as the daemon has them."""
+    """Return the replication limits that the daemon would use with these consensus parameters."""
     hour = law.slot_ms * law.hour_slots
     return ReplicateLimits(
         hour_ms=hour,

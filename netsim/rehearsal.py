@@ -1,11 +1,11 @@
-"""Real hosts under virtual time: what the machines alone cannot show, timers, cancellation, slow disks, crashes and restarts.
+"""Rehearsals: real hosts on virtual time, which test timers, cancellation, slow disks, crashes and restarts.
 
-    MockClock ── trio, its scheduling drawn from the seed ──→ 5 to 50 × (Host ─ Peer ─ MemoryStore ─ MemorySwarm)
-                                                                        ↑ crash · restart · cut · silence · a disk that stalls
+    MockClock ── trio, scheduled from the seed ──→ 5 to 50 × (Host ─ Peer ─ MemoryStore ─ MemorySwarm)
+                                                              ↑ crash · restart · cut · silence · stalled disk
 
-The host is the daemon's (node.net.host), and so are the machine, the store's fake and the swarm's, which pass the suites of the real
-ones. trio runs ready tasks in an order that it draws; here it draws from the seed, so that a rehearsal is repeated exactly,
-and other seeds are other schedules. Source: trio's issue 3089, on determinism.
+The host (node.net.host) and the state machine are the daemon's own. The in-memory store and swarm pass the same test
+suites as the real ones. trio runs ready tasks in random order. Here that order comes from the seed, so a rehearsal is
+exactly reproducible and each seed tests another schedule. Source: trio issue 3089, on determinism.
 """
 
 import math
@@ -36,9 +36,9 @@ from node.store.memory import MemoryStore
 NODES: Final = (5, 50)
 SEEDS: Final = 2
 STALL_S: Final = 4.0
-"""A disk's commit that takes its time: what follows gathers behind it."""
+"""The duration of a stalled commit. Later actions queue behind it."""
 STOP_S: Final = 5.0
-"""A host that is told to stop has stopped by then."""
+"""The time within which a host must stop when asked to."""
 SETTLE_MIN: Final = 5
 TROUBLES: Final = ("crash", "stop", "cut", "silence", "stall")
 
@@ -47,10 +47,10 @@ NETWORK: Final = Network(bytes(32))
 
 
 class Rehearsed(NamedTuple):
-    """What came of a rehearsal."""
+    """The result of a rehearsal."""
 
     digest: str
-    """Of every fact that was told, with its time and its node: equal for equal seeds."""
+    """The digest of every reported event with its time and node. Equal seeds give equal digests."""
     virtual_s: float
     steps: int
     commits: int
@@ -60,12 +60,12 @@ class Rehearsed(NamedTuple):
     look_ups: int
     slowest_stop_s: float
     most_waiting: int
-    """Actions that waited for a disk."""
+    """The largest number of actions that waited for a disk."""
     complaints: tuple[str, ...]
 
 
 class StallingStore(MemoryStore):
-    """A disk that may be slow for a while, and counts."""
+    """An in-memory store that counts commits and can stall for a while."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -73,7 +73,7 @@ class StallingStore(MemoryStore):
         self.commits = 0
 
     async def commit(self, changes: Sequence[Put | Delete]) -> Any:
-        """As ever, after a stall."""
+        """Commit the changes, after waiting if the store is stalled."""
         if (left := self.stalls_until - trio.current_time()) > 0:
             await trio.sleep(min(left, STALL_S))
         self.commits += 1
@@ -81,10 +81,12 @@ class StallingStore(MemoryStore):
 
 
 class Actor:
-    """A node: what outlives its processes, and the process that runs."""
+    """A node in a rehearsal: its persistent state and its current process."""
 
     def __init__(self, number: int, keys: KeyPair) -> None:
-        self.number, self.keys, self.me = number, keys, NodeId(keys.public)
+        self.number = number
+        self.keys = keys
+        self.me = NodeId(keys.public)
         self.store = StallingStore()
         self.host: Host | None = None
         self.peer: Peer | None = None
@@ -95,12 +97,14 @@ class Actor:
 
 
 class Rehearsal:
-    """One rehearsal."""
+    """The state and workload of one rehearsal."""
 
     def __init__(self, seed: int, nodes: int, minutes: int) -> None:
-        self.seed, self.minutes = seed, minutes
+        self.seed = seed
+        self.minutes = minutes
         self.actors = [Actor(number, keys_of(seed, number)) for number in range(nodes)]
-        self.meeting, self.rng = Meeting(), derive(seed, "rehearsal")
+        self.meeting = Meeting()
+        self.rng = derive(seed, "rehearsal")
         self.troubles: Counter[str] = Counter()
         self.complaints: list[str] = []
         self.written = self.found = self.look_ups = self.most_waiting = 0
@@ -112,7 +116,7 @@ class Rehearsal:
         return int(trio.current_time() * 1_000)
 
     async def run(self) -> None:
-        """Play it to its end."""
+        """Run the rehearsal to its end."""
         async with trio.open_nursery() as nursery:
             for actor in self.actors:
                 await nursery.start(self._live, actor)
@@ -130,10 +134,10 @@ class Rehearsal:
             for actor in self.actors:
                 await self._end(actor)
 
-    # ------------------------------------------------------------------ lives
+    # Node lifecycle
 
     async def _live(self, actor: Actor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """One life of a node, from what its store has."""
+        """Run a node from its stored state until it is stopped."""
         self._lives += 1
         rng = derive(self.seed, "life", actor.number, self._lives)
         seeds = tuple(one.me for one in self.actors[:SEEDS] if one is not actor)
@@ -159,7 +163,7 @@ class Rehearsal:
         return next(((one.address,) for one in self.actors if one.me == node and one.address), ())
 
     async def _end(self, actor: Actor) -> None:
-        """Have a node stop, and wait for it."""
+        """Stop a node and wait until it has stopped."""
         began = trio.current_time()
         assert actor.scope is not None
         actor.scope.cancel()
@@ -167,19 +171,19 @@ class Rehearsal:
         took = trio.current_time() - began
         self.slowest_stop = max(self.slowest_stop, took)
         if took > STOP_S:
-            self.complaints.append(f"node {actor.number} took {took:.1f} s to stop; {STOP_S:g} are the most")
+            self.complaints.append(f"node {actor.number} took {took:.1f} s to stop, but the limit is {STOP_S:g} s")
 
     def _note(self, actor: Actor, fact: Learned) -> None:
         self._trace.update(f"{self._now()} {actor.number} ".encode() + fact.item.digest)
 
-    # ------------------------------------------------------------------ what happens
+    # Workload and faults
 
     @property
     def _up(self) -> list[Actor]:
         return [one for one in self.actors if one.host is not None]
 
     async def _write(self) -> None:
-        """Somebody writes an entry, every so often."""
+        """Write entries from random nodes at random intervals."""
         while True:
             await trio.sleep(self.rng.expovariate(1 / 20))
             actor = self.rng.choice(self._up)
@@ -190,11 +194,12 @@ class Rehearsal:
                 self.most_waiting = max(self.most_waiting, actor.host.waiting)
 
     async def _look_up(self) -> None:
-        """Somebody looks for somebody, and may be cancelled while it does."""
+        """Start random lookups, some of which are cancelled while in progress."""
         async with trio.open_nursery() as asking:
             while True:
                 await trio.sleep(self.rng.expovariate(1 / 15))
-                asker, sought = self.rng.choice(self._up), self.rng.choice(self.actors)
+                asker = self.rng.choice(self._up)
+                sought = self.rng.choice(self.actors)
                 patience = self.rng.choice((0.001, 60.0, 60.0))
                 asking.start_soon(self._ask, asker, sought.me, patience)
 
@@ -208,10 +213,11 @@ class Rehearsal:
             self.found += found.found or asker.me == sought
 
     async def _trouble(self, nursery: trio.Nursery) -> None:
-        """Something goes wrong, every so often; most of it mends."""
+        """Inject faults at random intervals. Most of them are temporary."""
         while True:
             await trio.sleep(self.rng.expovariate(1 / 30))
-            what, actor = self.rng.choice(TROUBLES), self.rng.choice(self.actors[SEEDS:])
+            what = self.rng.choice(TROUBLES)
+            actor = self.rng.choice(self.actors[SEEDS:])
             if actor.host is None:
                 await nursery.start(self._live, actor)
                 self.troubles["restart"] += 1
@@ -219,7 +225,7 @@ class Rehearsal:
             self.troubles[what] += 1
             other = self.rng.choice([one for one in self.actors if one is not actor])
             match what:
-                case "crash":  # nothing that was not committed is there afterwards
+                case "crash":  # everything uncommitted is lost
                     rows = dict(actor.store._values), list(actor.store._keys), actor.store._sequence
                     await self._end(actor)
                     actor.store._values, actor.store._keys, actor.store._sequence = rows
@@ -232,10 +238,10 @@ class Rehearsal:
                 case _:
                     actor.store.stalls_until = trio.current_time() + self.rng.uniform(1, 60)
 
-    # ------------------------------------------------------------------ the end
+    # Results
 
     def _compare(self) -> None:
-        """At the end all directories have the same root, and it has everybody who wrote."""
+        """Check that all peer directories have the same root at the end."""
         roots = Counter(
             actor.peer.logs.directory.root(Millis(EPOCH + self._now()))
             for actor in self.actors
@@ -245,7 +251,7 @@ class Rehearsal:
             self.complaints.append(f"{len(roots)} different directories at the end: {sorted(roots.values())}")
 
     def told(self, virtual_s: float) -> Rehearsed:
-        """What came of it."""
+        """Return the result."""
         return Rehearsed(
             self._trace.hexdigest(),
             virtual_s,
@@ -262,25 +268,26 @@ class Rehearsal:
 
 
 def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
-    """Play one rehearsal; raises Unknown for what makes none. The same for the same seed, nodes and minutes."""
+    """Run one deterministic rehearsal. Raise UnknownScenarioError for an invalid size or duration."""
     if not NODES[0] <= nodes <= NODES[1]:
-        raise UnknownScenarioError(f"a rehearsal has {NODES[0]} to {NODES[1]} nodes, and {nodes} were asked for")
+        raise UnknownScenarioError(f"a rehearsal requires {NODES[0]} to {NODES[1]} nodes, not {nodes}")
     if minutes <= SETTLE_MIN:
-        raise UnknownScenarioError(f"a rehearsal takes more than the {SETTLE_MIN} minutes in which it settles")
+        raise UnknownScenarioError(f"a rehearsal must be longer than its {SETTLE_MIN} minutes of settling time")
     made = Rehearsal(seed, nodes, minutes)
 
     async def main() -> float:
         await made.run()
         return trio.current_time()
 
-    running: Any = trio._core._run  # trio has no public name for it; its own Hypothesis plugin does the same
+    running: Any = trio._core._run  # trio has no public API for this; its own Hypothesis plugin does the same
     before = running._ALLOW_DETERMINISTIC_SCHEDULING, running._r.getstate()
     running._ALLOW_DETERMINISTIC_SCHEDULING = True
     running._r.seed(seed)
-    stopped, virtual_s = False, 0.0
+    stopped = False
+    virtual_s = 0.0
     try:
         virtual_s = trio.run(main, clock=MockClock(autojump_threshold=0))
-    except* KeyboardInterrupt:  # which trio may hand on within groups
+    except* KeyboardInterrupt:  # trio may wrap it in exception groups
         stopped = True
     finally:
         running._ALLOW_DETERMINISTIC_SCHEDULING = before[0]
@@ -291,12 +298,12 @@ def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
 
 
 def say(seed: int, nodes: int, told: Rehearsed) -> list[str]:
-    """A rehearsal in a few lines."""
+    """Return the summary lines for the terminal."""
     troubles = ", ".join(f"{count} {name}" for name, count in told.troubles.items())
     return [
         f"rehearsal of {nodes} hosts, seed {seed}: {'; '.join(told.complaints) or 'every invariant held'}",
         f"  {told.virtual_s:.0f} virtual seconds, {told.steps:,} steps, {told.commits:,} commits; {troubles}",
-        f"  {told.written} entries written, {told.found} of {told.look_ups} look-ups found their node",
-        f"  the slowest stop took {told.slowest_stop_s:g} s; {told.most_waiting} actions waited for a disk at the most",
+        f"  {told.written} entries written, {told.found} of {told.look_ups} lookups found their node",
+        f"  the slowest stop took {told.slowest_stop_s:g} s; at most {told.most_waiting} actions waited for a disk",
         f"  trace {told.digest}",
     ]

@@ -1,6 +1,6 @@
-"""The kinds of worlds: whatever differs from one to another stands in this table, and everybody else asks it.
+"""The kinds of simulation. KINDS defines how each kind is built, run, reported and explained.
 
-a scenario ── its kind ──→ KINDS ──→ set up · played · reported · explained
+All differences between the kinds are in this table, so other modules need no special cases.
 """
 
 import time
@@ -29,52 +29,52 @@ from node.overlay.replicas.custody import Stored
 
 
 class Model(NamedTuple):
-    """What a world is made of."""
+    """The description of a simulation's model."""
 
     runs: tuple[str, ...]
-    """The daemon's own code that decides."""
+    """The daemon code that really runs."""
     stands_in: tuple[str, ...]
-    """What is replaced by an assumption."""
+    """The parts that are replaced by assumptions."""
     leaves_out: tuple[str, ...]
     checks: tuple[str, ...]
-    """What breaks a run."""
+    """The invariants whose violation fails a run."""
 
 
 class Scrutiny(NamedTuple):
-    """How closely a run is looked at: it takes longer, to the same trace."""
+    """Optional measurements, which slow a run but do not change its trace."""
 
     real_signatures: bool = False
-    """Whether each signature is checked each time."""
+    """Whether every node verifies every signature itself."""
     counts_cpu: bool = False
-    """Whether the processor time of each node is counted."""
+    """Whether each node's CPU time is measured."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorldKind:
-    """A kind of world."""
+    """A kind of simulation."""
 
     stage: Callable[[Recipe, Iterable[int], Scrutiny], Any]
-    """Sets up what a recipe says, to be played; some nodes are recorded, by their numbers."""
+    """Builds the simulation for a recipe, given the indexes of the nodes to record."""
     play: Callable[[Any, int, bool], None]
-    """Plays it for so many ms, and shows how far it is, in lines where they are asked for."""
+    """Runs it for a duration in ms and shows the progress, as plain lines if requested."""
     report: Report
     model: Model
     decides: Mapping[str, str]
-    """The figures that decide a run, and what each is."""
+    """The key metrics and their descriptions."""
     means: Mapping[str, str] = field(default_factory=dict)
-    """Options that mean something of their own in it."""
+    """Descriptions of the options that have a specific meaning in this kind."""
     faults: Mapping[str, type[fault_types.Fault]] = field(default_factory=dict)
-    """What can happen in it, by the tables of a plan."""
+    """The supported faults, by TOML table name."""
     travels: Travels | None = None
-    """What is seen going from node to node when a run is played in its page; None where there are no frames."""
+    """The items that the report's animation shows, or None if the simulation has no frames."""
     has_slots: bool = False
-    """Whether the rules of its network are options."""
+    """Whether the consensus parameters are available as options."""
     leaves_tape: bool = True
-    """Whether a run that breaks is kept; else its command is all that it takes to see it again."""
+    """Whether a failed run writes a replay file. Otherwise its command line is enough to reproduce it."""
 
 
 def _intruders(stage: Any) -> list[int]:
-    """The nodes that are made otherwise than the world's own."""
+    """Return the indexes of the nodes that do not use the simulation's default factory."""
     return [node.index for node in stage.world.nodes if node.make is not stage.world.make]
 
 
@@ -88,40 +88,40 @@ KINDS: Final[Mapping[str, WorldKind]] = {
             real_signatures=asked.real_signatures,
             cpu_ns=time.thread_time_ns if asked.counts_cpu else None,
         ),
-        DecidingFigure("entries that a directory has in the mean", peers.Stage.held, " %").play,
+        DecidingFigure("mean peer directory completeness", peers.Stage.held, " %").play,
         report,
         Model(
             (
-                "whole peers: Kademlia, gossip, replicated directory, their frames encoded and decoded as on the wire",
-                "signatures, each made for real and checked once for all nodes (--real-signatures: each time)",
+                "full peers: Kademlia, gossip and the replicated peer directory, with frames encoded as on the wire",
+                "signatures: really created, and verified once for all nodes (by every node with --real-signatures)",
             ),
             (
-                "Tor: circuits of 250 ms one way and 500 kB/s in the median, 4 s to connect, that break after 4 hours in the mean",
-                "these figures are shaped like published ones; only a private Tor network was measured",
-                "disks: what is kept is there at the next start, unless a fault says otherwise",
-                "the pictures of shared desktops: measured rates, in guessed shares of the time; they take no room on the links",
+                "Tor circuits: median one-way latency 250 ms, 500 kB/s, 4 s to connect, mean lifetime 4 hours",
+                "these values follow published measurements; only a private Tor network was measured",
+                "disks: persisted data survives a restart, unless a fault specifies otherwise",
+                "shared desktop video: measured rates with an estimated usage mix; it uses no link capacity",
             ),
             (
                 "Noise, yamux and sockets",
-                "replicas of chunks, and the chain",
-                "processor time: a machine answers at once",
+                "chunk replicas and the chain",
+                "CPU time: a state machine responds instantly",
             ),
             (
-                "every node that is up at the end has the newest directory entry of everybody",
-                "enough look-ups find their node",
-                "no honest node shuts out another, and where nobody means ill none keeps more than is going on",
-                "time never goes back, and each fault and each loss that was to be took place",
+                "every node that is online at the end has every author's newest peer directory entry",
+                "enough lookups find their node",
+                "no honest node blocks another and, without adversaries, no node's memory grows unboundedly",
+                "time never goes backwards, and every planned fault and loss occurred",
             ),
         ),
         {
-            "entries_missing": "at nodes that are up at the end",
-            "delivery_ms.p50": "to reach a node, half of the times",
-            "delivery_ms.p99": "to reach a node, 99 times of 100",
-            "look_ups_found": "that found their node",
-            "look_up_ms": "in the median",
+            "entries_missing": "on nodes that are online at the end",
+            "delivery_ms.p50": "median time to reach a node",
+            "delivery_ms.p99": "99th percentile of the time to reach a node",
+            "look_ups_found": "successful lookups",
+            "look_up_ms": "median lookup time",
             "bytes_per_node_s": "received",
         },
-        means={"rate": "per cent of the nodes that go in an hour", "share": "per cent of the nodes that start again"},
+        means={"rate": "percentage of nodes that go offline each hour", "share": "percentage of nodes that restart"},
         faults=_FAULTS,
         travels=Travels(
             "directory entry", "directory entries", {Learned: lambda fact: bytes(fact.item.digest)}, _intruders
@@ -131,62 +131,68 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         lambda recipe, recorded, asked: durability.stage(
             recipe, recorded, keys=keys_of if asked.real_signatures else None
         ),
-        DecidingFigure("chunks that are short of a copy", durability.DurabilityStage.short).play,
+        DecidingFigure("under-replicated chunks", durability.DurabilityStage.short).play,
         durability_report,
         Model(
             ("the daemon's replication: placement, challenges, repair, renewal, receipts and their signatures",),
             (
-                "disks of chunks, of which a replica's roots are computed and its bytes are not kept",
-                "departures: exponential lifetimes; nobody is away for a while, and no disk fails, unless `away`, `disks`, `rot` or a fault says so",
-                "transfers: `kb_s` over each link, whatever else it carries",
+                "chunk disks: each replica has a real Merkle root, but not its full data",
+                (
+                    "departures: exponential lifetimes; no downtime or disk failures unless `away`, `disks`, "
+                    "`rot` or a fault specifies them"
+                ),
+                "transfers: `kb_s` on every link, regardless of other traffic",
             ),
             (
-                "gossip, Kademlia and the directory: who is registered is told at the ERA's change",
-                "correlated failures: a data centre, an operator or a country that goes at once",
+                "gossip, Kademlia and the peer directory: nodes are given the registry at each new era",
+                "correlated failures, such as the loss of a data centre, an operator or a country",
             ),
             (
-                "a chunk that has a copy is back at three within the repair time and a day",
-                "no true holder takes a false answer, or signs for other bytes than were placed",
+                "a surviving chunk is back at three copies within the repair time plus a day",
+                "no honest storage node accepts a false response or signs for other bytes than were placed",
             ),
         ),
         {
             "lost": "chunks",
-            "lost_a_year_expected": "a chunk-year, from the time on last copies",
-            "readable_share": "of the time, of chunks that are not lost",
-            "repair_h.mean": "until a copy that left is replaced",
-            "copies_made": "since the first placement",
+            "lost_a_year_expected": "per chunk-year, estimated from time on a single copy",
+            "readable_share": "share of the time that surviving chunks are readable",
+            "repair_h.mean": "mean time to replace a lost copy",
+            "copies_made": "since the initial placement",
         },
-        means={"away": "per cent of the time for which a holder is away, two hours at a time in the mean"},
+        means={"away": "percentage of the time that a storage node is offline, for two hours on average"},
         faults=fault_types.KINDS,
         travels=Travels("chunk", "chunks", {Stored: lambda fact: bytes(fact.chunk)}, lambda made: made.measures.liars),
         has_slots=True,
     ),
     "agreement": WorldKind(
         lambda recipe, recorded, _asked: scenarios.stage(recipe, recorded),
-        DecidingFigure("HOURs that finality is behind", scenarios.AgreementStage.behind).play,
+        DecidingFigure("finality lag in epochs", scenarios.AgreementStage.behind).play,
         trials_report,
         Model(
             (
-                "the daemon's consensus: draws, blocks, votes, fork choice, finality, reports and credits, journals and restarts",
+                (
+                    "the daemon's consensus: leader election, blocks, votes, fork choice, finality, reports, credits, "
+                    "journals and restarts"
+                ),
             ),
             (
-                "gossip: every record goes once to every other node, over links of some round trips",
-                "witnesses: reports are signed by their real keys, challenges are not sent",
-                "payloads: they are empty, and valid when their header names them",
+                "gossip: every record is sent once to every other node, with a latency of a few round trips",
+                "witnesses: reports are signed with their real keys, but no challenges are sent",
+                "payloads: empty, and valid if they match their header",
             ),
-            ("Kademlia, replicas and the execution layer", "processor time: a block is checked at once"),
+            ("Kademlia, replicas and the execution layer", "CPU time: a block is validated instantly"),
             (
-                "no two final checkpoints contradict each other",
-                "enough slots have a block, and finality is back at the end",
-                "nobody is expelled but those who signed twice, and they are",
+                "no two final checkpoints conflict",
+                "enough slots have a block, and finality has recovered by the end",
+                "all equivocating nodes are expelled, and no others",
             ),
         ),
         {
-            "filled": "share of the slots that have a block",
+            "filled": "share of slots that have a block",
             "forked": "blocks on other branches",
-            "final_lag_hours.max": "HOURs until a checkpoint is final",
-            "server_share_blocks": "made by the Server",
-            "spread_ms.p99": "until a block is everywhere",
+            "final_lag_hours.max": "epochs until a checkpoint is final",
+            "server_share_blocks": "share of blocks by the fallback proposer",
+            "spread_ms.p99": "99th percentile of the block propagation time",
         },
         faults=_FAULTS,
         travels=Travels(
@@ -199,54 +205,75 @@ KINDS: Final[Mapping[str, WorldKind]] = {
         play_rows,
         economy_report,
         Model(
-            ("the consensus's own functions: witnesses, credits, draws, misses, rewards, ERAs",),
+            ("the consensus functions for witnesses, credits, leader election, misses, rewards and eras",),
             (
-                "storage and relay: log-normal, a median of 50 GB and sigma 1, a tenth of it relayed",
-                "machines: away for 5 % of the time in the median, two hours at a time",
-                "sessions: they close at random, stored and shown as the rule asks",
+                "storage and relay: log-normal with a median of 50 GB and sigma 1; a tenth is relayed",
+                "computers: offline for a median of 5 % of the time, two hours at a time",
+                "sessions: closed at random times, and stored and challenged as the rules require",
             ),
             (
-                "frames, forks and latency: everybody sees every block at once",
-                "prices, money and why anybody takes part",
+                "frames, forks and latency: every node sees every block instantly",
+                "prices, money and the motives for taking part",
             ),
             (
-                "who has at most 20 % of the work, or of the nodes, leads in no more than 1.33 times its share of the work, and a hundredth",
+                (
+                    "an operator with at most 20 % of the work or nodes leads at most 1.33 times its share of the "
+                    "work, plus 0.01"
+                ),
             ),
         ),
-        {"server_share_blocks": "made by the Server", "ever_led": "share of the nodes that led once"},
-        means={"share": "per cent of the work that the operator has"},
+        {
+            "server_share_blocks": "share of blocks by the fallback proposer",
+            "ever_led": "share of nodes that led at least once",
+        },
+        means={"share": "percentage of the work that the operator does"},
         has_slots=True,
         leaves_tape=False,
     ),
     "siege": WorldKind(
         lambda recipe, recorded, _asked: gossip_attacks.stage(recipe, recorded),
-        DecidingFigure("places in honest meshes that Sybils hold", gossip_attacks.SiegeStage.taken, " %").play,
+        DecidingFigure("Sybil share of honest meshes", gossip_attacks.SiegeStage.taken, " %").play,
         gossip_attacks_report,
         Model(
             (
-                "the daemon's gossip router, as shipped, with its blocklist: meshes, scores, IHAVE and IWANT, frames as on the wire",
-                "Sybils as in the published evaluation: GRAFT at once and again a minute after a PRUNE, no IHAVE, no IWANT answered",
+                (
+                    "the daemon's unmodified gossip router and blocklist: meshes, scores, IHAVE and IWANT, "
+                    "with frames as on the wire"
+                ),
+                (
+                    "Sybils as in the published evaluation: GRAFT immediately and a minute after each PRUNE, no IHAVE, "
+                    "IWANT ignored"
+                ),
             ),
             (
-                "links: 25 ms ± 10 %, no limit of bandwidth, as there; `latency_ms` 250 and `spread` 500 are Tor's",
-                "load: 2 messages a second from a tenth of the nodes; there it was 120. Messages of 2 KiB",
-                "connections: each honest node dials 20, as there; of fewer than a hundred nodes that is most of them",
+                (
+                    "links: 25 ms ± 10 % and unlimited bandwidth, as in the evaluation; for Tor, "
+                    "set `latency_ms` 250 and `spread` 500"
+                ),
+                "load: 2 messages of 2 KiB per second from a tenth of the nodes; the evaluation used 120",
+                (
+                    "connections: each honest node dials 20 others, as in the evaluation; below 100 nodes, "
+                    "most pairs are connected"
+                ),
             ),
             (
-                "IP addresses (P6) and the delivery penalty (P3), which our router does not have",
-                "Kademlia and peer exchange: nobody dials anybody who was not chosen at the start",
-                "processor time and memory of the victims",
+                "IP addresses (P6) and the delivery penalty (P3), which Lucid's router does not use",
+                "Kademlia and peer exchange: nodes dial only the peers chosen at the start",
+                "CPU time and memory of the victims",
             ),
-            ("every message reaches every honest node (`least` in 1,000)", "the Sybils were given what they dropped"),
+            (
+                "every message reaches every honest node (`least` per 1,000)",
+                "the Sybils received messages and dropped them",
+            ),
         ),
         {
             "deliveries_lost": "to honest nodes",
-            "delivery_ms.p99": "to reach a node, 99 times of 100",
+            "delivery_ms.p99": "99th percentile of the time to reach a node",
             "delivery_ms_end.p99": "in the last half minute",
-            "sybil_places_end": "share of the places in honest meshes",
-            "thin_meshes_end": "with fewer honest places than the low degree",
+            "sybil_places_end": "Sybil share of honest meshes",
+            "thin_meshes_end": "meshes with fewer honest peers than the low degree",
         },
-        means={"rate": "messages in 100 s, of all nodes"},
+        means={"rate": "messages per 100 s from all nodes together"},
         faults={"slow": fault_types.Slow},
         travels=Travels("message", "messages", {Delivered: lambda fact: fact.message_id}, _intruders),
     ),
@@ -254,14 +281,14 @@ KINDS: Final[Mapping[str, WorldKind]] = {
 
 
 def kind_of(scenario: str) -> WorldKind:
-    """The kind of a scenario, by the scenario's name; raises Unknown."""
+    """Return the kind of the named scenario, or raise UnknownScenarioError."""
     return KINDS[named(scenario).kind]
 
 
 def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-    """What netsim.engine.replay needs to run a recipe again; raises Refused for a kind that leaves no tapes."""
+    """Return the simulation and checks for a recipe. Raise InvalidReplayError for a kind without replay files."""
     kind = kind_of(recipe.scenario)
     if not kind.leaves_tape:
-        raise InvalidReplayError(f"{recipe.scenario} is played again by its command, and by no tape")
+        raise InvalidReplayError(f"{recipe.scenario} has no replay files: repeat its command to reproduce a run")
     made = kind.stage(recipe, recorded, Scrutiny())
     return made.world, made.checks

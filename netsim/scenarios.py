@@ -1,14 +1,16 @@
-"""What is to be run: a scenario with its options and faults, from words or from a user's own file, and whether it makes sense.
+"""Builds and validates a recipe from a scenario, command-line options and an optional scenario file.
 
-A user adds a scenario in a TOML file, on top of a named one:
+A scenario file is TOML and extends a built-in scenario:
 
-    base = "churn"          # which of the named ones it varies
+    base = "churn"          # the built-in scenario to extend
     nodes = 200
     minutes = 30
-    network = "my.network"  # whose rules it goes by, where its base has slots; beside this file
-    [options]               # any that the base has
+    network = "my.network"  # a network file, relative to this file; only if the base simulates slots
+
+    [options]               # any option of the base
     rate = 50
-    [[faults.crash]]        # more faults, in the words of netsim.engine.faults; times in ms from the beginning
+
+    [[faults.crash]]        # extra faults (see netsim.engine.fault_types); times in ms from the start
     node = 3
     at = 60000
 """
@@ -31,29 +33,34 @@ __all__ = ["SCENARIOS", "Scenario", "UnknownScenarioError", "from_file", "keys_o
 
 FILE_BYTES_MAX: Final = 1 << 20
 ADVERSARIES_MAX: Final = 500
-"""In 1,000 nodes."""
+"""The maximum number of adversaries per 1,000 nodes."""
 
 
 def from_file(path: Path) -> tuple[Scenario, dict[str, Any], Plan]:
-    """The base, the settings and the additional faults of a user's scenario; raises Unknown, Contradiction, OSError."""
+    """Read a scenario file and return its base scenario, settings and extra faults.
+
+    Raise UnknownScenarioError, InvalidPlanError or OSError if it is invalid or unreadable.
+    """
     try:
         table = tomllib.loads(decoded(contents(path, FILE_BYTES_MAX, "scenario", may_be_empty=True)))
     except ValueError as error:
         raise UnknownScenarioError(f"{path} is not TOML: {error}") from error
     known = {"base", "nodes", "minutes", "seed", "network", "options", "faults"}
     if strange := [key for key in table if key not in known]:
-        raise UnknownScenarioError(f"{path}: {', '.join(strange)} is unknown; there are {', '.join(sorted(known))}")
+        raise UnknownScenarioError(
+            f"{path}: {', '.join(strange)} is unknown: the valid keys are {', '.join(sorted(known))}"
+        )
     for key in ("nodes", "minutes", "seed"):
         if key in table and (type(table[key]) is not int or (table[key] < 1 and key != "seed")):
-            raise UnknownScenarioError(f"{path}: {key} is a whole number{'' if key == 'seed' else ' above 0'}")
+            raise UnknownScenarioError(f"{path}: {key} must be a whole number{'' if key == 'seed' else ' above 0'}")
     base = named(str(table.get("base", "bootstrap")))
     faults = table.pop("faults", {})
     if not isinstance(table.get("network", ""), str):
-        raise UnknownScenarioError(f"{path}: network is the name of a network's file")
+        raise UnknownScenarioError(f"{path}: network must be the name of a network file")
     if not isinstance(table.get("options", {}), dict):
-        raise UnknownScenarioError(f"{path}: options are a table: [options]")
+        raise UnknownScenarioError(f"{path}: options must be a table: [options]")
     if not isinstance(faults, dict) or not all(_is_tables(entries) for entries in faults.values()):
-        raise UnknownScenarioError(f"{path}: faults are tables in double brackets: [[faults.crash]]")
+        raise UnknownScenarioError(f"{path}: faults must be tables in double brackets: [[faults.crash]]")
     text = "".join(_toml(kind, entry) for kind, entries in faults.items() for entry in entries)
     return base, table, parse(text)
 
@@ -72,37 +79,44 @@ def _toml(kind: str, entry: Mapping[str, Any]) -> str:
 def recipe(
     scenario: Scenario, nodes: int, seed: int, minutes: int | None, options: Mapping[str, str], more: Plan
 ) -> Recipe:
-    """What exactly is to be run; raises Unknown and Contradiction for what makes no sense."""
+    """Build the recipe for a run. Raise UnknownScenarioError or InvalidPlanError for invalid input."""
     chosen = dict(scenario.options)
     kind = KINDS[scenario.kind]
     for name, text in options.items():
         key = "rule" if name == "leader_rule" and "rule" in chosen else name
         if key not in chosen and not (kind.has_slots and key in RULES):
             raise UnknownScenarioError(
-                f"{scenario.name} has no option {key}; it has {', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
-                + (f", and the rules of its network: {', '.join(RULES)}" if kind.has_slots else "")
+                (
+                    f"{scenario.name} has no option {key}: its options are "
+                    f"{', '.join(f'{k}={v}' for k, v in scenario.options.items())}"
+                )
+                + (f", and the consensus parameters {', '.join(RULES)}" if kind.has_slots else "")
             )
         if not str(text).isdecimal():
-            raise UnknownScenarioError(f"the option {key} is a number, and {text} is none")
+            raise UnknownScenarioError(f"the option {key} must be a number, not {text}")
         chosen[key] = int(text)
     if not -(1 << 63) <= seed < 1 << 63:
-        raise UnknownScenarioError(f"a seed has 64 bits, its sign among them, and {seed} has more")
+        raise UnknownScenarioError(f"the seed must be a signed 64-bit integer, not {seed}")
     if nodes < 2:
-        raise UnknownScenarioError(f"a network has at least 2 nodes, and {nodes} were asked for")
+        raise UnknownScenarioError(f"a network requires at least 2 nodes, not {nodes}")
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
-        raise UnknownScenarioError(f"adversaries is a number in 1,000, at most {ADVERSARIES_MAX}")
+        raise UnknownScenarioError(f"adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
     if wrong := scenario.links(chosen).complaints() + (broken_by(chosen) if kind.has_slots else []):
         raise UnknownScenarioError("; ".join(wrong))
     own = Plan(scenario.faults(nodes, chosen))
     least = max(chosen.get("join_s", 0) * 1000 + 3 * MINUTE, own.end) + scenario.settle_min * MINUTE
     if length < least:
-        raise UnknownScenarioError(f"{scenario.name} takes {-(-least // MINUTE)} minutes at least with these options")
+        raise UnknownScenarioError(
+            f"{scenario.name} requires at least {-(-least // MINUTE)} minutes with these options: increase --minutes"
+        )
     plan = Plan((*own.faults, *more.faults))
     if wrong := complaints(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
     if any(isinstance(fault, OF_CHUNKS) and type(fault) not in kind.faults.values() for fault in plan.faults):
-        raise InvalidPlanError(f"{scenario.name} has no disks of chunks that a fault could happen to: durability has")
+        raise InvalidPlanError(
+            f"{scenario.name} does not simulate chunk disks: use disk faults with the durability scenario"
+        )
     return Recipe(scenario.name, seed, nodes, length, tuple(sorted(chosen.items())), plan)
 
 

@@ -1,4 +1,4 @@
-"""A what-if as numbers, as lines and as a page: what was described, what to expect with how much confidence, what is not enough."""
+"""The report of a what-if forecast as JSON, terminal lines and HTML: the description, estimates and warnings."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -13,12 +13,37 @@ from netsim.scenario_kinds import KINDS
 from netsim.whatif import Answer, Described, Part, assumed
 
 FILE: Final = "what-if.json"
+LABELS: Final[Mapping[str, str]] = {
+    "a chunk cannot be read, and is not lost": "chunk temporarily unreadable",
+    "time to a new copy": "repair time",
+    "finality behind": "finality lag",
+    "finality behind, at the most": "finality lag, maximum",
+    "blocks by the Server": "blocks by the fallback proposer",
+    "traffic of gossip, look-ups, directory": "traffic of gossip, lookups, peer directory",
+    "traffic of sessions taken in": "traffic of incoming replicas",
+    "traffic in all": "total traffic",
+    "traffic in all, in the mean": "mean traffic rate",
+    "room in blocks that sessions take": "block space used by sessions",
+    "credits": "rewards",
+    "credits, median node": "rewards, median node",
+    "HOURs": "epochs",
+    "hours a year": "hours per year",
+    "a chunk-year": "per chunk-year",
+    "GB in a node-year": "GB per node-year",
+    "GB a node-year": "GB per node-year",
+    "GB a node": "GB per node",
+    "kB/s a node": "kB/s per node",
+    "LUCID a node-year": "LUCID per node-year",
+}
+"""Display labels for the names and units of estimates. The keys identify them in the JSON output and must not
+change.
+"""
 
 
 def numbers(
     network: Described, played: Sequence[Part], runs: Mapping[str, Sequence[Mapping[str, Any]]], found: Sequence[Answer]
 ) -> dict[str, Any]:
-    """All that is known, as JSON has it."""
+    """Return the whole forecast as JSON data."""
     broken = [
         f"{part.name}, seed {run['seed']}: {run['broken']['check']}: {run['broken']['sentence']}"
         for part in played
@@ -48,8 +73,9 @@ def numbers(
 
 
 def say(told: Mapping[str, Any]) -> list[str]:
-    """It in lines for people."""
-    network, seeds = told["network"], len(told["seeds"])
+    """Return the lines for the terminal."""
+    network = told["network"]
+    seeds = len(told["seeds"])
     rows = [("", "expected", "95 % interval", "unit"), *(_row(one) for one in told["answers"])]
     smaller = [f"{part['name']} {part['nodes']}" for part in told["parts"] if part["nodes"] < network["nodes"]]
     return lines_of(
@@ -58,42 +84,50 @@ def say(told: Mapping[str, Any]) -> list[str]:
             SaidTable(rows, frozenset({0, 3})),
             *short_of(told),
             *told["assumed"],
-            *([f"run with fewer nodes than described, --whole runs them all: {', '.join(smaller)}"] if smaller else []),
+            *(
+                [f"simulated with fewer nodes than described (use --whole for all): {', '.join(smaller)}"]
+                if smaller
+                else []
+            ),
         ]
     )
 
 
 def short_of(told: Mapping[str, Any]) -> list[str]:
-    """What is not enough, and what broke."""
-    wanting = [f"{one['name']}: {one['verdict']}" for one in told["answers"] if one["verdict"]]
-    return wanting + [f"broken: {sentence}" for sentence in told["broken"]]
+    """Return the warnings and invariant violations."""
+    wanting = [f"{_label(one['name'])}: {one['verdict']}" for one in told["answers"] if one["verdict"]]
+    return wanting + [f"failed: {sentence}" for sentence in told["broken"]]
 
 
 def answer(told: Mapping[str, Any]) -> str:
-    """The answer in a sentence."""
+    """Return the outcome as a short phrase."""
     if told["broken"]:
-        return "an invariant broke: see below"
+        return "an invariant was violated: see below"
     wanting = len(short_of(told))
     return (
-        f"{wanting} of these figures {'is' if wanting == 1 else 'are'} not enough"
+        f"{wanting} of these estimates {'is' if wanting == 1 else 'are'} not acceptable"
         if wanting
-        else "nothing of it is short"
+        else "all estimates are acceptable"
     )
+
+
+def _label(name: str) -> str:
+    return LABELS.get(name, name)
 
 
 def _row(one: Mapping[str, Any]) -> tuple[str, str, str, str]:
     value = one["value"]
     between = f"{_spell(value['low'])} … {_spell(value['high'])}" if value["high"] > value["low"] else ""
-    return one["name"], _spell(value["mean"]), between, one["unit"]
+    return _label(one["name"]), _spell(value["mean"]), between, _label(one["unit"])
 
 
 def _spell(value: float) -> str:
-    """Three digits, and no exponent for what is large."""
+    """Format a number with three significant digits, without an exponent if it is large."""
     return f"{float(f'{value:.3g}'):,.0f}" if abs(value) >= 1_000 else f"{value:.3g}"
 
 
 def write(folder: Path, told: Mapping[str, Any]) -> Path:
-    """Write the numbers and the page; raises OSError."""
+    """Write the JSON file and the HTML page. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / FILE).write_text(json.dumps(told, indent=1, ensure_ascii=False) + "\n")
     path = folder / NAME
@@ -102,25 +136,26 @@ def write(folder: Path, told: Mapping[str, Any]) -> Path:
 
 
 def page(told: Mapping[str, Any]) -> str:
-    """It as one page that needs nothing else."""
+    """Render the forecast as a self-contained HTML page."""
     title = f"What if: {told['network']['nodes']:,} nodes"
     wanting = short_of(told)
     rows = [(*_row(one), one["source"]) for one in told["answers"]]
     kinds = dict.fromkeys(named(part["scenario"]).kind for part in told["parts"])
     commands = [command for part in told["parts"] for command in part["commands"]]
-    head = ("", "expected", "95 % interval", "unit", "where it is from")
+    head = ("", "expected", "95 % interval", "unit", "source")
     return document(
         title,
         [
             f"<h1>{text(title)}</h1>",
             f'<p class="answer{" broke" if wanting else ""}">{text(answer(told).capitalize())}.</p>',
-            *([listed("Short of what is asked", wanting)] if wanting else []),
-            "<h2>What to expect</h2>" + tabled(head, rows),
-            "<h2>What was described</h2>" + tabled(("key", "value"), [(k, str(v)) for k, v in told["network"].items()]),
-            "<h2>What was run for it</h2>"
+            *([listed("Warnings", wanting)] if wanting else []),
+            "<h2>Estimates</h2>" + tabled(head, rows),
+            "<h2>Network description</h2>"
+            + tabled(("key", "value"), [(k, str(v)) for k, v in told["network"].items()]),
+            "<h2>Simulations</h2>"
             + tabled(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in told["parts"]]),
-            "<h2>What this leaves out</h2>"
+            "<h2>Not modelled</h2>"
             + "".join(listed(kind.capitalize(), KINDS[kind].model.leaves_out) for kind in kinds),
-            f"<h2>To see it again</h2><pre>{text(chr(10).join(commands))}</pre>",
+            f"<h2>Reproduce these runs</h2><pre>{text(chr(10).join(commands))}</pre>",
         ],
     )

@@ -1,1 +1,1 @@
-"""Blocks: what one holds, whether it is valid, what it changes, and when it is final."""
+"""Blocks: their structure, validation, state transition and finality."""

@@ -1,4 +1,4 @@
-"""What the consensus machine wants done, how it judges what it hears, and the facts that it tells."""
+"""The actions and events that the consensus state machine returns to its host."""
 
 from enum import StrEnum
 from typing import NamedTuple, TypeAlias
@@ -11,7 +11,7 @@ from consensus.ids import Digest, Millis, NodeId
 
 
 class Topic(StrEnum):
-    """What is spread, by kind."""
+    """The gossip topics, one for each kind of record."""
 
     BLOCKS = "blocks"
     VOTES = "votes"
@@ -21,21 +21,21 @@ class Topic(StrEnum):
 
 
 class Spread(NamedTuple):
-    """Give a record to everybody."""
+    """Action: broadcast a record to the network."""
 
     topic: Topic
     data: bytes
 
 
 class Wake(NamedTuple):
-    """Call `wake` with the key at a time."""
+    """Action: call `wake` with `key` at the given time."""
 
     key: tuple[str | int, ...]
     at: Millis
 
 
 class Keep(NamedTuple):
-    """Keep a row durably, before anything of this step is sent."""
+    """Action: persist a row (or delete it, if `value` is None) before any message of the same step is sent."""
 
     table: str
     key: tuple[str | bytes, ...]
@@ -43,14 +43,14 @@ class Keep(NamedTuple):
 
 
 class FetchBlocks(NamedTuple):
-    """Ask a peer for the blocks after those that the question names."""
+    """Action: request from a peer the blocks that follow those listed in `question`."""
 
     peer: NodeId
     question: bytes
 
 
 class ExecutePayload(NamedTuple):
-    """Ask the execution layer whether a payload is valid on top of its parent's; `executed` answers."""
+    """Action: have the execution layer validate a payload on top of its parent. The result is passed to `executed`."""
 
     call: int
     block: Block
@@ -58,16 +58,16 @@ class ExecutePayload(NamedTuple):
 
 
 class BuildPayload(NamedTuple):
-    """Ask it for a payload; `built` answers."""
+    """Action: have the execution layer build a payload. The result is passed to `built`."""
 
     call: int
     terms: PayloadTerms
     state: State
-    """That at the beginning of the slot: what the contracts can be shown follows from it."""
+    """The state at the start of the slot. It determines which proofs can be submitted to the contracts."""
 
 
 class Prove(NamedTuple):
-    """Ask for a proof of work over a checkpoint; `proven` answers."""
+    """Action: compute a proof of work over a checkpoint. The result is passed to `proven`."""
 
     call: int
     checkpoint: Digest
@@ -75,20 +75,20 @@ class Prove(NamedTuple):
 
 
 class Told(NamedTuple):
-    """A fact for logs, counters and checks."""
+    """Action: report an event to logs, counters and checks."""
 
     fact: object
 
 
 class RecordRefused(NamedTuple):
-    """Fact: a record was invalid and changed nothing."""
+    """Event: an invalid record was rejected and had no effect."""
 
     topic: Topic
     reason: str
 
 
 class NewBlock(NamedTuple):
-    """Fact: a block joined the tree."""
+    """Event: a block was added to the block tree."""
 
     block: Digest
     parent: Digest
@@ -98,15 +98,15 @@ class NewBlock(NamedTuple):
 
 
 class NewFinal(NamedTuple):
-    """Fact: a checkpoint became final on the branch that this node follows."""
+    """Event: a checkpoint was finalised on the branch that this node follows."""
 
     point: Point
 
 
 class BeginsLater(NamedTuple):
-    """Fact: a peer that was asked for blocks keeps none before that slot, and this node has nothing that leads there.
+    """Event: a peer stores no blocks before `slot`, and this node's chain does not reach that slot.
 
-    The daemon hears of it when no peer that is connected keeps more.
+    The daemon is notified once no connected peer has older blocks.
     """
 
     peer: NodeId
@@ -114,23 +114,23 @@ class BeginsLater(NamedTuple):
 
 
 class DutyDone(NamedTuple):
-    """Fact: this node proposed or voted."""
+    """Event: this node proposed a block or voted."""
 
     what: str
     at: int
 
 
 class DoubleHeard(NamedTuple):
-    """Fact: another program signs with this node's key; this one signs nothing any more."""
+    """Event: another process is signing with this node's key, so this process has stopped signing."""
 
     what: str
 
 
 class Silent(NamedTuple):
-    """Fact, told once: this node signs nothing for now, since its keys may sign elsewhere."""
+    """Event, emitted once: this node has suspended signing because its keys may be in use elsewhere."""
 
     until: int
-    """In that HOUR it signs again; 0: when it has heard the chain, of which it has no block."""
+    """The epoch in which signing resumes. 0 means that the node has no blocks yet and resumes once it has synced."""
 
 
 Doing: TypeAlias = Spread | Wake | Keep | FetchBlocks | ExecutePayload | BuildPayload | Prove | Told

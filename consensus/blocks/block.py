@@ -1,9 +1,10 @@
-"""A block: the header that is signed and drawn for, and what it carries: votes, reports, evidence, an opaque payload.
+"""The block format: a signed header, and a body with votes, reports, evidence and an opaque payload.
 
     id = H("block" ‖ header)          header: slot, rank, parent, entity, VRF proof, digests of body, payload and state
 
-`state` is the digest of everything that validity depends on as it was before the HOUR of the block, so that a newcomer can
-begin there and a verifier can be shown a part of it. The payload belongs to the execution layer, which alone reads it.
+`state` is the digest of everything that validity depends on, as of the start of the block's epoch. A new node can
+therefore sync from that state, and a verifier can be given a proof for one part of it. Only the execution layer
+interprets the payload.
 
 Source: docs/protocol.md §4 (inclusion), §6, §7 (evidence).
 """
@@ -25,10 +26,10 @@ from consensus.replicas.session_events import is_busy, split
 from consensus.signing import KeyPair, digest, domain
 
 BLOCK_BYTES_MAX: Final = 900_000
-"""It has to fit a gossip message of a million bytes."""
+"""A block must fit in a gossip message of one million bytes."""
 
 FIRST: Final = Digest(bytes(32))
-"""Stands for the payload of the genesis, whose name is the execution layer's affair."""
+"""Placeholder for the genesis payload, whose real hash is known only to the execution layer."""
 
 PAYLOAD_BYTES_MAX: Final = 400_000
 """15 M gas buy 375,000 bytes of calldata (EIP-7623)."""
@@ -38,30 +39,30 @@ REPORTS_MAX: Final = 333
 EVIDENCE_MAX: Final = 16
 UNCLES_MAX: Final = 12
 REGISTRATIONS_MAX: Final = 4
-"""Each costs 60 ms and 64 MiB to check."""
+"""Verifying one registration takes 60 ms and 64 MiB."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockHeader:
-    """What a proposer signs."""
+    """The part of a block that the proposer signs."""
 
     VERSION: ClassVar = 1
     slot: int
     rank: Annotated[int, Between(0, SERVER_RANK)]
     parent: Annotated[Digest, Size(32)]
     entity: Annotated[bytes, Size(32)]
-    """Whose turn it is: a node or a pool; the Server at the last rank."""
+    """The proposer: a node or a pool, or the fallback proposer at the last rank."""
     proof: Annotated[bytes, Size(80)]
-    """Of the VRF over the seed of the slot before and this slot: its output goes into the next seed."""
+    """The VRF proof over the previous slot's seed and this slot number. Its output is mixed into the next seed."""
     body: Annotated[Digest, Size(32)]
     payload: Annotated[Digest, Size(32)]
-    """What the execution layer calls the payload."""
+    """The execution layer's hash of the payload."""
     state: Annotated[Digest, Size(32)]
 
 
 @dataclass(frozen=True, slots=True)
 class SignedHeader:
-    """A header and its signature by the proposer's era key, or those of a pool's keys."""
+    """A header signed with the proposer's era key, or with the keys of a pool."""
 
     VERSION: ClassVar = 1
     header: BlockHeader
@@ -70,7 +71,7 @@ class SignedHeader:
 
 @dataclass(frozen=True, slots=True)
 class DoubleProposal:
-    """Proof that a proposer broke a rule: two of its headers for one slot and rank."""
+    """Evidence of equivocation: two different headers by one proposer for the same slot and rank."""
 
     VERSION: ClassVar = 1
     first: SignedHeader
@@ -79,7 +80,7 @@ class DoubleProposal:
 
 @dataclass(frozen=True, slots=True)
 class BlockBody:
-    """What a block carries."""
+    """The records and the payload of a block."""
 
     VERSION: ClassVar = 1
     votes: Annotated[tuple[SignedVote, ...], Most(VOTES_MAX)] = ()
@@ -93,7 +94,7 @@ class BlockBody:
 
     @property
     def is_busy(self) -> bool:
-        """Whether there was something to publish, so that whoever was passed over should have."""
+        """Whether the block has real content, in which case the leaders that were skipped should have published it."""
         evidence = self.double_votes or self.double_proposals
         return any((self.votes, self.reports, evidence, self.registrations, self.pools, is_busy(self.payload)))
 
@@ -108,66 +109,68 @@ class Block:
 
     @property
     def header(self) -> BlockHeader:
-        """What was signed."""
+        """The header, without its signatures."""
         return self.signed.header
 
 
 def body_digest(body: BlockBody) -> Digest:
-    """What a header says of its body: BLAKE3 of the packed body."""
+    """Return the body digest that goes in the header: BLAKE3 of the packed body."""
     return Digest(blake3(pack(body)).digest())
 
 
 @lru_cache(maxsize=4_096)
 def block_id(header: BlockHeader, network: Network) -> Digest:
-    """A block's name: the digest of its header, signature excluded."""
+    """Return the block ID: the digest of the header, excluding signatures."""
     return digest("block", network, pack(header))
 
 
 @lru_cache(maxsize=4_096)
 def header_signable(header: BlockHeader, network: Network) -> bytes:
-    """The bytes that the proposer's era key signs."""
+    """Return the bytes that the proposer signs with its era key."""
     return domain("header", network) + pack(header)
 
 
 def sign_header(header: BlockHeader, key: KeyPair, network: Network) -> SignedHeader:
-    """The header with its proposer's signature."""
+    """Sign a header with the proposer's key."""
     return SignedHeader(header, SignatureList(1, (key.sign_as_is(header_signable(header, network)),)))
 
 
 def vrf_input(network: Network, seed: Digest, slot: int) -> bytes:
-    """What the proposer of a slot proves its output for: domain ‖ seed of the slot before ‖ slot u64."""
+    """Return the VRF input for a slot: domain ‖ previous slot's seed ‖ slot u64."""
     return domain("vrf", network) + seed + slot.to_bytes(8, "big")
 
 
 def next_seed(network: Network, seed: Digest, output: bytes) -> Digest:
-    """The seed after a published slot, from the one before and the VRF output."""
+    """Return the seed after a slot with a block, derived from the previous seed and the VRF output."""
     return digest("seed", network, seed + output)
 
 
 def skipped_seed(network: Network, seed: Digest, slot: int) -> Digest:
-    """The seed after an empty slot."""
+    """Return the seed after an empty slot."""
     return digest("skip", network, seed + slot.to_bytes(8, "big"))
 
 
 def contradict_headers(one: BlockHeader, other: BlockHeader) -> bool:
-    """Whether an honest proposer never signs both: one slot, rank and entity, and different content."""
+    """Return whether two headers are an equivocation: the same slot, rank and entity, but different content."""
     return (one.slot, one.rank, one.entity) == (other.slot, other.rank, other.entity) and one != other
 
 
 @lru_cache(maxsize=32)
 def read_block(data: bytes) -> Block:
-    """The block that data spells, its body the one that its header names; or Malformed. No signature is looked at."""
+    """Decode a block and check its structure and body digest, but no signatures. Raise MalformedError if it is
+    invalid.
+    """
     if len(data) > BLOCK_BYTES_MAX:
-        raise MalformedError("a block that is too long")
+        raise MalformedError("block is too long")
     block = unpack(Block, data)
     if body_digest(block.body) != block.header.body:
-        raise MalformedError("a block with another body than its header names")
+        raise MalformedError("block body does not match the digest in its header")
     for report in block.body.reports:
         check_shape(report.report)
     for pool in block.body.pools:
         check_pool_shape(pool.pool)
     for signed in block.body.votes:
         if signed.vote.source_hour >= signed.vote.target_hour:
-            raise MalformedError("a block with a vote from no earlier HOUR")
+            raise MalformedError("block contains a vote whose source epoch is not before its target")
     split(block.body.payload)
     return block

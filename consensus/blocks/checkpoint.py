@@ -1,11 +1,12 @@
-"""The state before an HOUR: everything that later blocks may depend on, rolled forward from the HOUR before.
+"""Checkpoints: the state at the start of an epoch, computed from the previous checkpoint.
 
-    Checkpoint h − 1, and what the blocks of HOUR h − 1 brought ── `roll` ──→ Checkpoint h
+    checkpoint h − 1 + changes made by the blocks of epoch h − 1 ──→ checkpoint h
 
-Whether a block of HOUR h is valid depends on the weights of checkpoint h − 2, and on the registry and the voters of its ERA. A
-registry holds who had registered two HOURs before its ERA. The next voters are chosen from what was final on the branch. They vote
-once the present ones have made a checkpoint final that names them. So two branches cannot finalise with voters of their own, and
-whoever knows one ERA's voters can be shown the next.
+The validity of a block in epoch h depends on the weights of checkpoint h − 2 and on the registry and voters of its era.
+A registry contains the nodes that had registered two epochs before the era began. The next voters are chosen from the
+last final checkpoint of the branch, and take over once the current voters have finalised a checkpoint that lists them.
+Two branches therefore cannot each finalise with their own voters, and anyone who knows the voters of one era can verify
+those of the next.
 
 Source: docs/protocol.md §2, §3, §4, §7.
 """
@@ -39,20 +40,23 @@ from consensus.rewards.electorate import Electorate, attended, elected, spell_mo
 from consensus.signing import digest
 
 INCLUDER_SHARE: Final = 64
-"""Who includes a report earns a 64th of its credit."""
+"""The proposer that includes a report earns 1/64 of the report's credit."""
 
 _VOTED: Final = (1 << ACTIVE_HOURS) - 1
 
 
 class Included(NamedTuple):
-    """A report that was included: what it proves, and the entity that included it."""
+    """An included report: the work that it proves and the entity that included it."""
 
     work: Work
     includer: bytes
 
 
 class Duty(NamedTuple):
-    """How a voter votes: of the last 24 HOURs, bit 0 the latest, those that it voted in and those that anybody did."""
+    """A voter's participation in the last 24 epochs, as two bitmaps with the latest epoch in bit 0.
+
+    `voted` marks the epochs in which this voter voted, `due` those in which any voter did.
+    """
 
     voted: int
     due: int
@@ -60,74 +64,74 @@ class Duty(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """The state before an HOUR; never changed."""
+    """The immutable state at the start of an epoch."""
 
     hour: int
     block: Digest
-    """The last block before the HOUR."""
+    """The last block before the epoch."""
     seed: Digest
-    """That of the last slot before the HOUR."""
+    """The seed of the last slot before the epoch."""
     registry: Registry
     electors: tuple[Voter, ...]
-    """Who may vote; of more than 512 a lot does in each ERA."""
+    """The nodes that are eligible to vote. If there are more than 512, each era selects 512 at random."""
     voters: tuple[Voter, ...]
     successors: tuple[Voter, ...]
-    """Who votes as soon as a checkpoint of the ERA for which they were named is final: the voters themselves in between."""
+    """The voters that take over once a checkpoint of their era is final. Equal to `voters` between handovers."""
     named: int
-    """The HOUR in which they were named."""
+    """The epoch in which the successors were chosen."""
     justified: Mapping[int, Digest]
-    """The justified checkpoints of this branch from the latest final one on."""
+    """The justified checkpoints of this branch, starting with the latest final one."""
     final: Point
     joining: Mapping[NodeId, Registration] = field(default_factory=dict)
-    """For the next ERA."""
+    """Registrations for the next era."""
     joining_pools: Mapping[bytes, PoolRegistration] = field(default_factory=dict)
     difficulty: int = 1
     newcomers: int = 0
-    """Nodes that register for the next ERA and are not in this one."""
+    """The number of nodes that registered for the next era and are not members of this one."""
     tally: Tally = field(default_factory=Tally)
     credit_digests: tuple[Digest, ...] = ()
-    """Of the tally's HOURs."""
+    """The digest of each epoch's credits in the tally."""
     reports: Mapping[int, Mapping[NodeId, Included]] = field(default_factory=dict)
-    """Those of HOURs that are not settled yet."""
+    """The included reports of epochs that are not settled yet."""
     duties: Mapping[NodeId, Duty] = field(default_factory=dict)
     misses: Mapping[bytes, tuple[int, ...]] = field(default_factory=dict)
-    """The HOURs in which an entity missed a slot of its."""
+    """For each entity, the epochs in which it missed a slot."""
     led: Mapping[bytes, tuple[int, ...]] = field(default_factory=dict)
-    """The HOURs in which it published one."""
+    """For each entity, the epochs in which it published a block."""
     expelled: Mapping[bytes, int] = field(default_factory=dict)
-    """Who broke a rule, and in which HOUR that was shown."""
+    """The expelled entities, each with the epoch in which the evidence was included."""
     points: tuple[Digest, ...] = ()
-    """The blocks of the last checkpoints, this one's last."""
+    """The block IDs of the most recent checkpoints, ending with this one."""
     electorate: Electorate = field(default_factory=Electorate)
     weights: Mapping[bytes, int] = field(default_factory=dict)
-    """In the draw, two HOURs later."""
+    """The weights that leader election uses two epochs later."""
 
     @property
     def point(self) -> Point:
-        """Its name."""
+        """The epoch and block that identify this checkpoint."""
         return Point(self.hour, self.block)
 
     def has(self, point: Point) -> bool:
-        """Whether a checkpoint is one of this branch's, at most 24 HOURs old."""
+        """Return whether `point` is a checkpoint of this branch that is at most 24 epochs old."""
         age = self.hour - point.hour
         return 0 <= age < len(self.points) and self.points[-1 - age] == point.block
 
     @property
     def key_of(self) -> Mapping[NodeId, bytes]:
-        """The era keys of its voters."""
+        """The era key of each voter."""
         return dict(self.voters)
 
 
 @dataclass(frozen=True, slots=True)
 class Happened:
-    """What the blocks of one HOUR brought, or those since its beginning."""
+    """The changes that the blocks of one epoch have made so far."""
 
     justified: Mapping[int, Digest]
-    """The checkpoint's, and those since."""
+    """The checkpoint's justified checkpoints, plus those justified since."""
     final: Point
     reports: Mapping[tuple[int, NodeId], Included] = field(default_factory=dict)
     votes: Mapping[tuple[int, NodeId], Point] = field(default_factory=dict)
-    """By the HOUR of the target and the voter: the source."""
+    """The source of each included vote, by target epoch and voter."""
     registrations: Mapping[NodeId, Registration] = field(default_factory=dict)
     pools: Mapping[bytes, PoolRegistration] = field(default_factory=dict)
     misses: Mapping[bytes, int] = field(default_factory=dict)
@@ -138,25 +142,25 @@ class Happened:
 
 @dataclass(frozen=True, slots=True)
 class Constitution:
-    """What a genesis says beside the parameters."""
+    """The consensus configuration fixed at genesis: network ID, parameters, founders and admission settings."""
 
     network: Network
     params: Params
     founders: tuple[NodeId, ...]
-    """The first of them is the Server."""
+    """The initial voters. The first is the fallback proposer."""
     difficulty: int = 1
-    """Hashes for an admission, at the least."""
+    """The minimum admission difficulty, in expected hashes."""
     newcomers_wanted: int = 448
-    """New nodes an ERA for which the difficulty stays as it is: 64 a day."""
+    """The number of new nodes per era at which the difficulty stays constant (64 per day)."""
 
     @property
     def server(self) -> NodeId:
-        """The genesis node."""
+        """The fallback proposer, which is the first founder."""
         return self.founders[0]
 
 
 def genesis_checkpoint(law: Constitution, registry: Registry) -> Checkpoint:
-    """The state before HOUR 0: the founders vote, lead alike, and the genesis is final."""
+    """Return checkpoint 0, in which the founders are the voters, all weights are equal and the genesis is final."""
     root = Digest(law.network)
     voters = tuple(sorted(Voter(member.node, member.era_key) for member in registry.members.values()))
     return Checkpoint(
@@ -184,11 +188,13 @@ def roll(
     block: Digest,
     seed: Digest,
 ) -> Checkpoint:
-    """The checkpoint after the last of recent, from what happened in its HOUR; block and seed are the last before the new one.
+    """Return the checkpoint that follows `recent[-1]`, given the changes made during its epoch. Costs O(nodes).
 
-    recent are the last checkpoints of the branch, at_final the one that is final on it. Costs O(nodes).
+    `recent` holds the latest checkpoints of the branch and `at_final` its last final checkpoint. `block` and `seed` are
+    the last block and seed before the new epoch.
     """
-    before, params = recent[-1], law.params
+    before = recent[-1]
+    params = law.params
     hour = before.hour + 1
     expelled = dict(before.expelled) | dict.fromkeys(happened.expelled, before.hour)
     reports = {x: dict(kept) for x, kept in before.reports.items()}
@@ -237,7 +243,7 @@ def _attended(before: Checkpoint, happened: Happened, settled_hour: HourCredits,
 
 
 def _duties(before: Checkpoint, happened: Happened) -> dict[NodeId, Duty]:
-    """How the voters of the HOUR that ended voted; votes of the HOUR before that came late count for it."""
+    """Update each voter's participation for the epoch that just ended. Late votes count for their own epoch."""
     current, late = (any(at == hour for at, _ in happened.votes) for hour in (before.hour, before.hour - 1))
     made = {}
     for voter in before.voters:
@@ -250,13 +256,13 @@ def _duties(before: Checkpoint, happened: Happened) -> dict[NodeId, Duty]:
 
 
 def active(duties: Mapping[NodeId, Duty], voters: Sequence[Voter]) -> set[NodeId]:
-    """Who of the voters is not known to be away: a vote was included in the last 24 HOURs, or it owed fewer than 24 as yet."""
+    """Return the active voters: those with a vote included in the last 24 epochs, or with fewer than 24 votes due."""
     gone = {node for node, duty in duties.items() if not duty.voted and duty.due == _VOTED}
     return {node for node, _ in voters if node not in gone}
 
 
 def votes_per_mille(duties: Mapping[NodeId, Duty], node: NodeId) -> int:
-    """The thousandths of its votes that a node gave; all of them where it owed none."""
+    """Return the share of its due votes that a node cast, in thousandths, or 1000 if none were due."""
     duty = duties.get(node)
     if duty is None or not duty.due:
         return PER_MILLE
@@ -266,7 +272,10 @@ def votes_per_mille(duties: Mapping[NodeId, Duty], node: NodeId) -> int:
 def _settle(
     law: Constitution, seen: Mapping[NodeId, Included], duties: Mapping[NodeId, Duty], tally: Tally, hour: int
 ) -> HourCredits:
-    """The credits of an HOUR whose reports are all in, with what their includers earn; the tally is of those before."""
+    """Compute the credits of an epoch that accepts no more reports, including the includers' rewards.
+
+    `tally` covers the preceding epochs.
+    """
     earned: list[tuple[bytes, Credit]] = []
     used_to = usual(tally, usual_hours(law.params)) if seen else {}
     for node, (work, includer) in seen.items():
@@ -280,7 +289,7 @@ def _settle(
 def _remember(
     known: Mapping[bytes, tuple[int, ...]], more: Mapping[bytes, int], hour: int, first: int
 ) -> dict[bytes, tuple[int, ...]]:
-    """The HOURs of each entity from a first one on, with those of the HOUR that ended."""
+    """Add the counts in `more` to each entity's list of epochs, and drop the epochs before `first`."""
     made = {entity: tuple(at for at in hours if at >= first) for entity, hours in known.items()}
     for entity, count in more.items():
         made[entity] = made.get(entity, ()) + (hour,) * count
@@ -288,7 +297,9 @@ def _remember(
 
 
 def weigh(made: Checkpoint) -> dict[bytes, int]:
-    """The weight of each entity of the registry, in the order of their names; what a pool earned itself counts for it."""
+    """Return the weight of each registered entity, ordered by ID. Credits earned by a pool itself count for the
+    pool.
+    """
     out = made.expelled
     entity_of = {
         node: entity for node, entity in made.registry.entities.items() if node not in out and entity not in out
@@ -300,8 +311,8 @@ def weigh(made: Checkpoint) -> dict[bytes, int]:
 
 
 def _new_era(law: Constitution, made: Checkpoint, recent: Sequence[Checkpoint], at_final: Checkpoint) -> Checkpoint:
-    """The registry and the voters of the ERA that begins; where nobody registered in time the old ones go on."""
-    past = recent[-STATE_HOURS]  # of the same ERA: it has three HOURs at the least
+    """Set the registry and the voters for a new era. If no node registered in time, the previous ones remain."""
+    past = recent[-STATE_HOURS]  # still in the era that is ending, since an era has at least three epochs
     registry = following(made.registry, past.joining, past.joining_pools, made.hour, law.server)
     keys = {node: member.era_key for node, member in registry.members.items()}
     settled_to = made.hour - settled_hours(law.params)
@@ -314,7 +325,7 @@ def _new_era(law: Constitution, made: Checkpoint, recent: Sequence[Checkpoint], 
         newcomers=0,
         difficulty=retarget(made.difficulty, made.newcomers, law.newcomers_wanted, law.difficulty),
     )
-    if made.voters != made.successors:  # the last hand-over is not final yet
+    if made.voters != made.successors:  # the previous handover is not final yet
         return made
     able = may_vote(candidates(at_final, made.hour), law.founders, law.params)
     electors = next_electors(made.electors, able, keys, made.expelled)
@@ -329,39 +340,44 @@ def _new_era(law: Constitution, made: Checkpoint, recent: Sequence[Checkpoint], 
 
 
 def candidates(at: Checkpoint, hour: int) -> list[Candidate]:
-    """The registry of a checkpoint, with what each of it did as that checkpoint knows it; hour is when they would begin to vote."""
+    """Return the members of a checkpoint's registry with their uptime and work, for a term that starts at epoch
+    `hour`.
+    """
     made = []
     settled_to = at.tally.hours[-1].hour + 1 if at.tally.hours else 0
     for node, member in at.registry.members.items():
         known = at.tally.sums.get(node, Credit(0, 0))
         hours = min(settled_to - member.since, len(at.tally.hours))
-        uptime = known.uptime // hours if hours > 0 else 0  # an HOUR without a report is one without uptime
+        uptime = known.uptime // hours if hours > 0 else 0  # an epoch without a report counts as zero uptime
         made.append(Candidate(node, member.era_key, hour - member.since, uptime, known.work))
     return made
 
 
 def credits_digest(law: Constitution, made: HourCredits) -> Digest:
-    """The name of an HOUR's credits."""
+    """Return the digest of an epoch's credits."""
     return credits_name(law, spell(made))
 
 
 def credits_name(law: Constitution, spelled: bytes) -> Digest:
-    """The name of credits that are spelled already."""
+    """Return the digest of credits that are already encoded."""
     return digest("credits", law.network, spelled)
 
 
 def checkpoint_digest(law: Constitution, at: Checkpoint) -> Digest:
-    """The name of a checkpoint: the digest of the digests of its parts."""
+    """Return the digest of a checkpoint, which is the digest of its part digests."""
     return name_of(law, part_digests(law, at))
 
 
 def name_of(law: Constitution, parts: Iterable[Digest]) -> Digest:
-    """The name of a checkpoint with those parts."""
+    """Return the checkpoint digest for the given part digests."""
     return digest("checkpoint", law.network, b"".join(parts))
 
 
 def part_digests(law: Constitution, at: Checkpoint) -> tuple[Digest, ...]:
-    """The digests of a checkpoint's parts: place, registry, voters, electors, finality, joining, credits, reports, duties, the rest."""
+    """Return the digests of a checkpoint's ten parts.
+
+    In order: position, registry, voters, electors, finality, registrations, credits, reports, duties, everything else.
+    """
     registry: Value = [
         [at.registry.era, at.difficulty, at.newcomers],
         [list(one) for one in at.registry.members.values()],
@@ -398,12 +414,15 @@ def part_digests(law: Constitution, at: Checkpoint) -> tuple[Digest, ...]:
 
 
 _LATEST: Final[dict[int, tuple[Network, Value, Digest]]] = {}
-"""By their places, the parts that were spelled last. A network that stood still for a week begins hundreds of HOURs at once, a
-devnet tens of thousands, and most parts are as they were an HOUR before: to compare takes a twentieth of spelling them."""
+"""The most recently encoded part at each index, with its digest.
+
+After a week-long halt a network processes hundreds of epochs at once, and a devnet tens of thousands. Most parts do not
+change between those epochs, and comparing a part is twenty times faster than encoding it.
+"""
 
 
 def part_digest(network: Network, place: int, part: Value) -> Digest:
-    """The digest of a part of a state, by its place among them."""
+    """Return the digest of the state part at index `place`."""
     latest = _LATEST.get(place)
     if latest is None or latest[0] != network or latest[1] != part:
         latest = _LATEST[place] = network, part, digest("part", network, encode(part))

@@ -1,14 +1,14 @@
-"""What makes a block final: one vote a voter and HOUR, a quorum that joins two checkpoints, and who broke the rules.
+"""Finality: one vote per voter and epoch, quorums that link two checkpoints, and slashable votes.
 
-    checkpoint h = the last block before HOUR h        vote in HOUR h: source s ──→ target h, and the head that was seen
+    checkpoint h = the last block before epoch h        vote in epoch h: source s ──→ target h, and the current head
 
     s→t is valid      s is justified on t's branch
     t is justified    by a quorum of V(t) on one s→t
     s is final        s is justified, and s→t is justified with h(t) = h(s) + 1
 
-Two final checkpoints that contradict each other need a third of the voters to have signed two things of which each is
-proof against them (Buterin & Griffith, "Casper the Friendly Finality Gadget", 2017); below seven voters they need the
-Server to have done so.
+Two conflicting checkpoints can both become final only if a third of the voters sign pairs of votes that prove their
+misbehaviour (Buterin & Griffith, "Casper the Friendly Finality Gadget", 2017). With fewer than seven voters, the
+fallback proposer must have signed such a pair.
 
 Source: docs/protocol.md §7.
 """
@@ -28,11 +28,11 @@ from consensus.signing import KeyPair, digest, domain
 
 VOTE_BYTES_MAX: Final = 512
 NEW_VOTERS_SHARE: Final = 8
-"""At an ERA's beginning as many join, and as many leave, as an eighth of the voters, or one."""
+"""At the start of an era, at most one eighth of the voters (but at least one) may join, and as many may leave."""
 
 
 class Point(NamedTuple):
-    """A checkpoint: the last block before an HOUR."""
+    """A reference to a checkpoint: an epoch and the last block before it."""
 
     hour: int
     block: Digest
@@ -40,7 +40,7 @@ class Point(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """One voter's word of an HOUR."""
+    """A voter's vote for one epoch."""
 
     VERSION: ClassVar = 1
     voter: Annotated[NodeId, Size(32)]
@@ -49,14 +49,14 @@ class Vote:
     target_hour: int
     target: Annotated[Digest, Size(32)]
     successors: Annotated[Digest, Size(32)]
-    """The root of who votes next, as the target has it: so a quorum hands over to the voters of the next ERA."""
+    """The root of the next voter set according to the target. A quorum thereby signs the handover to the next era."""
     head: Annotated[Digest, Size(32)]
-    """The block that the voter builds on: it counts for the fork choice."""
+    """The block that the voter builds on, used by the fork choice."""
 
 
 @dataclass(frozen=True, slots=True)
 class SignedVote:
-    """A vote and its signature by the voter's era key."""
+    """A vote signed with the voter's era key."""
 
     VERSION: ClassVar = 1
     vote: Vote
@@ -65,7 +65,7 @@ class SignedVote:
 
 @dataclass(frozen=True, slots=True)
 class DoubleVote:
-    """Proof that a voter broke a rule: two votes of its that contradict each other."""
+    """Evidence of misbehaviour: two conflicting votes by the same voter."""
 
     VERSION: ClassVar = 1
     first: SignedVote
@@ -73,61 +73,63 @@ class DoubleVote:
 
 
 class Voter(NamedTuple):
-    """One of an ERA's voters."""
+    """A member of an era's voter set."""
 
     node: NodeId
     key: bytes
-    """Its era key."""
+    """The voter's era key."""
 
 
 def voters_root(voters: Sequence[Voter], network: Network) -> Digest:
-    """What a vote calls a set of voters: the digest of their ids and era keys, in the order of their ids."""
+    """Return the digest that identifies a voter set in votes: node IDs and era keys, ordered by ID."""
     return digest("voters", network, b"".join(node + key for node, key in sorted(voters)))
 
 
 class Candidate(NamedTuple):
-    """What decides whether a registered node may vote."""
+    """The data that decides whether a registered node may vote."""
 
     node: NodeId
     key: bytes
     registered: int
-    """HOURs for which it has been registered."""
+    """The number of epochs for which the node has been registered."""
     uptime: int
-    """In thousandths, an HOUR without a report counting as none."""
+    """Uptime in thousandths. An epoch without a report counts as zero."""
     work: int
-    """MB that counted, over the window."""
+    """Credited work over the window, in MB."""
 
 
 def sign_vote(vote: Vote, key: KeyPair, network: Network) -> SignedVote:
-    """The vote with the signature of the voter's era key."""
+    """Sign a vote with the voter's era key."""
     return SignedVote(vote, key.sign_as_is(vote_signable(vote, network)))
 
 
 @lru_cache(maxsize=4_096)
 def read_vote(data: bytes) -> SignedVote:
-    """The vote that data spells, from an earlier HOUR to a later one; or Malformed. Its signature is not looked at."""
+    """Decode a vote and check that its source precedes its target, or raise MalformedError. Skip the signature."""
     if len(data) > VOTE_BYTES_MAX:
-        raise MalformedError("a vote that is too long")
+        raise MalformedError("vote is too long")
     signed = unpack(SignedVote, data)
     if signed.vote.source_hour >= signed.vote.target_hour:
-        raise MalformedError("a vote from no earlier HOUR")
+        raise MalformedError("vote's source epoch is not before its target")
     return signed
 
 
 @lru_cache(maxsize=4_096)
 def vote_signable(vote: Vote, network: Network) -> bytes:
-    """The bytes that a voter's era key signs."""
+    """Return the bytes that a voter signs with its era key."""
     return domain("vote", network) + pack(vote)
 
 
 def vote_slot(params: Params, seed: Digest, hour: int, voter: NodeId) -> int:
-    """The slot of an HOUR in which a voter votes; seed is that of the HOUR's start. Neither its first slot nor its last."""
+    """Return the slot in which a voter votes, given the seed at the start of the epoch. It is never the first or
+    last.
+    """
     lot = int.from_bytes(blake3(seed + voter).digest(8), "big")
     return hour * params.hour_slots + 1 + lot % (params.hour_slots - 2)
 
 
 def contradict(one: Vote, other: Vote) -> bool:
-    """Whether an honest voter never signs both: two votes of one HOUR, or one that surrounds the other."""
+    """Return whether two votes conflict: they have the same target epoch, or one surrounds the other."""
     if one.voter != other.voter or one == other:
         return False
     if one.target_hour == other.target_hour:
@@ -137,9 +139,10 @@ def contradict(one: Vote, other: Vote) -> bool:
 
 
 def is_quorum(voters: Sequence[Voter], server: NodeId, voted: Collection[NodeId], active: Collection[NodeId]) -> bool:
-    """Whether the voters that voted are enough to justify what they voted for.
+    """Return whether the voters in `voted` are enough to justify their target.
 
-    Of fewer than seven: the Server and half of the others. Of more: over two thirds of the active, and over half of all.
+    With fewer than seven voters, a quorum is the fallback proposer plus half of the others. Otherwise it is more than
+    two thirds of the active voters and more than half of all voters.
     """
     agreed = {voter.node for voter in voters if voter.node in voted}
     count = len(agreed)
@@ -150,9 +153,10 @@ def is_quorum(voters: Sequence[Voter], server: NodeId, voted: Collection[NodeId]
 
 
 def may_vote(candidates: Sequence[Candidate], founders: Collection[NodeId], params: Params) -> list[NodeId]:
-    """Who of the registered nodes may vote in the next ERA, the longest registered first.
+    """Return the registered nodes that may vote in the next era, longest registered first.
 
-    The founders; then who has been registered long enough, was up 80 % of the time and did a fourth of the median's work.
+    Founders are always eligible. Other nodes need a long enough registration, 80 % uptime and a quarter of the median
+    work.
     """
     works = sorted(one.work for one in candidates)
     least = works[(len(works) - 1) // 2] if works else 0
@@ -168,9 +172,10 @@ def may_vote(candidates: Sequence[Candidate], founders: Collection[NodeId], para
 def next_electors(
     electors: Sequence[Voter], able: Sequence[NodeId], keys: Mapping[NodeId, bytes], expelled: Collection[bytes]
 ) -> tuple[Voter, ...]:
-    """The electors of the next ERA: an eighth of them may join, and an eighth leave; the expelled leave at once.
+    """Return the electors of the next era, sorted by node ID.
 
-    keys are the era keys of who registered for that ERA; who did not keeps its old one. Sorted by node.
+    At most one eighth may join and one eighth may leave, but expelled nodes leave immediately. `keys` holds the era
+    keys of the nodes that registered for that era. An elector that did not register keeps its old key.
     """
     most = max(1, len(electors) // NEW_VOTERS_SHARE)
     stay = [voter for voter in electors if voter.node not in expelled]
@@ -183,7 +188,7 @@ def next_electors(
 
 
 def era_lot(electors: Sequence[Voter], network: Network, seed: Digest) -> tuple[Voter, ...]:
-    """The voters of an ERA: all electors, or 512 of them by lot; sorted by node."""
+    """Return the voters of an era, sorted by node ID: all electors, or a random sample of 512."""
     if len(electors) <= ERA_LOT:
         return tuple(sorted(electors))
     drawn = sorted(electors, key=lambda voter: digest("lot", network, seed + voter.node))

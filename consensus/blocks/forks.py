@@ -1,8 +1,9 @@
-"""Which branch to build on: from the highest justified checkpoint towards the weight of the latest votes.
+"""Fork choice: start at the highest justified checkpoint and follow the weight of the latest votes.
 
-    weight of latest votes, one a voter  →  length  →  lower rank, the last of all if it came late  →  lower hash
+    latest votes, one per voter  →  length  →  lower rank (a late block ranks last)  →  lower hash
 
-A tree holds the blocks after the last final checkpoint. It is a node's own view and decides nothing about validity.
+The tree holds the blocks after the last final checkpoint. It is one node's local view and has no effect on validity.
+
 Source: docs/protocol.md §7; "latest message driven GHOST" (Zamfir, 2017).
 """
 
@@ -18,22 +19,22 @@ from consensus.params import SERVER_RANK
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A block of the tree, and those on top of it."""
+    """A block in the tree, with links to its parent and children."""
 
     state: State
     parent: Digest
     is_late: bool
-    """It came so long after its rank's time that its rank counts as the last."""
+    """Whether the block arrived so long after its rank's time that it ranks last."""
     block: Block | None = None
-    """What shows it to be final: its header and its votes. The root has none, unless it was added before it became the root."""
+    """The header and votes, kept for finality proofs. None for the root that the tree was created with."""
     children: list[Digest] = field(default_factory=list)
 
 
 class Tree:
-    """The blocks of all branches from a root on; the root is a final checkpoint's block, or the genesis."""
+    """The blocks of all branches that descend from a root, which is a final checkpoint's block or the genesis."""
 
     def __init__(self, root: State, final: Point | None = None) -> None:
-        """The checkpoint is the root's, if it is not the genesis."""
+        """Create a tree from its root. `final` is the root's checkpoint, unless the root is the genesis."""
         self.root = root.id
         self.justified = final or root.justified
         self._leaves = {root.id: Leaf(root, root.id, is_late=False)}
@@ -45,26 +46,26 @@ class Tree:
         return len(self._leaves)
 
     def state(self, block: Digest) -> State | None:
-        """The state after a block; None for one that is not in the tree."""
+        """Return the state after a block, or None if the block is not in the tree."""
         found = self._leaves.get(block)
         return None if found is None else found.state
 
     def parent(self, block: Digest) -> State:
-        """The state before a block of the tree; of the root its own."""
+        """Return the state before a block in the tree. For the root, return its own state."""
         return self._leaves[self._leaves[block].parent].state
 
     def block(self, block: Digest) -> Block | None:
-        """Header and votes of a block of the tree."""
+        """Return the header and votes of a block in the tree."""
         return self._leaves[block].block
 
     def add(self, state: State, parent: Digest, *, is_late: bool, block: Block | None = None) -> None:
-        """One more block on top of one that is in the tree; of the block itself its votes alone are kept."""
+        """Add a child of a block in the tree. Only the header and votes of `block` are retained."""
         told = None if block is None else Block(block.signed, BlockBody(votes=block.body.votes))
         self._leaves[state.id] = Leaf(state, parent, is_late, told)
         self._leaves[parent].children.append(state.id)
 
     def justify(self) -> Point:
-        """Take the highest justified checkpoint of any branch as the one to start from; at the beginning of an HOUR."""
+        """Move the start of the fork choice to the highest justified checkpoint of any branch. Call once per epoch."""
         for leaf in self._leaves.values():
             found = leaf.state.justified
             if found.block in self._leaves and (found.hour, self.justified.block) > (self.justified.hour, found.block):
@@ -72,7 +73,7 @@ class Tree:
         return self.justified
 
     def head(self, latest: Mapping[NodeId, Digest], expelled: Collection[bytes] = ()) -> State:
-        """The block to build on; latest are the newest votes' heads. Costs O(blocks) in the tree."""
+        """Return the state of the block to build on, given each voter's latest head. Costs O(blocks in the tree)."""
         weight = dict.fromkeys(self._leaves, 0)
         for voter, block in latest.items():
             if block in weight and voter not in expelled:
@@ -93,7 +94,7 @@ class Tree:
         return SERVER_RANK + 1 if leaf.is_late else leaf.state.rank
 
     def ancestors(self, block: Digest) -> Iterator[State]:
-        """A block's state, its parent's and so on to the root's."""
+        """Yield the state of a block and of each ancestor, ending with the root."""
         while True:
             leaf = self._leaves[block]
             yield leaf.state
@@ -102,9 +103,9 @@ class Tree:
             block = leaf.parent
 
     def prune(self, final: Point) -> list[Digest]:
-        """Forget what is not on top of a final checkpoint's block, which becomes the root; the blocks that went.
+        """Make a final checkpoint's block the root, drop the blocks that do not descend from it and return their IDs.
 
-        A final checkpoint that contradicts the root is none of this tree's: nothing changes.
+        A final checkpoint that conflicts with the root is not in this tree and changes nothing.
         """
         if final.block not in self._leaves or final.block == self.root:
             return []
@@ -114,7 +115,8 @@ class Tree:
                 kept[block] = leaf
         gone = [block for block in self._leaves if block not in kept]
         kept[final.block] = replace(kept[final.block], parent=final.block)
-        self._leaves, self.root = kept, final.block
+        self._leaves = kept
+        self.root = final.block
         if self.justified.block not in kept:
             self.justified = final
         return gone

@@ -1,7 +1,7 @@
-"""What may be put into a block: for each kind of record the rules, and the first one that a record breaks.
+"""Inclusion rules: one check for each kind of record, which reports the first rule that the record violates.
 
-A proposer asks before it includes, a node before it passes a record on, and everybody again when it is in a block. Each
-check costs a bounded number of signature checks, whoever asks.
+A proposer runs a check before including a record, a node before forwarding it, and every node again when it appears in
+a block. Each check verifies a bounded number of signatures.
 
 Source: docs/protocol.md §3, §4, §6, §7.
 """
@@ -34,40 +34,46 @@ from consensus.reasons import Reason
 
 
 class InvalidBlockError(LucidError):
-    """A block breaks a rule; the sentence says which."""
+    """A block violates a consensus rule. The message names the rule."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The law of a network, and how signatures and proofs are checked; a simulation checks each once for all its nodes."""
+    """A network's consensus configuration and its verification functions, which a simulation replaces with cached
+    ones.
+    """
 
     law: Constitution
     verify: Callable[[bytes, bytes, bytes], bool]
-    """(public key, signature, bytes with their domain)."""
+    """Verifies a signature, given (public key, signature, message with its domain prefix)."""
     verify_proof: Callable[[bytes, bytes, bytes], bytes | None] = vrf.verify
-    """(VRF key, input, proof) to the output, or None."""
+    """Verifies (VRF key, input, proof) and returns the VRF output, or None."""
     shared: dict[Any, Any] | None = None
-    """Where a simulation keeps what follows from a block for all its nodes; a node of its own keeps it for itself."""
+    """A cache of block results that all nodes of a simulation share. None for a real node, which has its own."""
 
 
 def check_header(rules: Rules, state: State, signed: SignedHeader, drawn: tuple[bytes, ...], seed: Digest) -> bytes:
-    """The VRF output of a header that was its entity's to make; raises Invalid."""
-    header, law = signed.header, rules.law
+    """Check that a header comes from the leader of its slot and rank, and return its VRF output.
+
+    Raise InvalidBlockError otherwise.
+    """
+    header = signed.header
+    law = rules.law
     if header.rank < SERVER_RANK and (header.rank >= len(drawn) or drawn[header.rank] != header.entity):
-        raise InvalidBlockError(f"rank {header.rank} of slot {header.slot} is another's")
+        raise InvalidBlockError(f"rank {header.rank} of slot {header.slot} belongs to another proposer")
     by = proposer(law, state, header)
     if by is None:
-        raise InvalidBlockError("a block by nobody registered")
+        raise InvalidBlockError("block proposer is not registered")
     if not are_signed(signed.signatures, by.keys, by.threshold, header_signable(header, law.network), rules.verify):
-        raise InvalidBlockError("a block that its proposer has not signed")
+        raise InvalidBlockError("block has an invalid proposer signature")
     output = rules.verify_proof(by.vrf_key, vrf_input(law.network, seed, header.slot), header.proof)
     if output is None:
-        raise InvalidBlockError("a block whose VRF proof is wrong")
+        raise InvalidBlockError("block has an invalid VRF proof")
     return output
 
 
 def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
-    """Why a vote cannot be included now on this branch; None when it can. Costs one signature check."""
+    """Return why a vote cannot be included on this branch now, or None if it can. Costs one signature check."""
     vote = signed.vote
     at = next((one for one in state.recent[-2:] if one.hour == vote.target_hour), None)
     if at is None or at.block != vote.target:
@@ -87,11 +93,12 @@ def check_vote(rules: Rules, state: State, signed: SignedVote) -> Reason | None:
 
 
 def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) -> Included | Reason:
-    """The work that a report proves and may be included for in a slot, its includer left open; or why it may not.
+    """Return the work that a report proves, with an empty includer, or why it cannot be included in `slot`.
 
-    Costs ten signature checks at the most.
+    Costs at most ten signature checks.
     """
-    report, law = signed.report, rules.law
+    report = signed.report
+    law = rules.law
     ended = (report.hour + 1) * law.params.hour_slots
     if not ended <= slot < ended + law.params.report_slots:
         return Reason.OUT_OF_TIME
@@ -113,8 +120,12 @@ def check_report(rules: Rules, state: State, slot: int, signed: SignedReport) ->
 
 
 def check_registration(rules: Rules, state: State, signed: SignedRegistration) -> Reason | None:
-    """Why a registration cannot be included now; None when it can. Costs a signature check and, for work, 60 ms."""
-    one, at = signed.registration, state.checkpoint
+    """Return why a registration cannot be included now, or None if it can.
+
+    Costs one signature check and 60 ms for the proof of work.
+    """
+    one = signed.registration
+    at = state.checkpoint
     if one.era != at.registry.era + 1:
         return Reason.OTHER_ERA
     if one.node in at.joining or one.node in state.happened.registrations:
@@ -123,7 +134,7 @@ def check_registration(rules: Rules, state: State, signed: SignedRegistration) -
         return Reason.EXPELLED
     this_era = at.registry.era * rules.law.params.era_hours
     if one.checkpoint_hour < this_era or not at.has(Point(one.checkpoint_hour, one.checkpoint)):
-        return Reason.STALE_CHECKPOINT  # the proof of work of one ERA is none for the next
+        return Reason.STALE_CHECKPOINT  # a proof of work cannot be reused in the next era
     if not vrf.valid_key(one.vrf_key):
         return Reason.NO_VRF_KEY
     if not rules.verify(one.node, signed.signature, registration_signable(one, rules.law.network)):
@@ -132,7 +143,7 @@ def check_registration(rules: Rules, state: State, signed: SignedRegistration) -
 
 
 def _check_work(law: Constitution, one: Registration, difficulty: int) -> Reason | None:
-    """Why a proof of work does not do, if it does not: what is below the least difficulty does on no branch."""
+    """Return why a proof of work is insufficient, or None. Work below the minimum is invalid on every branch."""
     if difficulty <= 1:
         return None
     work = work_of(law.network, one.node, one.checkpoint, one.nonce)
@@ -142,8 +153,10 @@ def _check_work(law: Constitution, one: Registration, difficulty: int) -> Reason
 
 
 def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
-    """Why a pool's registration cannot be included now; None when it can. Costs 16 signature checks at the most."""
-    pool, at, network = signed.pool, state.checkpoint, rules.law.network
+    """Return why a pool registration cannot be included now, or None if it can. Costs at most 16 signature checks."""
+    pool = signed.pool
+    at = state.checkpoint
+    network = rules.law.network
     name = pool_id(pool, network)
     if pool.era != at.registry.era + 1:
         return Reason.OTHER_ERA
@@ -159,8 +172,9 @@ def check_pool(rules: Rules, state: State, signed: SignedPool) -> Reason | None:
 
 
 def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId | Reason:
-    """The voter that broke a rule, or why nothing is proven. Costs two signature checks a key that it had."""
-    first, second = found.first, found.second
+    """Return the voter that the evidence convicts, or why it is invalid. Costs two signature checks per era key."""
+    first = found.first
+    second = found.second
     if not contradict(first.vote, second.vote):
         return Reason.NO_CONTRADICTION
     voter = first.vote.voter
@@ -176,8 +190,11 @@ def check_double_vote(rules: Rules, state: State, found: DoubleVote) -> NodeId |
 
 
 def check_double_proposal(rules: Rules, state: State, found: DoubleProposal) -> bytes | Reason:
-    """The entity that broke a rule, or why nothing is proven. Costs two header checks, 16 signatures each at the most."""
-    first, second = found.first, found.second
+    """Return the entity that the evidence convicts, or why it is invalid. Costs at most 16 signature checks per
+    header.
+    """
+    first = found.first
+    second = found.second
     if not contradict_headers(first.header, second.header):
         return Reason.NO_CONTRADICTION
     if _is_expelled(state, first.header.entity):
@@ -195,12 +212,15 @@ def _is_expelled(state: State, entity: bytes) -> bool:
 
 
 def era_keys(state: State, node: NodeId) -> list[bytes]:
-    """The era keys that a node had as a voter in the HOURs that are remembered, each once."""
+    """Return the distinct era keys that a node had as a voter in the retained checkpoints."""
     return [*dict.fromkeys(key for at in (state.at_final, *state.recent) for one, key in at.voters if one == node)]
 
 
 def check_uncle(rules: Rules, state: State, signed: SignedHeader) -> Reason | None:
-    """Why a header does not show that a passed-over rank was there; None when it does. state is that at the block's slot."""
+    """Return why a header is not a valid uncle, or None if it proves that a skipped rank did publish.
+
+    `state` is the state at the slot of the including block.
+    """
     header = signed.header
     at = next((one for one in state.published if one.slot == header.slot), None)
     if at is None or header.rank >= at.rank or header.slot < state.slot + 1 - UNCLE_SLOTS:

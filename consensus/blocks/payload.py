@@ -1,10 +1,10 @@
-"""What the consensus says of an execution payload: all that is not its builder's to choose.
+"""Payload attributes: the fields of an execution payload that the consensus fixes and the builder cannot choose.
 
-    state at the beginning of a slot, who publishes ── `terms_of` ──→ parent, time, seed, recipient, facts, grants, payout
+    state at the start of a slot + proposer ──→ parent, time, seed, recipient, facts root, grants, payout
 
-Coins buy room in blocks and nothing else. Whoever registers for an ERA is granted some with the next block: newcomers at
-once, everybody else once an ERA. What a block is worth is paid by the next one, whose first transaction mints it with a proof that
-leads to the facts of its parent (`facts`).
+Coins pay for block space and nothing else. Each registration for an era is granted coins in the next block, so a new
+node is funded immediately and every other node once per era. A block's reward is paid by the next block, whose first
+transaction mints it with a Merkle proof against the parent's facts root (see consensus/rewards/facts.py).
 
 Source: docs/protocol.md §8; docs/architecture.md; the attributes of Ethereum's Engine API, EIP-4788, EIP-4895.
 """
@@ -31,33 +31,33 @@ from consensus.rewards.facts import (
 from consensus.rewards.reward import BASE_BYTES, ClosedSession, reward, work_done
 
 GRANT_GWEI: Final = 100_000_000
-"""A tenth of a coin: at the usual price of gas more than an ERA of sessions takes."""
+"""A tenth of a coin, which at the usual gas price is more than an era of sessions costs."""
 UNTOLD: Final = Listed(0, Digest(bytes(32)), 0)
-"""A list of nobody."""
+"""The commitment to an empty list."""
 
 
 class PayloadTerms(NamedTuple):
-    """What a payload has to keep to."""
+    """The attributes that a payload must have."""
 
     parent: Digest
-    """The name of the payload that it follows, or FIRST."""
+    """The hash of the parent payload, or FIRST."""
     slot: int
     seed: Digest
-    """Of the slot before."""
+    """The seed of the previous slot."""
     recipient: Address
-    """The publisher's registered address; NOBODY for a founder that has not registered yet."""
+    """The proposer's registered address, or NOBODY for a founder that has not registered yet."""
     root: Digest
-    """Over the facts of the parent's block of the consensus, for contracts to look up (EIP-4788)."""
+    """The facts root of the parent consensus block, which contracts can look up (EIP-4788)."""
     grants: tuple[Address, ...]
-    """Whom it gives GRANT_GWEI, each; an address may be there twice."""
+    """The addresses that each receive GRANT_GWEI. An address may appear more than once."""
     payout: Minting | None
-    """What the parent's block is worth: its first transaction mints that."""
+    """The parent block's reward, which the payload's first transaction mints."""
     siblings: tuple[bytes, ...]
-    """From the payout to the root; none without one."""
+    """The Merkle proof from the payout to the root. Empty if there is no payout."""
 
 
 def terms_of(state: State, slot: int, entity: bytes) -> PayloadTerms:
-    """The terms of an entity's payload for a slot; state is that at the slot's beginning."""
+    """Return the attributes of an entity's payload for a slot, given the state at the start of that slot."""
     told = facts_of(state)
     siblings = () if state.payout is None else facts_proof(told, REWARD)
     return PayloadTerms(
@@ -73,17 +73,21 @@ def terms_of(state: State, slot: int, entity: bytes) -> PayloadTerms:
 
 
 def facts_of(state: State) -> Facts:
-    """What the contracts are told of a state's last block, and of its HOUR: credits that are settled, and who may vote.
+    """Return the data that contracts can verify about a state: its last block, reward, settled credits and voters.
 
-    Costs two keccaks for each node once an HOUR.
+    Costs two Keccak hashes per node, once per epoch.
     """
     credits_told, voters_told = _lists(_Same(state.checkpoint))
     return Facts(state.id, state.payout or Minting(0, NOBODY, 0), credits_told, voters_told)
 
 
 def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
-    """The last settled HOUR, and what each account that is registered was credited in it, in MB; -1 and nothing before one is."""
-    hours, registry = checkpoint.tally.hours, checkpoint.registry
+    """Return the last settled epoch and each registered account's credit in it, in MB.
+
+    Return -1 and an empty mapping if no epoch is settled yet.
+    """
+    hours = checkpoint.tally.hours
+    registry = checkpoint.registry
     credited: dict[Address, int] = {}
     for name, credit in hours[-1].entries() if hours else ():
         known = registry.pools.get(name) or registry.members.get(NodeId(name))
@@ -93,7 +97,7 @@ def credits_list(checkpoint: Checkpoint) -> tuple[int, dict[Address, int]]:
 
 
 class _Same:
-    """A checkpoint as a key: itself and no other, since to compare two costs as much as what is kept for them."""
+    """A cache key that compares checkpoints by identity, since comparing by value costs as much as a cache miss."""
 
     __slots__ = ("checkpoint",)
 
@@ -110,7 +114,8 @@ class _Same:
 @lru_cache(maxsize=16)
 def _lists(at: _Same) -> tuple[Listed, Listed]:
     hour, credited = credits_list(at.checkpoint)
-    registry, voters = at.checkpoint.registry, at.checkpoint.electorate.voters
+    registry = at.checkpoint.registry
+    voters = at.checkpoint.electorate.voters
     return (
         Listed(hour, list_root(credits_entries(credited)), len(credited)) if credited else UNTOLD,
         Listed(registry.era, list_root(voters_entries(voters)), len(voters)) if voters else UNTOLD,
@@ -118,7 +123,7 @@ def _lists(at: _Same) -> tuple[Listed, Listed]:
 
 
 def recipient_of(state: State, entity: bytes) -> Address:
-    """Where an entity is paid; NOBODY for a founder that has not registered yet."""
+    """Return an entity's reward address, or NOBODY for a founder that has not registered yet."""
     registry = state.checkpoint.registry
     known = registry.pools.get(entity) or registry.members.get(NodeId(entity))
     return NOBODY if known is None else known.address
@@ -127,9 +132,9 @@ def recipient_of(state: State, entity: bytes) -> Address:
 def payout_of(
     state: State, slot: int, entity: bytes, server: NodeId, sessions: Sequence[ClosedSession]
 ) -> Minting | None:
-    """What an entity gets for its block in a slot that pays for sessions; state is that at the slot's beginning.
+    """Return an entity's reward for a block that pays for `sessions`, or None if the entity has no address.
 
-    None where it has no address.
+    `state` is the state at the start of the slot.
     """
     payee = recipient_of(state, entity)
     if payee == NOBODY:
@@ -139,9 +144,10 @@ def payout_of(
 
 
 def credited(state: State) -> int:
-    """N: entities with credit in the last HOUR whose reports are all in."""
+    """Return N of the reward formula: the number of entities with credit in the last settled epoch."""
     checkpoint = state.checkpoint
-    hours, entities = checkpoint.tally.hours, checkpoint.registry.entities
+    hours = checkpoint.tally.hours
+    entities = checkpoint.registry.entities
     return (
         len({entities.get(NodeId(name), name) for name, credit in hours[-1].entries() if credit.work}) if hours else 0
     )

@@ -1,7 +1,7 @@
-"""What is known on one branch: the checkpoints that still matter, and what the blocks of the present HOUR brought.
+"""The state of one branch: its recent checkpoints and the changes made by the blocks of the current epoch.
 
-A State is never changed: a block that breaks a rule leaves no trace, and branches share what they have in common. All of
-it follows from the branch's own blocks: no clock, no peer and no "final" of a node's own enters.
+A State is immutable, so an invalid block leaves no trace and branches share their common data. It is derived from the
+branch's own blocks alone, and never from a clock, a peer or a node's local view of finality.
 
 Source: docs/protocol.md §2, §5, §6.
 """
@@ -34,60 +34,62 @@ from consensus.signing import digest
 Links: TypeAlias = Mapping[tuple[Point, Point], frozenset[NodeId]]
 
 RECENT: Final = 4
-"""Checkpoints that are kept beside those that reports may still be for."""
+"""The number of checkpoints retained in addition to those whose epochs still accept reports."""
 
 
 class Published(NamedTuple):
-    """A slot with a block: who could have led, who did, and who showed a header of its own that came too late."""
+    """A slot with a block: its leaders, the rank that published, and the ranks whose headers were included as
+    uncles.
+    """
 
     slot: int
     drawn: tuple[bytes, ...]
     rank: int
     busy: bool
     before: Digest
-    """The seed of the slot before."""
+    """The seed of the previous slot."""
     uncles: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """What is known on one branch after a slot."""
+    """The state of one branch after a slot."""
 
     id: Digest
-    """The last block; the genesis is named by the network."""
+    """The ID of the last block. The genesis has the network ID."""
     state: Digest
-    """The digest of the whole state at the beginning of the present HOUR: what a header of the HOUR says."""
+    """The digest of the whole state at the start of the current epoch, which every header of the epoch contains."""
     slot: int
     height: int
     rank: int
     seed: Digest
     recent: tuple[Checkpoint, ...]
-    """The last of them is that of the present HOUR."""
+    """The retained checkpoints, ending with that of the current epoch."""
     names: tuple[Digest, ...]
-    """Their digests."""
+    """The digests of the checkpoints in `recent`."""
     at_final: Checkpoint
     happened: Happened
-    """In the present HOUR."""
+    """The changes made in the current epoch."""
     published: tuple[Published, ...] = ()
-    """The slots whose misses are not charged yet."""
+    """The slots whose misses have not been charged yet."""
     publishers: tuple[tuple[int, bytes], ...] = ()
-    """Who published within the longest cooldown."""
+    """The slot and proposer of each block within the longest cooldown."""
     payload: Digest = FIRST
-    """What the execution layer calls the last block's payload."""
+    """The execution layer's hash of the last block's payload."""
     granted: tuple[Address, ...] = ()
-    """Who registered with the last block: the next one gives them coins."""
+    """The addresses that registered in the last block. The next block grants them coins."""
     payout: Minting | None = None
-    """What the last block is worth: the next one mints it."""
+    """The last block's reward, which the next block mints."""
     minted: int = 0
-    """In LUCID: what all blocks up to the last were worth."""
+    """The total reward of all blocks so far, in LUCID."""
     storage: Storage = NOTHING
-    """The closed sessions that later slots pay for, and who stores them."""
+    """The sessions that later slots will pay for, and their storage nodes."""
     links: Links = field(default_factory=dict)
-    """Who voted from which source to which of the last two targets, on this branch."""
+    """The voters of each source-to-target link on this branch, for the last two targets."""
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """That of the present HOUR."""
+        """The checkpoint of the current epoch."""
         return self.recent[-1]
 
     @property
@@ -97,14 +99,15 @@ class State:
 
     @property
     def justified(self) -> Point:
-        """The last justified one."""
+        """The last justified checkpoint of this branch."""
         return Point(hour := max(self.happened.justified), self.happened.justified[hour])
 
 
 def genesis_state(law: Constitution, registry: Registry) -> State:
-    """The state before slot 1: slot 0 is the genesis itself."""
+    """Return the state before slot 1. Slot 0 is the genesis itself."""
     first = genesis_checkpoint(law, registry)
-    happened, parts = Happened(first.justified, first.final), part_digests(law, first)
+    happened = Happened(first.justified, first.final)
+    parts = part_digests(law, first)
     made = State(
         id=first.block,
         state=first.block,
@@ -121,15 +124,19 @@ def genesis_state(law: Constitution, registry: Registry) -> State:
 
 
 def parts_of(law: Constitution, state: State) -> tuple[Digest, ...]:
-    """The digests of a state's parts at the beginning of its HOUR, so that one can be shown without the others.
+    """Return the digests of a state's parts at the start of its epoch, so that one part can be proven on its own.
 
-    Those of its checkpoint come first (`part_digests`); then all the checkpoints before, and what their blocks left open.
+    The checkpoint's parts come first (`part_digests`), then the earlier checkpoints, then the pending data of their
+    blocks.
     """
     return _with_rest(law, state, part_digests(law, state.checkpoint))
 
 
 def state_digest(law: Constitution, state: State) -> Digest:
-    """The name of a whole state at the beginning of its HOUR: whoever has it and knows a header of the HOUR can begin there."""
+    """Return the digest of a whole state at the start of its epoch.
+
+    A node can start from a state whose digest matches a header of that epoch.
+    """
     return _digest(law, state, part_digests(law, state.checkpoint))
 
 
@@ -143,7 +150,11 @@ def _with_rest(law: Constitution, state: State, parts: tuple[Digest, ...]) -> tu
 
 
 def left_open(state: State) -> Value:
-    """What no checkpoint says of a state at the beginning of its HOUR: its last payload, slots to be charged, who rests, votes that may be joined, sessions to be paid for."""
+    """Return the parts of an epoch's initial state that its checkpoint does not contain.
+
+    These are the last payload, uncharged slots, proposers in cooldown, votes that may still reach a quorum and unpaid
+    sessions.
+    """
     return [
         [state.height, state.rank, state.payload, list(state.granted), list(state.payout or ()), state.minted],
         [[one.slot, list(one.drawn), one.rank, one.busy, one.before, list(one.uncles)] for one in state.published],
@@ -158,7 +169,7 @@ def left_open(state: State) -> Value:
 
 
 def at_slot(law: Constitution, state: State, slot: int) -> State:
-    """The state at the beginning of a later slot when all between are empty; seeds go on, HOURs begin."""
+    """Return the state at the start of a later slot, advancing seeds and epochs as if the slots between were empty."""
     size = law.params.hour_slots
     while state.slot < slot and (state.slot + 1 < slot or (state.slot + 1) // size > state.checkpoint.hour):
         if (state.slot + 1) // size > state.checkpoint.hour:
@@ -168,8 +179,9 @@ def at_slot(law: Constitution, state: State, slot: int) -> State:
 
 
 def _skipped(law: Constitution, state: State, last: int) -> State:
-    """The state after empty slots of one HOUR, up to the last."""
-    seed, storage = state.seed, state.storage
+    """Return the state after the empty slots up to and including `last`, all within one epoch."""
+    seed = state.seed
+    storage = state.storage
     for slot in range(state.slot + 1, last + 1):
         seed = skipped_seed(law.network, seed, slot)
         storage = revealed(storage, slot, seed)
@@ -179,7 +191,8 @@ def _skipped(law: Constitution, state: State, last: int) -> State:
 def _new_hour(law: Constitution, state: State) -> State:
     happened = state.happened
     made = roll(law, state.recent, state.at_final, happened, state.id, state.seed)
-    kept, parts = settled_hours(law.params) + RECENT, part_digests(law, made)
+    kept = settled_hours(law.params) + RECENT
+    parts = part_digests(law, made)
     late = {link: who for link, who in state.links.items() if link[1].hour >= made.hour - 1}
     begun = replace(
         state,
@@ -196,8 +209,9 @@ def _new_hour(law: Constitution, state: State) -> State:
 
 
 def leaders(law: Constitution, state: State, slot: int) -> tuple[bytes, ...]:
-    """Who may publish a slot, at most six entities, rank 0 first; state is that at the slot's beginning."""
-    past, registry = weighing(state), state.checkpoint.registry
+    """Return the leaders of a slot (at most six, rank 0 first), given the state at the start of that slot."""
+    past = weighing(state)
+    registry = state.checkpoint.registry
     weights = past.weights
     if past.registry is not registry:
         entities = {*registry.entities.values()}
@@ -208,18 +222,21 @@ def leaders(law: Constitution, state: State, slot: int) -> tuple[bytes, ...]:
 
 
 def weighing(state: State) -> Checkpoint:
-    """The checkpoint whose weights a draw goes by: the last one at least two HOURs before, or the first (docs/protocol.md §2)."""
+    """Return the checkpoint whose weights leader election uses (docs/protocol.md §2).
+
+    This is the latest one that is at least two epochs old, or else the oldest one retained.
+    """
     latest = state.checkpoint.hour - STATE_HOURS
     return next((one for one in reversed(state.recent) if one.hour <= latest), state.recent[0])
 
 
 def at_hour(state: State, hour: int) -> Checkpoint | None:
-    """The checkpoint before an HOUR, if it is remembered."""
+    """Return the checkpoint at the start of an epoch, or None if it is not retained."""
     return next((one for one in reversed(state.recent) if one.hour == hour), None)
 
 
 class Proposer(NamedTuple):
-    """Whose signatures and whose VRF proof a header needs."""
+    """The keys that must sign a header and produce its VRF proof."""
 
     keys: tuple[bytes, ...]
     threshold: int
@@ -227,7 +244,7 @@ class Proposer(NamedTuple):
 
 
 def proposer(law: Constitution, state: State, header: BlockHeader) -> Proposer | None:
-    """Who has to have signed a header of its slot and rank; None for who is not registered, or expelled."""
+    """Return the keys that must sign a header, or None if its entity is unregistered or expelled."""
     at = at_hour(state, header.slot // law.params.hour_slots)
     if at is None or header.entity in state.checkpoint.expelled:
         return None

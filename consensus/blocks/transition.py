@@ -1,6 +1,6 @@
-"""From one block's state to the next: every rule that a block has to keep, and what it changes.
+"""The state transition function: validates a block and computes the state after it.
 
-    State(parent) ── empty slots, HOURs that begin: `at_slot` ──→ ── the block's rules: `extend` ──→ State(block) | Invalid
+    State(parent) ── empty slots, new epochs: `at_slot` ──→ block rules: `extend` ──→ State(block) | InvalidBlockError
 
 Source: docs/protocol.md §2, §4, §6, §7.
 """
@@ -33,18 +33,19 @@ from consensus.replicas.storage import due, learned, revealed, settled
 
 
 def extend(rules: Rules, parent: State, block: Block) -> State:
-    """The state after a block on top of its parent's; raises Invalid with the first rule that the block breaks.
+    """Return the state after applying a block to its parent. Raise InvalidBlockError for the first rule violated.
 
-    The block's body is the one of its header (`read_block`). Costs a signature check for each vote and ten for each report.
+    The body must already match the header (`read_block`). Costs one signature check per vote and ten per report.
     """
-    law, header = rules.law, block.header
+    law = rules.law
+    header = block.header
     if header.slot <= parent.slot:
-        raise InvalidBlockError("a block that is not after its parent")
+        raise InvalidBlockError("block's slot is not after its parent's slot")
     state = at_slot(law, parent, header.slot)
     drawn = leaders(law, state, header.slot)
     output = check_header(rules, state, block.signed, drawn, state.seed)
     if header.state != state.state:
-        raise InvalidBlockError("a block on top of another state")
+        raise InvalidBlockError("block has the wrong state digest")
     happened, links = _take_votes(rules, state, block.body)
     happened = _take_reports(rules, state, block, happened)
     happened = _take_registrations(rules, state, block.body, happened)
@@ -89,7 +90,7 @@ def _publishers(law: Constitution, state: State, header: BlockHeader) -> tuple[t
 
 
 def _take_votes(rules: Rules, state: State, body: BlockBody) -> tuple[Happened, Links]:
-    """What votes bring; a quorum justifies its target, and makes its source final when it is that of the HOUR before."""
+    """Apply a block's votes. A quorum justifies its target and finalises its source if that is the previous epoch."""
     happened = state.happened
     if not body.votes:
         return happened, state.links
@@ -98,7 +99,8 @@ def _take_votes(rules: Rules, state: State, body: BlockBody) -> tuple[Happened, 
         if reason := check_vote(rules, replace(state, happened=happened), signed):
             raise InvalidBlockError(reason)
         vote = signed.vote
-        source, target = Point(vote.source_hour, vote.source), Point(vote.target_hour, vote.target)
+        source = Point(vote.source_hour, vote.source)
+        target = Point(vote.target_hour, vote.target)
         links[source, target] = links.get((source, target), frozenset()) | {vote.voter}
         happened = replace(happened, votes={**happened.votes, (target.hour, vote.voter): source})
     for (source, target), who in links.items():
@@ -109,7 +111,7 @@ def _take_votes(rules: Rules, state: State, body: BlockBody) -> tuple[Happened, 
 
 
 def _joined(happened: Happened, source: Point, target: Point) -> Happened:
-    """After a quorum voted from a source to a target."""
+    """Apply a quorum on the link from `source` to `target`."""
     is_next = target.hour == source.hour + 1
     final = source if is_next and source.hour > happened.final.hour else happened.final
     justified = {hour: block for hour, block in happened.justified.items() if hour >= final.hour}
@@ -123,7 +125,7 @@ def _take_reports(rules: Rules, state: State, block: Block, happened: Happened) 
     for signed in block.body.reports:
         key = signed.report.hour, signed.report.node
         if key in reports:
-            raise InvalidBlockError("a second report")
+            raise InvalidBlockError("duplicate report")
         seen = check_report(rules, state, block.header.slot, signed)
         if isinstance(seen, Reason):
             raise InvalidBlockError(seen)
@@ -163,18 +165,20 @@ def _take_uncles(rules: Rules, state: State, body: BlockBody) -> tuple[Published
     for signed in body.uncles:
         if reason := check_uncle(rules, state, signed):
             raise InvalidBlockError(reason)
-        slot, rank = signed.header.slot, signed.header.rank
+        slot = signed.header.slot
+        rank = signed.header.rank
         marked = [one._replace(uncles=(*one.uncles, rank)) if one.slot == slot else one for one in state.published]
         state = replace(state, published=tuple(marked))
     return state.published
 
 
 def _charge(happened: Happened, published: tuple[Published, ...], slot: int) -> tuple[Happened, tuple[Published, ...]]:
-    """Slots led and missed, of those whose uncles had their time; none where there was nothing to publish."""
+    """Count led and missed slots whose uncle window has closed. Slots with nothing to publish are not counted."""
     due = [one for one in published if one.slot < slot - UNCLE_SLOTS]
-    misses, led = dict(happened.misses), dict(happened.led)
+    misses = dict(happened.misses)
+    led = dict(happened.led)
     for one in [one for one in due if one.busy]:
-        for entity in one.drawn[one.rank : one.rank + 1]:  # nobody's where the Server stood in
+        for entity in one.drawn[one.rank : one.rank + 1]:  # empty if the fallback proposer published
             led[entity] = led.get(entity, 0) + 1
         for rank, entity in enumerate(one.drawn[: one.rank]):
             if rank not in one.uncles:

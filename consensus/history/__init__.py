@@ -1,1 +1,1 @@
-"""The chain behind a node: kept, proven to others, and caught up with."""
+"""Chain history: storage, finality proofs and synchronisation."""

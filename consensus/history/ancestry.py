@@ -1,6 +1,6 @@
-"""The final chain by height: its newest blocks in memory, all the others in the rows that a node kept.
+"""An index of the final chain by height. Recent entries are held in memory and all entries are stored as rows.
 
-chain: height u64 ──→ block          heights: block ──→ height u64
+chain: height u64 ──→ block ID          heights: block ID ──→ height u64
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -13,36 +13,37 @@ from consensus.encoding import MalformedError
 from consensus.ids import Digest
 
 Stored: TypeAlias = Callable[[str, bytes], bytes | None]
-"""Reads a row that was kept, by its table and its key."""
+"""Reads a stored row, given its table and key."""
 
 REMEMBERED: Final = 1_024
-"""Blocks whose place is known without reading a row."""
+"""The number of recent blocks whose height is cached in memory."""
 
 
 def key_of(height: int) -> bytes:
-    """The row key of a height."""
+    """Return the row key for a height."""
     return height.to_bytes(8, "big")
 
 
 class Ancestry:
-    """The blocks of a chain from the genesis, at height 0, up to the last final one."""
+    """The block IDs of a chain, from the genesis at height 0 to the last final block."""
 
     def __init__(self, genesis: Digest, root: Digest, height: int, stored: Stored) -> None:
-        self.genesis, self._stored = genesis, stored
+        self.genesis = genesis
+        self._stored = stored
         self._heights: dict[Digest, int] = {root: height}
         self._names: dict[int, Digest] = {height: root}
         self.height = height
-        """Of the last final block."""
+        """The height of the last final block."""
 
     def at(self, height: int) -> Digest | None:
-        """The block of a height; None where its row is lost."""
+        """Return the ID of the block at a height, or None if its row is missing."""
         if height == 0:
             return self.genesis
         found: bytes | None = self._names.get(height) or self._stored("chain", key_of(height))
         return None if found is None or height > self.height else Digest(found)
 
     def height_of(self, block: Digest) -> int | None:
-        """The height of a block of this chain."""
+        """Return the height of a block, or None if it is not on this chain."""
         if block == self.genesis:
             return 0
         found = self._heights.get(block)
@@ -51,8 +52,9 @@ class Ancestry:
         return found
 
     def oldest(self, after: int, stored: Callable[[Digest], bytes | None]) -> bytes | None:
-        """The lowest block above a height that is kept; None where there is none."""
-        low, high = after + 1, self.height + 1
+        """Return the lowest stored block above height `after`, or None if there is none."""
+        low = after + 1
+        high = self.height + 1
         while low < high:
             middle = (low + high) // 2
             name = self.at(middle)
@@ -61,7 +63,7 @@ class Ancestry:
         return None if name is None else stored(name)
 
     def extend(self, blocks: Iterable[Digest]) -> Iterator[Keep]:
-        """The next blocks are final, too: the rows to keep."""
+        """Append newly finalised blocks and yield the rows to persist."""
         for block in blocks:
             self.height += 1
             self._names[self.height], self._heights[block] = block, self.height
@@ -72,12 +74,12 @@ class Ancestry:
             yield Keep("heights", (block,), key_of(self.height))
 
     def kept_blocks(self, rows: Mapping[tuple[str, tuple[Any, ...]], bytes]) -> Iterator[tuple[Block, bytes]]:
-        """The blocks above the last one that were kept: those of the chain, of branches, and of rows as they once were."""
+        """Yield the stored blocks above the last final one: from the chain, from branches and from legacy rows."""
         names = {*self._above(), *(key[0] for (table, key) in rows if table == "branches")}
         read = [self._stored("blocks", name) for name in names]
         for data in (*read, *(data for (table, _), data in rows.items() if table == "blocks")):
             if data is not None:
-                with suppress(MalformedError):  # a damaged row: peers have the block
+                with suppress(MalformedError):  # a damaged block is fetched from peers again
                     yield read_block(data), data
 
     def _above(self) -> Iterator[bytes]:

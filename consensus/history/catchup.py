@@ -1,8 +1,8 @@
-"""How a node catches up: it names blocks that it has, and is sent those that follow, in their order.
+"""Block sync: a node lists blocks that it has, and a peer responds with the blocks that follow, in order.
 
-    names: head ── the 8 nearest ── 15 in even steps ── last final ── 1, 2, 4, … ── genesis
+    locator: head ── the 8 nearest ── 15 evenly spaced ── last final ── 1, 2, 4, … ── genesis
 
-Source: docs/architecture.md; Bitcoin's block locator (names ever further apart).
+Source: docs/architecture.md; Bitcoin's block locator.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -24,7 +24,7 @@ _SPREAD: Final = 15
 
 @dataclass(frozen=True, slots=True)
 class BlockQuestion:
-    """What a node that catches up has: blocks of its branch, the newest first, ever further apart."""
+    """A block locator: IDs from the requester's branch, newest first and at increasing distances."""
 
     VERSION: ClassVar = 1
     known: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(QUESTION_IDS)]
@@ -32,36 +32,40 @@ class BlockQuestion:
 
 @dataclass(frozen=True, slots=True)
 class BlockAnswer:
-    """The blocks that follow the newest of those, in order."""
+    """The blocks that follow the newest block of the locator that the responder knows, in order."""
 
     VERSION: ClassVar = 1
     blocks: Annotated[tuple[Annotated[bytes, Most(BLOCK_BYTES_MAX)], ...], Most(ANSWER_BLOCKS)]
 
 
 def question(recent: Iterable[Digest], past: Ancestry) -> bytes:
-    """What a node has: the head and its nearest ancestors, the rest of its branch in even steps, then its final chain.
+    """Return an encoded block locator: the head and its nearest ancestors, the rest of the branch, the final chain.
 
-    recent goes from the head to the last final block; along the final chain the steps double, and the genesis is the last.
-    The even ones are shorter than an answer where at most 968 blocks are not final: so whoever forked is sent something new.
+    `recent` runs from the head to the last final block. Along the final chain the step doubles, and the genesis comes
+    last. As long as at most 968 blocks are not final, the even steps are shorter than one response, so a node on a fork
+    always receives something new.
     """
-    nearest, rest = (branch := [*recent])[:_NEAREST], branch[_NEAREST:]
+    nearest = (branch := [*recent])[:_NEAREST]
+    rest = branch[_NEAREST:]
     even = max(1, -(-len(rest) // _SPREAD))
     names = [*nearest, *rest[even - 1 :: even]]
-    step, at = 1, past.height
+    step = 1
+    at = past.height
     while at > 0 and len(names) < QUESTION_IDS - 1:
-        if (name := past.at(at)) is not None:  # its row may be lost
+        if (name := past.at(at)) is not None:  # the row may be missing
             names.append(name)
-        at, step = at - step, step * 2
+        at = at - step
+        step = step * 2
     return pack(BlockQuestion((*dict.fromkeys([*names, past.genesis]),)))
 
 
 def answer(asked: bytes, past: Ancestry, path: Sequence[Digest], stored: Callable[[Digest], bytes | None]) -> bytes:
-    """The blocks of a branch after the newest that the question names; at most 64 and a MiB, none if it names none of it.
+    """Return the blocks after the newest known block in a locator: at most 64 blocks and 1 MiB, or none if none is
+    known.
 
-    Where those are not kept any more it is the oldest one that is: so the asker sees that others have to help it.
-
-    The branch is the final chain and then path, which begins with the last final block. `stored` reads a block. Raises
-    Malformed for no question.
+    If those blocks have been pruned, return the oldest stored block, which shows the requester that it needs another
+    peer. The branch is the final chain followed by `path`, which starts with the last final block. `stored` reads a
+    block. Raise MalformedError for an invalid locator.
     """
     places = {name: past.height + at for at, name in enumerate(path)}
     known = unpack(BlockQuestion, asked).known
@@ -72,7 +76,7 @@ def answer(asked: bytes, past: Ancestry, path: Sequence[Digest], stored: Callabl
         at = height - past.height
         name = path[at] if 0 <= at < len(path) else past.at(height)
         data = None if name is None else stored(name)
-        if data is None or sum(map(len, found)) + len(data) > ANSWER_BYTES:  # no block alone is so long
+        if data is None or sum(map(len, found)) + len(data) > ANSWER_BYTES:  # a single block always fits
             break
         found.append(data)
     if not found and newest is not None and (oldest := past.oldest(newest, stored)) is not None:
@@ -81,6 +85,6 @@ def answer(asked: bytes, past: Ancestry, path: Sequence[Digest], stored: Callabl
 
 
 def gap(peer: NodeId, first: BlockHeader, is_known: Callable[[Digest], bool], past: Ancestry) -> BeginsLater | None:
-    """What an answer that begins with that block tells of the peer, if it follows nothing that the asker has."""
+    """Return an event if a peer's response starts with a block whose parent this node does not have, or else None."""
     follows = is_known(first.parent) or past.height_of(first.parent) is not None
     return None if follows else BeginsLater(peer, first.slot)

@@ -1,14 +1,14 @@
-"""Checkpoint sync: a newcomer begins at a snapshot from a stranger, which is shown to be final from the genesis on.
+"""Checkpoint sync: a new node starts from an untrusted snapshot that is proven final from the genesis.
 
     magic ‖ version ‖ sections, each u32 length ‖ bytes:
-    proof · snapshot · an HOUR's credits · an HOUR's credits … · what the execution layer begins with, its own affair
+    proof · snapshot · one epoch's credits · one epoch's credits … · opaque sections for the execution layer
 
-    proof ── `proof.check` ──→ a header that quorums made final ── names ──→ the state that snapshot and credits spell
+    proof ── `proof.check` ──→ a finalised header ── state digest ──→ the state that snapshot and credits encode
 
-So nothing of it is trusted: what is not the state that the header names is refused, whoever sent it. What that rests on
-is what every proof rests on (`proof`): that those who voted since the genesis were not bought when their time was over.
+The file is not trusted: it is rejected unless its state matches the header. Like every chain proof (see `proof`), this
+assumes that past voters did not sell their keys after their term.
 
-Source: docs/protocol.md §9; the term is Ethereum's.
+Source: docs/protocol.md §9. The term comes from Ethereum.
 """
 
 from collections.abc import Iterable, Iterator
@@ -36,28 +36,33 @@ from consensus.records import pack
 MAGIC: Final = b"lucid-checkpoint\x03"
 SECTION_BYTES_MAX: Final = PROOF_BYTES_MAX
 SECTIONS_MAX: Final = 1 << 16
-"""Proof, snapshot, the HOURs of the longest window, with some that only older checkpoints know, and accounts."""
+"""Enough for the proof, the snapshot, the longest credit window (plus older checkpoints' epochs) and accounts."""
 _LENGTH: Final = 4
 
 
 class Offered(NamedTuple):
-    """What a newcomer can begin at: final, whole, and the one that the headers name."""
+    """A verified starting state: final, complete and matching the digest in the headers."""
 
     state: State
     verdict: ChainVerdict
     rows: tuple[Keep, ...]
     rest: tuple[bytes, ...]
-    """The sections for the execution layer, which begins after the payload that the state names: unchecked."""
+    """The unverified sections for the execution layer, which starts after the state's payload."""
 
     @property
     def point(self) -> Point:
-        """Its checkpoint."""
+        """The checkpoint of the state."""
         return self.state.checkpoint.point
 
 
 def sections(stored: Stored) -> list[bytes] | None:
-    """The sections of what a node's consensus kept; None while its snapshot is not shown to be final, an HOUR in six, or is damaged."""
-    proof, snapshot = stored(PROOF, LAST), stored("snapshot", LAST)
+    """Return the consensus sections of a checkpoint file from a node's stored rows.
+
+    Return None if the rows are damaged or the snapshot has no finality proof yet, which is the case in one epoch out of
+    six.
+    """
+    proof = stored(PROOF, LAST)
+    snapshot = stored("snapshot", LAST)
     if proof is None or snapshot is None:
         return None
     try:
@@ -71,37 +76,40 @@ def sections(stored: Stored) -> list[bytes] | None:
 
 
 def spell(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """A file's bytes from its sections, a section at a time."""
+    """Yield the bytes of a checkpoint file, one section at a time."""
     yield MAGIC
     for part in parts:
         yield len(part).to_bytes(_LENGTH, "big") + part
 
 
 def split(data: bytes) -> list[bytes]:
-    """The sections of a file; raises Malformed for what is none of this version, cut off, or too long."""
+    """Split a checkpoint file into sections. Raise MalformedError if it is truncated, too long or of another
+    version.
+    """
     if data[: len(MAGIC) - 1] != MAGIC[:-1]:
-        raise MalformedError("no checkpoint file")
+        raise MalformedError("not a checkpoint file")
     if data[: len(MAGIC)] != MAGIC:
-        raise MalformedError("a checkpoint file of another version than this program reads")
-    at, found = len(MAGIC), list[bytes]()
+        raise MalformedError("unsupported checkpoint file version")
+    at = len(MAGIC)
+    found = list[bytes]()
     while at < len(data):
         size = int.from_bytes(data[at : at + _LENGTH], "big")
         at += _LENGTH
         if size > SECTION_BYTES_MAX or len(found) == SECTIONS_MAX:
-            raise MalformedError("a checkpoint file that is too long")
+            raise MalformedError("checkpoint file is too long")
         if at + size > len(data):
-            raise MalformedError("a checkpoint file that is cut off")
+            raise MalformedError("checkpoint file is truncated")
         found.append(data[at : at + size])
         at += size
     if len(found) < 2:
-        raise MalformedError("a checkpoint file that is cut off")
+        raise MalformedError("checkpoint file is truncated")
     return found
 
 
 def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered:
-    """What the sections show to somebody who knows the genesis; raises Malformed, ProofWrong with what is wrong first.
+    """Verify the sections against the genesis. Raise MalformedError or InvalidProofError for the first fault.
 
-    Costs the proof's signatures and a hash of everything.
+    Costs the proof's signature checks and one hash over all data.
     """
     spelled, snapshot, *more = parts
     proof = read_proof(spelled)
@@ -111,12 +119,12 @@ def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered
     state, point = read(law, snapshot, rows.get)
     header = proof.headers[0]
     if header.state != state.state or header.parent != state.id or header.slot <= state.slot:
-        raise InvalidProofError("the snapshot is of another state than the header names")
+        raise InvalidProofError("the snapshot does not match the state digest in the header")
     if all(one is not state.at_final for one in state.recent) or state.at_final.point != state.final:
-        raise InvalidProofError("the snapshot's last final checkpoint is older than what the header tells of")
+        raise InvalidProofError("the snapshot's last final checkpoint is older than the header's state covers")
     again = rows_of(state)
-    if again.snapshot != snapshot or again.hours.keys() != rows.keys():  # a row's bytes follow from its name
-        raise MalformedError("a checkpoint file in another spelling than its state's own")
+    if again.snapshot != snapshot or again.hours.keys() != rows.keys():  # a row's digest determines its bytes
+        raise MalformedError("checkpoint file is not canonically encoded")
     kept = [Keep("credits", (name,), row) for name, row in rows.items()]
     kept += [Keep(HAND_OVERS, (key_of(at),), pack(one)) for at, one in enumerate(proof.hand_overs)]
     kept += [Keep("chain", (key_of(state.height),), point.block), Keep("heights", (point.block,), key_of(state.height))]

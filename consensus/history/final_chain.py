@@ -1,6 +1,7 @@
-"""The final part of the chain and all that is kept of it: its blocks by height, a snapshot to begin at, who voted, late seeds.
+"""The final part of the chain: blocks by height, the startup snapshot, voter handovers and recent seeds.
 
-head is final up to a newer checkpoint ── `advance` ──→ the tree's new root; rows: chain, heights, branches, snapshot, handovers, proof
+When the head finalises a newer checkpoint, `advance` moves the root of the block tree and updates the tables chain,
+heights, branches, snapshot, handovers and proof.
 """
 
 from bisect import bisect_right
@@ -19,11 +20,11 @@ from consensus.ids import Digest
 from consensus.replicas.placement import PLACING_HOURS, SKEW_HOURS
 
 SEED_HOURS: Final = PLACING_HOURS + 2 * SKEW_HOURS
-"""How long the seeds of final slots are remembered: as long as they draw whoever is the first to hold something."""
+"""How many epochs the seeds of final slots are retained: as long as they can place the first replica of a chunk."""
 
 
 class Finalised:
-    """Of one node; where it begins is the root."""
+    """One node's final chain. `root` is the state from which the node starts."""
 
     def __init__(self, law: Constitution, genesis: State, stored: Stored) -> None:
         self.snapshots = Snapshots(law, stored)
@@ -32,7 +33,9 @@ class Finalised:
         self._succession = Succession(law, self.root, stored)
         self._law = law
         self._seeds: list[tuple[int, Digest]] = []
-        """Of the final blocks before the tree's root, by their slots; what was before the last start is not among them."""
+        """The (slot, seed) of final blocks before the tree's root. Blocks from before the last start are not
+        included.
+        """
 
     def advance(
         self,
@@ -40,9 +43,9 @@ class Finalised:
         head: State,
         at: Callable[[State, int], State],
     ) -> tuple[list[Keep], Sequence[Digest]]:
-        """Cut a tree to the head's final checkpoint, which is newer: the rows to keep, and the blocks that it lost.
+        """Prune the tree to the head's newer final checkpoint. Return the rows to persist and the removed block IDs.
 
-        at gives the state at a later slot.
+        `at` advances a state to a later slot.
         """
         final = head.final
         rows = [*self._succession.follow([*tree.ancestors(head.id)][::-1], self.snapshots.point, tree.block)]
@@ -59,14 +62,14 @@ class Finalised:
         return [*rows, *self.snapshots.renew(tree.parent(final.block), final, at)], (*gone, *path[1:])
 
     def seed_of(self, tree: Tree, head: State, slot: int) -> Digest | None:
-        """The seed of a slot on a head's branch, as if later ones were empty; None where it is not remembered."""
+        """Return a slot's seed on the head's branch, treating later slots as empty, or None if it is not retained."""
         if slot >= tree.parent(tree.root).slot:
             start, seed = next((one.slot, one.seed) for one in tree.ancestors(head.id) if one.slot <= slot)
         elif at := bisect_right(self._seeds, slot, key=lambda one: one[0]):
             start, seed = self._seeds[at - 1]
         else:
             return None
-        if slot - start > SEED_HOURS * self._law.params.hour_slots:  # nobody published for days: in one go
+        if slot - start > SEED_HOURS * self._law.params.hour_slots:  # no block for days: skip in one step
             return skipped_seed(self._law.network, seed, slot)
         for following in range(start + 1, slot + 1):
             seed = skipped_seed(self._law.network, seed, following)

@@ -1,26 +1,31 @@
-"""What shows somebody who follows no chain that a block is an ancestor of a final checkpoint, from one point of trust.
+"""Light-client proofs that a block is an ancestor of a final checkpoint, verified from a single trust point.
 
-    trust: network, Server, a final checkpoint, its voters ── hand-over ── hand-over ──→ who votes now
-                                           block ── header ── header ──→ c, final by the votes s→c and c→c+1
+    trust point (network, fallback proposer, final checkpoint, voters) ── handover ── handover ──→ current voters
+    block ── header ── header ──→ c, finalised by the votes s→c and c→c+1
 
-A `Certificate` is the votes of one set of voters on one link, each of which names `successors` too. So the two that make
-a checkpoint final hand over to the voters whom both name: at the moment at which the chain itself does (`checkpoint`).
+A `Certificate` holds the votes of one voter set on one link, and each vote also commits to `successors`. The two
+certificates that finalise a checkpoint therefore hand over to the voters that both list, at the same moment as the
+chain itself does (see `checkpoint`).
 
-A verifier does not know who was active, nor who had been expelled, and so counts against all: of seven voters and more it
-asks for over half of them, which every quorum of the chain is; of fewer for the Server and half of the others, and then
-it is the Server that it trusts. The verdict tells how many there were. Where they are over two thirds of all, they are
-over two thirds of the active, whoever those were; a prover leaves out the votes beyond that.
+A verifier does not know which voters were active or expelled, so it counts against all of them. With seven or more
+voters it requires more than half, which every quorum on the chain satisfies. With fewer it requires the fallback
+proposer plus half of the others, which amounts to trusting the fallback proposer. The verdict states the counts. More
+than two thirds of all voters are also more than two thirds of the active ones, so a prover omits votes beyond that.
 
-Why s need not be shown to be justified: an honest voter signs s→c only when s is justified and not older than what is final
-on its branch, and two quorums of one set have a voter in common. Let one set's c and d be shown to be final and contradict
-each other, h(c) ≤ h(d), d by s→d. A voter in common has broken a rule and its two votes prove it if h(d) ≤ h(c) + 1 (two
-votes for one HOUR) or h(s) < h(c) (s→d surrounds c→c+1). Else s does not follow c either, and those who voted s→d answer for
-the certificate of s, with which the argument starts over, an HOUR or more earlier. The same is asked within one proof: no
-source is older than what has been shown to be final before, and none of its HOUR, or of the HOUR after, is another one.
+The source s need not be proven justified. An honest voter signs s→c only if s is justified and not older than the last
+final checkpoint of its branch, and any two quorums of one set share a voter. Suppose that one set finalises conflicting
+checkpoints c and d, with h(c) ≤ h(d) and d justified by s→d. If h(d) ≤ h(c) + 1 (two votes for one epoch) or h(s) <
+h(c) (s→d surrounds c→c+1), the shared voter's two votes prove its misbehaviour. Otherwise s does not descend from c
+either. The voters of s→d must then produce the certificate of s, and the argument repeats at least one epoch earlier.
+The same rules apply within one proof: no source may be older than a checkpoint already proven final, and a source in
+that epoch or the next must be the checkpoint already proven.
 
-Between two sets it takes more: an eighth of the voters may differ, so that only quorums of over two thirds must have a
-voter in common. And voters whose time is over lose nothing by signing again: what protects from them is that era keys are
-erased, and a trust point that is younger.
+Across two voter sets the guarantee is weaker. One eighth of the voters may differ, so only quorums of more than two
+thirds are sure to share a voter. Former voters also lose nothing by signing again. The defences against them are the
+erasure of era keys and a more recent trust point.
+
+The auditor's page (pipeline/proofs/page/anchors.mjs) reports the same errors and verdicts in the same words, and
+tests/vectors/chain_proof_v1.json fixes the wording of the verdicts.
 
 Source: docs/protocol.md §7, §9.
 """
@@ -41,29 +46,29 @@ from consensus.records import Between, Most, Size, unpack
 from consensus.signing import digest
 
 Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
-"""(public key, signature, bytes with their domain)."""
+"""Verifies a signature, given (public key, signature, message with its domain prefix)."""
 
 PROOF_BYTES_MAX: Final = 128 << 20
-"""Holds HAND_OVERS_MAX hand-overs by 512 voters."""
+"""Enough for HAND_OVERS_MAX handovers of 512 voters."""
 HAND_OVERS_MAX: Final = 1_024
-"""One an ERA: twenty years of mainnet."""
+"""Twenty years of mainnet, at one handover per era."""
 HEADERS_MAX: Final = 1 << 19
-"""From a session's first anchor to a final checkpoint after its last: two years of mainnet."""
+"""Two years of mainnet, measured from a session's first anchor to a final checkpoint after its last."""
 VOTER_BYTES: Final = 64
 SIGNATURE_BYTES: Final = 64
 
 HEADER_ALONE: Final = "what the block carries: its header alone was looked at"
 FROM_GENESIS: Final = "a history in which the genesis Server and its successors were honest contains this anchor"
-"""docs/protocol.md §9."""
+"""The guarantee of a proof that starts at the genesis (docs/protocol.md §9)."""
 
 
 class InvalidProofError(LucidError):
-    """A proof does not show what it claims to; the sentence names the first thing that is wrong."""
+    """A proof failed verification. The message names the first fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """The votes of some voters on one link; those voters are known to who reads it, in the order of their ids."""
+    """The votes of part of a voter set on one link. The verifier already knows the set, ordered by node ID."""
 
     VERSION: ClassVar = 1
     source_hour: int
@@ -72,28 +77,28 @@ class Certificate:
     target: Annotated[Digest, Size(32)]
     successors: Annotated[Digest, Size(32)]
     voted: Annotated[bytes, Most(ERA_LOT // 8)]
-    """Bit i % 8 of byte i // 8: whether the voter at place i did. A bit for each, the last byte filled up with zeros."""
+    """A zero-padded bitmap: bit i % 8 of byte i // 8 is set if the voter at index i voted."""
     heads: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(ERA_LOT)]
-    """The heads that they named, each once, in the order in which they are first named."""
+    """The distinct heads of the votes, in order of first appearance."""
     head_of: Annotated[tuple[Annotated[int, Between(0, ERA_LOT - 1)], ...], Most(ERA_LOT)]
-    """For each who voted: its head's place among heads."""
+    """For each vote, the index of its head in `heads`."""
     signatures: Annotated[bytes, Most(ERA_LOT * SIGNATURE_BYTES)]
-    """Of each who voted, 64 bytes after 64 bytes."""
+    """The concatenated 64-byte signatures of the votes."""
 
     @property
     def origin(self) -> Point:
-        """The source."""
+        """The source checkpoint."""
         return Point(self.source_hour, self.source)
 
     @property
     def point(self) -> Point:
-        """The target."""
+        """The target checkpoint."""
         return Point(self.target_hour, self.target)
 
 
 @dataclass(frozen=True, slots=True)
 class Finality:
-    """What makes a checkpoint c final: votes s→c, and votes c→c+1 by the same set of voters."""
+    """The two certificates that finalise a checkpoint c: s→c and c→c+1, both by the same voter set."""
 
     VERSION: ClassVar = 1
     justifies: Certificate
@@ -101,25 +106,26 @@ class Finality:
 
     @property
     def point(self) -> Point:
-        """The checkpoint."""
+        """The finalised checkpoint."""
         return self.justifies.point
 
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Finality by one set of voters, who name the next one, and who that is."""
+    """A change of voters: finality signed by the old set, and the new set that its votes commit to."""
 
     VERSION: ClassVar = 1
     finality: Finality
     successors: Annotated[bytes, Most(ERA_LOT * VOTER_BYTES)]
-    """Node and era key of each, in the order of their ids: 64 bytes after 64 bytes."""
+    """The node ID and era key of each new voter (64 bytes), concatenated in order of node ID."""
 
 
 @dataclass(frozen=True, slots=True)
 class TrustPoint:
-    """Where a verifier begins: a checkpoint that is final, not just below a final one, and that no hand-over was under way at.
+    """A verifier's starting point: a checkpoint that was itself finalised and has no handover in progress.
 
-    The genesis is one, with the founders; a release carries a later one, and is itself signed.
+    An ancestor of a final checkpoint is not enough. The genesis is a trust point, with the founders as voters. A signed
+    release can carry a later one.
     """
 
     VERSION: ClassVar = 1
@@ -131,13 +137,13 @@ class TrustPoint:
 
     @property
     def point(self) -> Point:
-        """Its checkpoint."""
+        """The trusted checkpoint."""
         return Point(self.hour, self.block)
 
 
 @dataclass(frozen=True, slots=True)
 class ChainProof:
-    """That the first header's block is an ancestor of a final checkpoint, the block of the last header."""
+    """A proof that the first header's block is an ancestor of a final checkpoint, which is the last header's block."""
 
     VERSION: ClassVar = 1
     trust_hour: int
@@ -145,15 +151,15 @@ class ChainProof:
     hand_overs: Annotated[tuple[HandOver, ...], Most(HAND_OVERS_MAX)]
     headers: Annotated[tuple[BlockHeader, ...], Most(HEADERS_MAX)]
     finality: Finality | None
-    """None where the headers lead to the trust point itself."""
+    """None if the headers lead to the trust point itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChainVerdict:
-    """What a proof shows and what it does not, in sentences."""
+    """The result of verifying a proof, with readable statements of what it does and does not prove."""
 
     trust: Literal["genesis", "checkpoint", "server"]
-    """On whose word it rests; the Server's wherever a set of fewer than seven voted."""
+    """The basis of trust. It is "server" (the fallback proposer) if any voter set had fewer than seven members."""
     trust_point: Point
     proven: tuple[str, ...]
     not_proven: tuple[str, ...]
@@ -168,49 +174,49 @@ class _Count(NamedTuple):
 
 
 class _Shown(NamedTuple):
-    """What has been shown so far: who votes, and the last final checkpoint, with the one after it once that is justified."""
+    """Verification progress: the current voters, the last final checkpoint and, once justified, the next one."""
 
     voters: tuple[Voter, ...]
     points: tuple[Point, ...]
 
 
-# ------------------------------------------------------------------ points of trust
+# Trust points
 
 
 def spell_voters(voters: Iterable[Voter]) -> bytes:
-    """A set of voters as records hold it: node ‖ era key of each, in the order of their ids."""
+    """Encode a voter set as in records: node ID ‖ era key of each voter, ordered by ID."""
     return b"".join(node + key for node, key in sorted(voters))
 
 
 def genesis_trust(law: Constitution) -> TrustPoint:
-    """The trust in a genesis alone: the founders vote with their identities' keys."""
+    """Return the trust point of the genesis, where the founders vote with their identity keys."""
     return TrustPoint(
         law.network, law.server, 0, Digest(law.network), spell_voters(Voter(one, one) for one in law.founders)
     )
 
 
 def checkpoint_trust(law: Constitution, at: Checkpoint) -> TrustPoint | None:
-    """The trust in a checkpoint, which the caller knows to be final; None while its voters have yet to hand over."""
+    """Return a trust point for a checkpoint that the caller knows to be final, or None if a handover is in progress."""
     if at.voters != at.successors:
         return None
     return TrustPoint(law.network, law.server, at.hour, at.block, spell_voters(at.voters))
 
 
-# ------------------------------------------------------------------ to check
+# Verification
 
 
 def read_proof(data: bytes) -> ChainProof:
-    """The proof that data spells; or Malformed. Nothing in it is looked at."""
+    """Decode a proof without verifying it. Raise MalformedError if it cannot be decoded."""
     if len(data) > PROOF_BYTES_MAX:
         raise MalformedError("a proof that is too long")
     return unpack(ChainProof, data)
 
 
 def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
-    """What a proof shows to somebody who trusts that point; raises ProofWrong with the first thing that is wrong.
+    """Verify a proof from a trust point and return the verdict. Raise InvalidProofError for the first fault.
 
-    Whether the block is the one that was asked about the caller compares. Costs a signature check for each vote that is
-    good, and one more: 2 × 512 an ERA at the most.
+    The caller must check that the proven block is the one it asked about. Costs one signature check per valid vote plus
+    one, at most 2 × 512 per era.
     """
     if (proof.trust_hour, proof.trust_block) != trust.point:
         raise InvalidProofError("the proof begins at another point than the one that is trusted")
@@ -231,12 +237,12 @@ def check(proof: ChainProof, trust: TrustPoint, verify: Verify) -> ChainVerdict:
 
 
 def mask_bytes(voters: int) -> int:
-    """The length of a certificate's `voted`."""
+    """Return the length of a certificate's `voted` bitmap, in bytes."""
     return -(-voters // 8)
 
 
 def read_voters(data: bytes) -> tuple[Voter, ...]:
-    """The set of voters that data spells; raises ProofWrong for none, and for one in another order."""
+    """Decode a voter set. Raise InvalidProofError if it is empty, truncated or not sorted."""
     size, rest = divmod(len(data), VOTER_BYTES)
     pairs = [data[at * VOTER_BYTES :][:VOTER_BYTES] for at in range(size)]
     voters = tuple(Voter(NodeId(pair[:32]), pair[32:]) for pair in pairs)
@@ -246,7 +252,7 @@ def read_voters(data: bytes) -> tuple[Voter, ...]:
 
 
 def _check_successors(one: HandOver, shown: _Shown, trust: TrustPoint, where: str) -> tuple[Voter, ...]:
-    """Who is handed over to: whom both certificates name."""
+    """Return the new voters of a handover, after checking that both certificates commit to them."""
     successors = read_voters(one.successors)
     root = voters_root(successors, trust.network)
     if {one.finality.justifies.successors, one.finality.finalises.successors} != {root}:
@@ -259,8 +265,11 @@ def _check_successors(one: HandOver, shown: _Shown, trust: TrustPoint, where: st
 def _check_finality(
     finality: Finality, shown: _Shown, trust: TrustPoint, verify: Verify, where: str
 ) -> tuple[_Count, _Count]:
-    """How many voted, twice; raises ProofWrong where it is not final or contradicts what is known."""
-    first, second = finality.justifies, finality.finalises
+    """Return the vote counts of both certificates. Raise InvalidProofError if they are invalid or conflict with
+    `shown`.
+    """
+    first = finality.justifies
+    second = finality.finalises
     if second.origin != first.point:
         raise InvalidProofError(f"{where}: the two certificates do not meet in one checkpoint")
     if second.target_hour != first.target_hour + 1:
@@ -279,7 +288,7 @@ def _check_finality(
 
 
 def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, verify: Verify, where: str) -> _Count:
-    """How many of the voters voted: a quorum, each with its key; raises ProofWrong."""
+    """Return a certificate's vote count. Raise InvalidProofError unless it is a quorum with valid signatures."""
     where = f"{where}, the votes for HOUR {one.target_hour}"
     mask = int.from_bytes(one.voted, "little")
     if len(one.voted) != mask_bytes(len(voters)) or mask >> len(voters):
@@ -301,7 +310,9 @@ def _check_votes(one: Certificate, voters: Sequence[Voter], trust: TrustPoint, v
 
 
 def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Network) -> Digest:
-    """The name of the first header's block, which the others lead up from; raises ProofWrong."""
+    """Check that the headers form a chain ending at `final`, or raise InvalidProofError. Return the first block's
+    ID.
+    """
     names = [block_id(header, network) for header in headers]
     for parent, header in zip(names, headers[1:], strict=False):
         if header.parent != parent:
@@ -314,7 +325,8 @@ def _check_headers(headers: Sequence[BlockHeader], final: Point, network: Networ
 def _verdict(
     proof: ChainProof, trust: TrustPoint, counts: Sequence[_Count], final: Point, block: Digest
 ) -> ChainVerdict:
-    header, is_genesis = proof.headers[0], trust.point == Point(0, Digest(trust.network))
+    header = proof.headers[0]
+    is_genesis = trust.point == Point(0, Digest(trust.network))
     if is_genesis:
         proven = [FROM_GENESIS]
     elif not counts:
@@ -353,14 +365,15 @@ def _verdict(
 
 
 def part_of(state: Digest, network: Network, parts: Sequence[Digest], place: int, part: bytes) -> Value:
-    """A part of a header's state, such as the registry, from the digests of all and the bytes of one; or ProofWrong.
+    """Verify and decode one part of a header's state, such as the registry, given the digests of all parts.
 
-    The order of the parts is that of `checkpoint.part_digests`; bytes that have the digest and are no value are Malformed.
+    The parts are ordered as in `checkpoint.part_digests`. Raise InvalidProofError if a digest does not match, and
+    MalformedError if the bytes match but cannot be decoded.
     """
     if any(len(one) != 32 for one in parts) or digest("state", network, b"".join(parts)) != state:
-        raise InvalidProofError("the parts are those of another state")
+        raise InvalidProofError("the part digests do not match the state")
     if not 0 <= place < len(parts) or digest("part", network, part) != parts[place]:
-        raise InvalidProofError(f"the bytes are not those of part {place}")
+        raise InvalidProofError(f"the bytes do not match the digest of part {place}")
     return decode(part)
 
 

@@ -1,7 +1,7 @@
-"""Makes the proofs that `proof` checks: certificates of votes, hand-overs, and the way from a block to a final checkpoint.
+"""Construction of the proofs that `proof` verifies: vote certificates, handovers and header chains.
 
-    blocks of one branch, each with the state after it ── `prove` ──→ ChainProof         ── `hand_overs` ──→ HandOver …
-    old blocks, whose states are gone, and all HandOvers ── `prove_old` ──→ ChainProof
+    blocks of one branch, each with the state after it ── `prove` ──→ ChainProof    ── `hand_overs` ──→ HandOver …
+    old blocks without their states, and all HandOvers ── `prove_old` ──→ ChainProof
 
 Source: docs/protocol.md §7, §9.
 """
@@ -29,15 +29,16 @@ from consensus.params import SMALL
 
 
 def certify(votes: Iterable[SignedVote], voters: Sequence[Voter]) -> Certificate:
-    """The certificate of votes on one link by some of those voters; raises ValueError for others.
+    """Build a certificate. Raise ValueError unless all votes are on one link and by members of `voters`.
 
-    Of seven voters and more no votes are kept beyond two thirds of all and one, those that name the rarest heads left out.
+    With seven or more voters, only two thirds plus one of the votes are included. Those with the rarest heads are
+    dropped.
     """
     ordered = sorted(voters)
     cast = {signed.vote.voter: signed for signed in votes}
     links = {_link(signed.vote) for signed in cast.values()}
     if len(links) != 1 or not cast.keys() <= {voter.node for voter in ordered}:
-        raise ValueError("a certificate is of votes on one link by voters of one set")
+        raise ValueError("a certificate requires votes on one link by voters of one set")
     common = Counter(signed.vote.head for signed in cast.values())
     ranked = sorted(cast.values(), key=lambda one: (-common[one.vote.head], one.vote.head, one.vote.voter))
     kept = {one.vote.voter: one for one in ranked[: _wanted(len(ordered))]}
@@ -68,16 +69,18 @@ def _link(vote: Vote) -> tuple[Point, Point, Digest]:
 
 @dataclass
 class _Gathered:
-    """What a series of blocks says: who voted for what, and who might; headers from the wanted block on."""
+    """The votes and voter sets collected from a series of blocks, and the headers from the block to be proven
+    onwards.
+    """
 
     sets: dict[int, tuple[tuple[Voter, ...], tuple[Voter, ...]]] = field(default_factory=dict)
-    """By HOUR: its voters, and their successors."""
+    """The voters and their successors, by epoch."""
     votes: dict[int, dict[tuple[Point, Point, Digest], dict[NodeId, SignedVote]]] = field(default_factory=dict)
-    """By the HOUR of the target and by link."""
+    """The votes, by target epoch and link."""
     headers: list[BlockHeader] = field(default_factory=list)
     names: list[Digest] = field(default_factory=list)
     least: int | None = None
-    """The HOUR whose checkpoint is the first to have the block among its ancestors."""
+    """The first epoch whose checkpoint has the block as an ancestor."""
     final: int = 0
 
     def add(self, block: Block, state: State, wanted: Digest | None) -> None:
@@ -92,13 +95,13 @@ class _Gathered:
         self.final = state.final.hour
 
     def count(self, block: Block) -> None:
-        """The votes in a block."""
+        """Collect the votes in a block."""
         for signed in block.body.votes:
             link = _link(signed.vote)
             self.votes.setdefault(link[1].hour, {}).setdefault(link, {})[signed.vote.voter] = signed
 
     def certificate(self, hour: int, server: NodeId) -> Certificate | None:
-        """That of the link which a quorum voted on, to the checkpoint of an HOUR: there is one at the most."""
+        """Return the certificate that justifies an epoch's checkpoint, or None. At most one link can have a quorum."""
         voters, _ = self.sets.get(hour, ((), ()))
         for votes in self.votes.get(hour, {}).values():
             if is_quorum(voters, server, votes, ()):
@@ -106,24 +109,28 @@ class _Gathered:
         return None
 
     def finality(self, hour: int, server: NodeId) -> Finality | None:
-        """What makes the checkpoint of an HOUR final, if one set of voters did."""
-        first, second = self.certificate(hour, server), self.certificate(hour + 1, server)
+        """Return the certificates that finalise an epoch's checkpoint, or None unless a single voter set finalised
+        it.
+        """
+        first = self.certificate(hour, server)
+        second = self.certificate(hour + 1, server)
         if first is None or second is None or second.origin != first.point:
             return None
         return Finality(first, second) if self.sets[hour][0] == self.sets[hour + 1][0] else None
 
     def until(self, final: Digest) -> tuple[BlockHeader, ...]:
-        """The headers from the wanted block to a final one."""
+        """Return the headers from the block to be proven up to a final block."""
         return tuple(self.headers[: self.names.index(final) + 1])
 
 
 def prove(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], block: Digest, known: Sequence[HandOver] = ()
 ) -> ChainProof | None:
-    """The proof of a block; None for one that is not there, that no final checkpoint follows yet, or beyond what a proof holds.
+    """Return a proof for a block, or None if it is absent, not yet final or beyond the limits of a proof.
 
-    chain is one branch from the trust point on, each block with the state after it; known are the hand-overs that are known
-    from a proof before, from the same trust point; then the branch may begin with the checkpoint of the last of them.
+    `chain` is one branch from the trust point onwards, each block with the state after it. `known` holds handovers from
+    an earlier proof with the same trust point. If it is given, the branch may start at the checkpoint of the last of
+    them.
     """
     found = _Gathered()
     for one, state in chain:
@@ -141,16 +148,18 @@ def prove(
 
 
 def steps_to(hour: int, known: Iterable[HandOver]) -> tuple[HandOver, ...]:
-    """Those of all hand-overs that a proof needs whose final checkpoint is of that HOUR."""
+    """Return the handovers needed by a proof whose final checkpoint is in the given epoch."""
     return tuple(one for one in known if one.finality.finalises.target_hour < hour)
 
 
 def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Sequence[HandOver]) -> ChainProof | None:
-    """The proof of the first of some blocks in a row, by the first checkpoint that they make final at `last` or after it; None without one.
+    """Prove the first block of `chain`, using the first checkpoint at or after `last` that these blocks finalise.
 
-    known are all hand-overs from the trust point on: who voted in an HOUR follows from them.
+    Return None if there is no such checkpoint. `known` must hold all handovers since the trust point, because they
+    determine the voters of each epoch.
     """
-    found, wanted = _Gathered(), None
+    found = _Gathered()
+    wanted = None
     for block in chain:
         found.count(block)
         found.headers.append(block.header)
@@ -170,7 +179,7 @@ def prove_old(trust: TrustPoint, chain: Iterable[Block], last: Digest, known: Se
 def hand_overs(
     trust: TrustPoint, chain: Iterable[tuple[Block, State]], known: Sequence[HandOver] = ()
 ) -> tuple[HandOver, ...]:
-    """The hand-overs that a branch brings beside those known; what is asked of chain and known is what `prove` asks."""
+    """Return the handovers on a branch that are not yet in `known`. The arguments are the same as for `prove`."""
     found = _Gathered()
     for one, state in chain:
         found.add(one, state, None)
@@ -180,10 +189,16 @@ def hand_overs(
 def _walk(
     found: _Gathered, trust: TrustPoint, known: Sequence[HandOver]
 ) -> tuple[tuple[HandOver, ...], Finality | None]:
-    """Each set of voters to the next, until one makes a checkpoint final that follows the wanted block; None where none does."""
-    steps, voters, least = [*known], read_voters(trust.voters), trust.hour + 1
+    """Follow handovers until a voter set finalises a checkpoint after the block to be proven.
+
+    Return the handovers and that finality, which is None if no set does.
+    """
+    steps = [*known]
+    voters = read_voters(trust.voters)
+    least = trust.hour + 1
     if steps:
-        voters, least = read_voters(steps[-1].successors), steps[-1].finality.finalises.target_hour + 1
+        voters = read_voters(steps[-1].successors)
+        least = steps[-1].finality.finalises.target_hour + 1
     for hour in sorted(found.sets):
         at, successors = found.sets[hour]
         is_after = found.least is not None and hour >= found.least
@@ -194,6 +209,7 @@ def _walk(
             continue
         if is_after:
             return tuple(steps), finality
-        voters, least = successors, hour + 2
+        voters = successors
+        least = hour + 2
         steps.append(HandOver(finality, spell_voters(voters)))
     return tuple(steps), None

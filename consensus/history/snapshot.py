@@ -1,10 +1,10 @@
-"""A state as rows that a node keeps, so that it begins there and not at the genesis when it starts again.
+"""State snapshots, which let a node restart from a recent state instead of replaying the chain from the genesis.
 
-    State at the beginning of a final HOUR ── `rows_of` ──→ snapshot: version ‖ BLAKE3 ‖ body      credits: an HOUR's
-                                           ←── `read` ──
+    State at the start of a final epoch  ←──→  snapshot row: version ‖ BLAKE3 ‖ body      credits: one row per epoch
 
-The credits of the window are most of it, and an HOUR's never change: each is a row of its own, written once. All of it follows
-from the state's digest, which the headers of the HOUR carry: so one that is shown to be final is as good from a stranger.
+Most of the data is the credit window. An epoch's credits never change, so each epoch has its own row that is written
+once. The state digest in the epoch's headers covers everything, so a snapshot that is proven final can be accepted from
+an untrusted source.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -32,24 +32,24 @@ from consensus.rewards.facts import Minting
 
 VERSION: Final = 4
 SNAPSHOT_HOURS: Final = 6
-"""A new one is made so often; the blocks since then are read again at a start."""
+"""The number of epochs between snapshots. Blocks after the last snapshot are replayed at startup."""
 LAST: Final = b"last"
 PROOF: Final = "proof"
-"""The table of what shows the last snapshot to be final."""
+"""The table that holds the finality proof of the last snapshot."""
 _HASH_BYTES: Final = 32
 _NAMES: Final = 5
-"""The place of the credits' names in a checkpoint (`_of_checkpoint`)."""
+"""The index of the credit digests in an encoded checkpoint."""
 
 
 class Rows(NamedTuple):
-    """What to keep: the snapshot, and the HOURs whose credits it names, for `credits_row`."""
+    """An encoded snapshot and the epoch credits that it refers to, which `credits_row` encodes."""
 
     snapshot: bytes
     hours: Mapping[Digest, HourCredits]
 
 
 def rows_of(state: State) -> Rows:
-    """A state at the beginning of its HOUR. Costs O(nodes) for each of the checkpoints that it remembers."""
+    """Encode a state at the start of its epoch. Costs O(nodes) per retained checkpoint."""
     checkpoints = [*state.recent]
     if not any(one is state.at_final for one in checkpoints):
         checkpoints.append(state.at_final)
@@ -74,25 +74,26 @@ def rows_of(state: State) -> Rows:
 
 
 def read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
-    """The state of a snapshot and its checkpoint. Raises Malformed for what is damaged, or whose credits are missing."""
+    """Decode a snapshot into its state and checkpoint. Raise MalformedError if it is damaged or credits are missing."""
     with _well_formed():
         return _read(law, snapshot, credits_of)
 
 
 @contextmanager
 def _well_formed() -> Iterator[None]:
-    """What a stranger's row spells may be of any shape: whatever fails on its way to the digest is Malformed."""
+    """Convert any error from decoding an untrusted row, which may have any structure, into MalformedError."""
     try:
         yield
     except (ValueError, TypeError, KeyError, IndexError, AttributeError, OverflowError, ZeroDivisionError) as error:
-        raise MalformedError(f"a row that spells no state: {type(error).__name__}") from error
+        raise MalformedError(f"row does not encode a state: {type(error).__name__}") from error
 
 
 def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], bytes | None]) -> tuple[State, Point]:
     body: Any = decode(unhashed(snapshot))
     name, registries, checkpoints, (recent, at_final), rest, months = body
     (height, rank, payload, granted, payout, minted), published, publishers, links, votes, stored = rest
-    kept, sums = [_registry(one) for one in registries], [read_month(one) for one in months]
+    kept = [_registry(one) for one in registries]
+    sums = [read_month(one) for one in months]
     made: list[Checkpoint] = []
     for *one, (numbers, others) in checkpoints:
         read_before = _checkpoint(law, one, kept, made, credits_of)
@@ -123,21 +124,24 @@ def _read(law: Constitution, snapshot: bytes, credits_of: Callable[[Digest], byt
         links={(Point(*source), Point(*target)): frozenset(who) for source, target, who in links},
     )
     if state_digest(law, found) != name:
-        raise MalformedError("a snapshot of another state than it says")
+        raise MalformedError("snapshot does not match its state digest")
     return found, at.point
 
 
 class Snapshots:
-    """Those of a node: where it begins, and when the next one is made."""
+    """A node's stored snapshot: loads it at startup and replaces it periodically."""
 
     def __init__(self, law: Constitution, stored: Stored) -> None:
-        self._law, self._stored = law, stored
+        self._law = law
+        self._stored = stored
         self.point: Point | None = None
-        """The final checkpoint at whose HOUR it begins."""
+        """The final checkpoint of the current snapshot."""
         self._credits = frozenset[Digest]()
 
     def begin(self) -> tuple[State, Point] | None:
-        """What was kept, with its final checkpoint; None if it is not there or cannot be read: then it is the genesis."""
+        """Load the snapshot and its checkpoint. Return None if it is missing or unreadable, to start from the
+        genesis.
+        """
         row = self._stored("snapshot", LAST)
         if row is None:
             return None
@@ -150,7 +154,10 @@ class Snapshots:
         return found, final
 
     def renew(self, state: State, final: Point, at: Callable[[State, int], State]) -> list[Keep]:
-        """The rows of a newer one, from the state after a final checkpoint's block, if it is time; `at` is `at_slot`'s answer."""
+        """Return the rows of a new snapshot if one is due.
+
+        `state` is the state after the final checkpoint's block, and `at` advances a state as `at_slot` does.
+        """
         if final.hour < (0 if self.point is None else self.point.hour) + SNAPSHOT_HOURS:
             return []
         rows = rows_of(at(state, final.hour * self._law.params.hour_slots))
@@ -164,40 +171,40 @@ class Snapshots:
         return [*new, Keep("snapshot", (LAST,), rows.snapshot), Keep(PROOF, (LAST,), None), *gone]
 
 
-# ---------------------------------------------------------------------- rows
+# Rows
 
 
 def _hashed(data: bytes) -> bytes:
-    """A row: its version, the hash of what it holds, and that."""
+    """Return a row: version ‖ hash of the data ‖ data."""
     return bytes((VERSION,)) + blake3(data).digest() + data
 
 
 def unhashed(row: bytes) -> bytes:
-    """What a row holds, which is as it was written; or Malformed."""
+    """Return the data of a row. Raise MalformedError if its version or hash is wrong."""
     if row[:1] != bytes((VERSION,)):
         raise MalformedError(f"a row of version {row[:1].hex()}; this program reads version {VERSION}")
     data = row[1 + _HASH_BYTES :]
     if blake3(data).digest() != row[1 : 1 + _HASH_BYTES]:
-        raise MalformedError("a row that is damaged")
+        raise MalformedError("row is damaged")
     return data
 
 
-# ---------------------------------------------------------------------- credits
+# Credits
 
 
 def credits_row(hour: HourCredits) -> bytes:
-    """What is kept of an HOUR's credits."""
+    """Encode an epoch's credits as a row."""
     return _hashed(spell(hour))
 
 
 def _credits(data: bytes | None) -> HourCredits:
     if data is None:
-        raise MalformedError("a snapshot whose credits are not all there")
+        raise MalformedError("snapshot refers to credits that are missing")
     return read_spelled(unhashed(data))
 
 
 def credits_named(snapshot: bytes) -> list[Digest]:
-    """The names of the credits that a snapshot needs, each once; raises Malformed for what is damaged. Costs none of them."""
+    """Return the distinct credit digests in a snapshot without loading the credits. Raise MalformedError if damaged."""
     with _well_formed():
         body: Any = decode(unhashed(snapshot))
         return [*dict.fromkeys(Digest(name) for one in body[2] for name in one[_NAMES])]
@@ -209,15 +216,15 @@ def _tally(
     before: Checkpoint | None,
     credits_of: Callable[[Digest], bytes | None],
 ) -> Tally:
-    """The tally of the HOURs of those names: that of the checkpoint before and one more, where it is."""
+    """Return the tally of the credits with the given digests, extending the previous checkpoint's tally if possible."""
     if len(names) > law.params.window_hours or len({*names}) < len(names):
-        raise MalformedError("a snapshot that names credits twice, or more of them than a window has")
+        raise MalformedError("snapshot lists credits twice, or more credits than fit in the window")
     if before is not None and names and names == (*before.credit_digests, names[-1])[-len(names) :]:
         return advance(before.tally, _credits(credits_of(names[-1])), law.params.window_hours)
     return recompute(_credits(credits_of(name)) for name in names)
 
 
-# ---------------------------------------------------------------------- parts
+# Parts
 
 
 def _of_registry(registry: Registry) -> Value:

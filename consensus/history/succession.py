@@ -1,11 +1,11 @@
-"""Who voted after whom, kept as it happens: what shows a stranger that a snapshot is final, without the chain before it.
+"""The record of voter handovers, which proves a snapshot final without the blocks that precede it.
 
-    a final HOUR names other voters ──→ handovers: number ──→ HandOver
-    an HOUR after the snapshot's is final ──→ proof: last ──→ ChainProof of the first block on top of the snapshot
-    an HOUR is final                      ──→ proof: newest ──→ ChainProof of its checkpoint, to which headers of ours lead
+    a final epoch changes the voters       ──→ handovers: number ──→ HandOver
+    an epoch after the snapshot's is final ──→ proof: last ──→ ChainProof of the first block after the snapshot
+    an epoch is final                      ──→ proof: newest ──→ ChainProof of its checkpoint, for our header chains
 
-That block's header names the state at the beginning of its HOUR, which the snapshot is. Every proof begins at the genesis.
-An HOUR without a block has no such header: then there is no proof until the next snapshot.
+The header of the first block after the snapshot contains the digest of the state at the start of its epoch, which is
+the snapshot. If that epoch has no block, there is no proof until the next snapshot. Every proof starts at the genesis.
 
 Source: docs/protocol.md §7, §9.
 """
@@ -31,34 +31,38 @@ from consensus.records import pack, unpack
 
 HAND_OVERS: Final = "handovers"
 NEWEST: Final = b"newest"
-"""The row of the last final checkpoint that was shown to be."""
+"""The row key for the proof of the most recent final checkpoint."""
 UNSHOWN_MAX: Final = 256
-"""Final blocks on top of a snapshot that is not shown to be final yet; beyond that the next snapshot will be."""
+"""The most final blocks to retain for proving a snapshot. Beyond this, the proof waits for the next snapshot."""
 PROOF_ROW_BYTES_MAX: Final = 4 << 20
-"""A longer proof is stored without its hand-overs. With 512 voters they add 4 MB a year, and MongoDB stores 16 MB in a row."""
+"""A longer proof is stored without its handovers. With 512 voters they add 4 MB a year, and a MongoDB row is limited to
+16 MB.
+"""
 
 
 class Succession:
-    """Of one node's final chain, from a root on."""
+    """Tracks the handovers on one node's final chain, starting at a root."""
 
     def __init__(self, law: Constitution, root: State, stored: Stored) -> None:
         self._trust = genesis_trust(law)
         self._known = _known(self._trust.voters, root.checkpoint, stored)
-        """None where a row is lost: then nothing can be shown any more."""
+        """The handovers so far. None if a row is missing, in which case no further proofs can be built."""
         self._wanted: Digest | None = None
-        """The first block on top of the snapshot, while it is not shown to be final."""
+        """The first block after the snapshot, until it is proven final."""
         self._unshown: list[tuple[Block, State]] = []
-        """The blocks from that one to the root."""
+        """The blocks from `_wanted` to the root."""
 
     def follow(
         self, path: Sequence[State], snapshot: Point | None, read: Callable[[Digest], Block | None]
     ) -> Iterator[Keep]:
-        """The rows to keep before a root is left for a newer one; path leads from it to the head, whose final checkpoint is newer.
+        """Yield the rows to persist before the root advances. `path` runs from the root to a head with a newer final
+        checkpoint.
 
-        `read` gives a block's header and votes; costs as much as looking at all votes of the path.
+        `read` returns a block's header and votes. The cost is linear in the votes on the path.
         """
-        root, head = path[0], path[-1]
-        if snapshot is not None and snapshot.block == root.id:  # what was wanted before is of an older one
+        root = path[0]
+        head = path[-1]
+        if snapshot is not None and snapshot.block == root.id:  # any pending proof is for an older snapshot
             self._unshown, self._wanted = [], path[1].id if path[1].checkpoint.point == snapshot else None
         last = self._known[-1].successors if self._known else self._trust.voters
         is_other = spell_voters(head.checkpoint.voters) != last
@@ -76,7 +80,9 @@ class Succession:
             yield from self._show(self._wanted, chain, head.final.block)
 
     def _show(self, wanted: Digest, chain: list[tuple[Block, State]], final: Digest) -> Iterator[Keep]:
-        """The proof of the block on top of the snapshot, or what it will need once those who vote now have made an HOUR final."""
+        """Yield the proof of the first block after the snapshot, or retain its blocks until the current voters
+        finalise.
+        """
         proof = prove(self._trust, chain, wanted, self._known or ())
         if proof is not None:
             yield Keep(PROOF, (LAST,), proof_row(proof, self._known or ()))
@@ -86,21 +92,24 @@ class Succession:
 
 
 def proof_row(proof: ChainProof, known: Sequence[HandOver]) -> bytes:
-    """Encode a proof for the store; a long one leaves out the hand-overs, if `with_hand_overs` restores them from those known."""
-    whole, short = pack(proof), replace(proof, hand_overs=())
+    """Encode a proof for storage. Omit the handovers of a long proof if `with_hand_overs` can restore them from
+    `known`.
+    """
+    whole = pack(proof)
+    short = replace(proof, hand_overs=())
     return pack(short) if len(whole) > PROOF_ROW_BYTES_MAX and with_hand_overs(short, known) == proof else whole
 
 
 def with_hand_overs(stored: ChainProof, known: Iterable[HandOver]) -> ChainProof:
-    """Complete a proof that `proof_row` encoded; `known` is read only if the proof has no hand-overs."""
+    """Complete a proof that `proof_row` encoded. `known` is read only if the proof has no handovers."""
     if stored.hand_overs or stored.finality is None:
         return stored
     return replace(stored, hand_overs=steps_to(stored.finality.point.hour, known))
 
 
 def stored_hand_overs(stored: Stored) -> Iterator[HandOver]:
-    """Yield the stored hand-overs in their order, up to the first that is missing or damaged."""
-    with suppress(MalformedError):  # what follows a damaged row leads from nowhere
+    """Yield the stored handovers in order, stopping at the first one that is missing or damaged."""
+    with suppress(MalformedError):  # handovers after a damaged row cannot be verified
         for number in count():  # pragma: no branch
             if (row := stored(HAND_OVERS, key_of(number))) is None:
                 return
@@ -108,11 +117,12 @@ def stored_hand_overs(stored: Stored) -> Iterator[HandOver]:
 
 
 def _known(founders: bytes, root: Checkpoint, stored: Stored) -> list[HandOver] | None:
-    """The hand-overs that began before a checkpoint, of those that were kept; None if they do not lead to its voters.
+    """Return the stored handovers that began before a checkpoint, or None if they do not lead to its voters.
 
-    A hand-over takes two HOURs or more: the last one may be under way, and its first votes lie in blocks that are not read again.
+    A handover takes at least two epochs. The last one may still be in progress, with its first votes in blocks that are
+    not replayed.
     """
     found = stored_hand_overs(stored)
-    before = [one for one in found if one.finality.point.hour < root.hour]  # later ones will be made again
+    before = [one for one in found if one.finality.point.hour < root.hour]  # later ones will be rebuilt
     sets = [founders, *(one.successors for one in before)]
     return before if spell_voters(root.voters) in sets[-2:] else None

@@ -1,1 +1,1 @@
-"""A participant of the consensus as one machine: what it hears, keeps, signs and asks for."""
+"""The sans-I/O state machine of a consensus participant."""

@@ -1,7 +1,7 @@
-"""What asks to be put into a block, as it is heard: reports, registrations of nodes and of pools.
+"""Validation of incoming reports and of node and pool registrations.
 
-Each is taken in and passed on once, if the next block could have it. One that is wrong on every branch is refused, and its sender
-blamed.
+A record is accepted and forwarded once, provided that the next block could include it. A record that is invalid on
+every branch is rejected and its sender is penalised.
 
 Source: docs/protocol.md §3, §4, §7.
 """
@@ -18,15 +18,16 @@ from consensus.members.report import read_report
 from consensus.reasons import BLAMED, Acceptance, Reason
 
 WAITING_MAX: Final = 4_096
-"""Registrations that wait for a block; an eighth as many of pools."""
+"""The maximum number of pending node registrations. The limit for pools is one eighth of this."""
 
 
 def take_in(
     rules: Rules, pools: Pools, coming: Callable[[], tuple[State, int]], slot: int, topic: Topic, data: bytes
 ) -> Acceptance | Reason:
-    """Judge a record and keep it if it is right: a reason where its sender is to blame. Raises Malformed.
+    """Validate a record and add it to the pools. Return a Reason if the sender is at fault, or raise MalformedError.
 
-    `coming` works out the state for the next block and its slot; slot is the present one. Costs one check at the most.
+    `coming` returns the state and slot of the next block, and `slot` is the current slot. Runs at most one inclusion
+    check.
     """
     match topic:
         case Topic.REPORTS:
@@ -57,5 +58,5 @@ def take_in(
 
 
 def _judged(reason: Reason) -> Acceptance | Reason:
-    """Refused is what no branch can make right; what depends on the branch or on time is only not passed on."""
+    """Reject a record that is invalid on every branch. Ignore one whose validity depends on the branch or the time."""
     return reason if reason in BLAMED else Acceptance.IGNORE

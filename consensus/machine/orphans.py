@@ -1,8 +1,8 @@
-"""Blocks that cannot join the tree yet: those whose parent is not known, and those whose time has not come.
+"""Buffers for blocks that cannot be added to the tree yet, because their parent is unknown or they arrived early.
 
-An orphan cannot be checked, so orphans are bounded in number and in bytes, the oldest given up first. They are told apart by
-all their bytes: with a forged signature a header has the same name, and must not keep the true one out. A block that is
-early was checked, and waits once for each rank of a slot, whatever else its proposer signs.
+Orphans cannot be validated, so their number and total size are bounded and the oldest are evicted first. They are keyed
+by their full encoding, because a copy with a forged signature has the same block ID and must not displace the real
+block. Early blocks have been validated. At most one is kept per slot and rank, however many the proposer signs.
 """
 
 from typing import Final, TypeVar
@@ -20,7 +20,7 @@ EARLY_MAX: Final = 4 * RANKS
 
 
 class Orphans:
-    """Blocks that wait for their parent."""
+    """Blocks whose parent is not known yet."""
 
     def __init__(self) -> None:
         self._blocks: dict[bytes, Block] = {}
@@ -33,21 +33,21 @@ class Orphans:
         return data in self._blocks
 
     def add(self, block: Block, data: bytes) -> None:
-        """One more, read from data."""
+        """Add a block with its encoding, evicting the oldest blocks if a limit is exceeded."""
         self._blocks[data] = block
         self._bytes += len(data)
         while len(self._blocks) > ORPHANS_MAX or self._bytes > ORPHANS_BYTES_MAX:
             self._drop(next(iter(self._blocks)))
 
     def take(self, parent: Digest) -> list[tuple[Block, bytes]]:
-        """Those that waited for a block, the longest first; they wait no more."""
+        """Remove and return the children of a block, oldest first."""
         found = [(block, data) for data, block in self._blocks.items() if block.header.parent == parent]
         for _, data in found:
             self._drop(data)
         return found
 
     def forget(self, slot: int) -> None:
-        """Give up those up to a slot."""
+        """Drop the blocks up to and including a slot."""
         for data in [data for data, block in self._blocks.items() if block.header.slot <= slot]:
             self._drop(data)
 
@@ -57,7 +57,7 @@ class Orphans:
 
 
 class Early:
-    """Valid blocks that wait for their time."""
+    """Valid blocks that arrived before their rank's time."""
 
     def __init__(self) -> None:
         self._blocks: dict[tuple[int, int, bytes], tuple[Block, bytes, Millis]] = {}
@@ -66,7 +66,7 @@ class Early:
         return len(self._blocks)
 
     def add(self, block: Block, data: bytes, due: Millis) -> Millis | None:
-        """One more: when to look again; None when it is not kept."""
+        """Add a block and return the time of the next check, or None if the block was not added."""
         key = block.header.slot, block.header.rank, block.header.entity
         if key in self._blocks or len(self._blocks) >= EARLY_MAX:
             return None
@@ -74,14 +74,14 @@ class Early:
         return Millis(min(at for _, _, at in self._blocks.values()) - EARLY_MS)
 
     def take(self) -> list[tuple[Block, bytes]]:
-        """All of them, which wait no more."""
+        """Remove and return all blocks."""
         found = [(block, data) for block, data, _ in self._blocks.values()]
         self._blocks = {}
         return found
 
 
 def remember(where: dict[Key, Value], key: Key, value: Value, most: int) -> None:
-    """Put something into a dict that holds no more than so many, the oldest given up."""
+    """Insert an item into a dict of at most `most` items, evicting the oldest if necessary."""
     where[key] = value
     if len(where) > most:
         del where[next(iter(where))]

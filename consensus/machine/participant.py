@@ -1,10 +1,10 @@
-"""The consensus as one machine: what is heard becomes blocks, heads and finality; what is due is proposed and voted.
+"""The consensus state machine: turns incoming records into blocks, heads and finality, and proposes and votes on time.
 
-    heard: block, vote, report, registration ──→ Acceptance and actions          woken: slot, propose, vote
-    ExecutePayload, BuildPayload, Prove ──→ the host ──→ executed, built, proven            asked: blocks after those that a peer has
+    block, vote, report, registration ──→ Acceptance and actions        timers: slot, propose, vote
+    ExecutePayload, BuildPayload, Prove ──→ host ──→ executed, built, proven        sync request ──→ following blocks
 
-No clock, no socket, no randomness. Within one step the host makes every `Keep` durable before it lets a `Spread` out. What
-is invalid changes nothing, is told once as `RecordRefused`, and costs bounded work.
+It uses no clock, socket or randomness. Within one step, the host must persist every `Keep` before it sends a `Spread`.
+Invalid input has no effect, is reported once as `RecordRefused` and costs a bounded amount of work.
 
 Source: docs/protocol.md §2, §6, §7; docs/architecture.md.
 """
@@ -50,19 +50,19 @@ from consensus.reasons import Acceptance, Reason
 from consensus.records import pack, unpack
 
 AHEAD_SLOTS: Final = 2
-"""A block for a slot still further ahead is not looked at."""
+"""Blocks more than this many slots in the future are ignored."""
 REMEMBERED_MAX: Final = 256
-"""Payloads that were invalid, and peers that are asked for more."""
+"""The maximum number of invalid payloads, and of peers being synced from, to track."""
 SERVED: Final = 64
-"""Blocks that are held ready for who asks; older ones are read."""
-UNPAYABLE: Final = "a block whose payload is invalid"
+"""The number of recent blocks cached for sync requests. Older blocks are read from storage."""
+UNPAYABLE: Final = "block has an invalid payload"
 
 
 class ConsensusParticipant:
-    """One node's consensus; `began` is when slot 0 began.
+    """The consensus state machine of one node. `began` is the start time of slot 0.
 
-    `rows` are what it kept in its last life of the tables journal and branches, and of blocks where it kept no chain yet;
-    `stored` reads those of the others, and what it keeps from now on. Without it they are all in `rows`.
+    `rows` holds the journal and branches tables from the previous run, and the blocks table if no chain was stored yet.
+    `stored` reads the other tables and all rows written from now on. If it is omitted, `rows` must hold every table.
     """
 
     def __init__(
@@ -74,50 +74,56 @@ class ConsensusParticipant:
         rows: Mapping[tuple[str, tuple[str | bytes, ...]], bytes],
         stored: Stored | None = None,
     ) -> None:
-        self.rules, self.law, self.params = rules, rules.law, rules.law.params
-        self.began, self.own, self.is_on_time = began, own, True
+        self.rules = rules
+        self.law = rules.law
+        self.params = rules.law.params
+        self.began = began
+        self.own = own
+        self.is_on_time = True
         self.signatory: Signatory | None = None
-        self._rows, self._stored = rows, stored or (lambda table, name: rows.get((table, (name,))))
+        self._rows = rows
+        self._stored = stored or (lambda table, name: rows.get((table, (name,))))
         self.finalised = Finalised(self.law, genesis, self._stored)
-        self.tree, self.pools = Tree(self.finalised.root, self.final), Pools()
+        self.tree = Tree(self.finalised.root, self.final)
+        self.pools = Pools()
         self.latest: dict[NodeId, tuple[int, Digest]] = {}
         self._slot = 0
         self._hour = 0
         self._was_pending = False
-        """Whether there was something to publish when the present slot began."""
+        """Whether there was anything to publish at the start of the current slot."""
         self._call = 0
         self._bytes: dict[Digest, bytes] = {}
         self._full: set[Digest] = set()
-        """The blocks that have no room for one more report; only asked for members."""
+        """The blocks that have no space for another report. Used only for membership tests."""
         self._orphans = Orphans()
         self._unplaced: dict[tuple[int, NodeId], SignedVote] = {}
-        """Votes for checkpoints that are not known yet: of voters, one an HOUR."""
+        """Votes for checkpoints that are not known yet, at most one per voter and epoch."""
         self._early = Early()
         self._unpayable: dict[Digest, None] = {}
         """Blocks whose payload was invalid."""
         self._doubles: set[bytes] = set()
-        """Voters that are known to have broken a rule: they count no more in the fork choice."""
+        """Voters known to have cast conflicting votes. The fork choice ignores them."""
         self._executing: dict[int, tuple[Block, bytes, State, bool]] = {}
         self._building: dict[int, tuple[State, int, int]] = {}
         self._views: dict[tuple[Digest, int], State] = {}
         self._known = Conclusions(rules)
         self._head: State | None = None
-        self._has_votes = False  # since the head was worked out
+        self._has_votes = False  # whether votes arrived since the head was computed
         self._catching: dict[NodeId, Digest] = {}
-        """Whom to ask for more when a block has joined."""
+        """The peers being synced from, each with the block whose arrival triggers the next request."""
 
-    # ------------------------------------------------------------------ time
+    # Timers
 
     def start_of(self, slot: int) -> Millis:
-        """When a slot begins."""
+        """Return the start time of a slot."""
         return Millis(self.began + slot * self.params.slot_ms)
 
     def slot_at(self, now: Millis) -> int:
-        """The slot of a moment; 0 before the first."""
+        """Return the slot that contains a time, or 0 before the genesis."""
         return max(0, (now - self.began) // self.params.slot_ms)
 
     def start(self, now: Millis) -> list[Doing]:
-        """Take in what was kept, then wait for the next slot; called once, before anything else."""
+        """Replay the stored blocks and schedule the next slot. Call this once, before any other method."""
         self._slot = self.slot_at(now)
         if self.own is not None:
             signed = {key: row for key, row in self._rows.items() if key[0] == "journal"}
@@ -127,14 +133,14 @@ class ConsensusParticipant:
             kept += self._follow(block.header.slot)
             parent = self.tree.state(block.header.parent)
             if parent is not None and block_id(block.header, self.law.network) not in self.tree:
-                with suppress(InvalidBlockError):  # which a later release may say of it: peers have the chain
+                with suppress(InvalidBlockError):  # a later release may reject a stored block: resync from peers
                     self._join(block, data, extend(self.rules, parent, block), is_late=False)
         kept = [one for one in kept + self._follow(self._slot) if isinstance(one, Keep)]
         self._rows = {}
         return [*kept, Wake(("slot", self._slot + 1), self.start_of(self._slot + 1)), *self._approach(now)]
 
     def wake(self, now: Millis, key: tuple[str | int, ...]) -> list[Doing]:
-        """What is due at the time that a `Wake` named."""
+        """Handle the timer that a `Wake` action set."""
         match key:
             case ("slot", int(slot)):
                 return self._on_slot(now, slot)
@@ -148,12 +154,12 @@ class ConsensusParticipant:
                 return self._on_early(now)
 
     def _on_slot(self, now: Millis, slot: int) -> list[Doing]:
-        """A slot begins: an HOUR may, too; find out what is ours to do in it."""
+        """Start a slot, and possibly an epoch, and schedule this node's duties in it."""
         self._slot = max(slot, self.slot_at(now))
         following = self._slot + 1
         out: list[Doing] = [Wake(("slot", following), self.start_of(following))]
         if self._slot != slot:
-            return out  # the machine was asleep: what was due is past
+            return out  # the computer was suspended and the slot is over
         out += self._follow(slot)
         head = self.head()
         if self.is_behind:
@@ -169,21 +175,23 @@ class ConsensusParticipant:
 
     @property
     def is_behind(self) -> bool:
-        """Whether more empty HOURs lie between the head and now than are followed in one step: nothing is judged by then."""
+        """Whether the head is more empty epochs behind than one step can process. Nothing is validated meanwhile."""
         return not self._known.is_near(self._head or self.head(), self._slot)
 
     def _approach(self, now: Millis) -> list[Doing]:
-        """Follow some of the HOURs in which nobody published; until that is done, nothing is ours to do."""
+        """Process one batch of empty epochs. The node performs no duties until it has caught up."""
         if not self.is_behind:
             return []
         self._known.approach(self.head(), self._slot)
         return [Wake(("approach",), Millis(now + EMPTY_PAUSE_MS))]
 
     def clock_compared(self, *, is_on_time: bool) -> None:
-        """Whether our clock is known to be that of the others: without that nothing is signed. It is until somebody compares."""
+        """Record whether the local clock agrees with the network. Signing requires this, and it is assumed
+        initially.
+        """
         self.is_on_time = is_on_time
 
-    # ------------------------------------------------------------------ our own part
+    # This node's duties
 
     @property
     def final(self) -> Point:
@@ -191,7 +199,7 @@ class ConsensusParticipant:
         return self.finalised.final
 
     def head(self) -> State:
-        """The block to build on, as its state."""
+        """Return the state of the block to build on."""
         if self._head is None or self._has_votes:
             expelled = {*self.tree.parent(self.tree.root).checkpoint.expelled, *self._doubles}
             self._head = self.tree.head({voter: block for voter, (_, block) in self.latest.items()}, expelled)
@@ -199,17 +207,20 @@ class ConsensusParticipant:
         return self._head
 
     def leaders(self, state: State, slot: int) -> tuple[bytes, ...]:
-        """Who may publish a slot, rank 0 first; state is that at its beginning."""
+        """Return the leaders of a slot, rank 0 first, given the state at the start of that slot."""
         return self._known.leaders(state, slot)
 
     def _on_propose(self, slot: int, rank: int) -> list[Doing]:
-        """Our rank's time: ask for a payload, if nothing valid was seen and it is our turn on this branch."""
+        """At this node's rank time, request a payload if the slot has no valid block and the node leads on this
+        branch.
+        """
         head = self.head()
         if self.signatory is None or head.slot >= slot or slot != self._slot or self.is_behind or not self.is_on_time:
             return []
         state = self._known.at(head, slot)
         if 0 < rank < SERVER_RANK and not self._was_pending:
-            return []  # what came since is the next slot's: the ranks before us saw nothing to publish, and missed nothing
+            # leave later arrivals to the next slot: earlier ranks had nothing to publish and must not be charged
+            return []
         if rank < SERVER_RANK and self.leaders(state, slot)[rank : rank + 1] != (self.signatory.own.node,):
             return []
         self._call += 1
@@ -217,14 +228,16 @@ class ConsensusParticipant:
         return [BuildPayload(self._call, terms_of(state, slot, self.signatory.own.node), state)]
 
     def mempool_changed(self, *, is_empty: bool) -> None:
-        """Whether transactions wait for a payload: if so when a slot begins, ranks behind the first may publish it."""
+        """Record whether transactions are pending. If they are at the start of a slot, ranks after the first may
+        publish.
+        """
         self.pools.transactions_wait = not is_empty
 
     def built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[Doing]:
-        """The execution layer made a payload: sign the header, keep the journal, spread the block."""
+        """Handle a built payload: sign the header, persist the journal and broadcast the block."""
         state, slot, rank = self._building.pop(call)
         if self.signatory is None or self.head().id != state.id or slot != self._slot:
-            return []  # it came too late, or another block came first
+            return []  # the payload is too late, or another block arrived first
         block, out = self.signatory.propose(self.rules, self.pools, state, slot, rank, name, payload)
         if block is None:
             return out
@@ -232,7 +245,7 @@ class ConsensusParticipant:
         return [*out, *self._take(now, block, data, None)[1], Spread(Topic.BLOCKS, data)]
 
     def _on_vote(self, slot: int) -> list[Doing]:
-        """Our vote of this HOUR, once."""
+        """Cast this node's vote, once per epoch."""
         if self.signatory is None or slot != self._slot or self.is_behind or not self.is_on_time:
             return []
         head = self.head()
@@ -242,7 +255,7 @@ class ConsensusParticipant:
         return out if vote is None else [*out, *self._on_vote_heard(vote)[1], Spread(Topic.VOTES, pack(vote))]
 
     def _register(self, state: State) -> list[Doing]:
-        """Register for the next ERA when it is time; on a network without admission work at once."""
+        """Register for the next era when due. If the network requires no proof of work, do so immediately."""
         if self.signatory is None:
             return []
         self._call += 1
@@ -250,7 +263,7 @@ class ConsensusParticipant:
         return self.proven(self._call, bytes(16)) if wanted and state.checkpoint.difficulty <= 1 else wanted
 
     def proven(self, call: int, nonce: bytes) -> list[Doing]:
-        """The proof of work of a `Prove` is there: spread the registration. A call that was overtaken is nothing."""
+        """Handle the result of a `Prove` action by broadcasting the registration. Ignore a superseded call."""
         signed = None if self.signatory is None else self.signatory.proven(call, nonce)
         if signed is None:
             return []
@@ -258,24 +271,24 @@ class ConsensusParticipant:
         return [Spread(Topic.ADMISSIONS, pack(signed))]
 
     def submit(self, signed: SignedReport) -> list[Doing]:
-        """A report of our own: keep it for a block, and spread it."""
+        """Add this node's own report to the pools and broadcast it."""
         self.pools.add_report(signed, self._slot)
         return [Spread(Topic.REPORTS, pack(signed))]
 
     @property
     def is_doubled(self) -> bool:
-        """Whether another program signs with this node's key, so that this one signs nothing any more."""
+        """Whether this process has stopped signing because another process is using the node's key."""
         return self.signatory is not None and self.signatory.is_doubled
 
-    # ------------------------------------------------------------------ what is heard
+    # Incoming records
 
     def hear(self, now: Millis, topic: Topic, data: bytes, peer: NodeId) -> tuple[Acceptance, list[Doing]]:
-        """Judge a record from a peer, and what follows from it."""
+        """Validate a record from a peer, and return the result and the actions that follow."""
         try:
             if topic is Topic.BLOCKS:
                 return self._take(now, read_block(data), data, peer)
             if self.is_behind:
-                return Acceptance.IGNORE, []  # whether it is right follows from a state that is not there yet
+                return Acceptance.IGNORE, []  # the state needed to validate it is not available yet
             if topic is Topic.VOTES:
                 return self._on_vote_heard(read_vote(data))
             found = take_in(self.rules, self.pools, self.next, self._slot, topic, data)
@@ -287,7 +300,9 @@ class ConsensusParticipant:
         return Acceptance.REJECT, [Told(RecordRefused(topic, reason))]
 
     def next(self) -> tuple[State, int]:
-        """The state for the next block that could be made, and its slot; without the newest votes, since a head costs O(blocks)."""
+        """Return the state and slot of the next possible block. Ignore the newest votes, as a new head costs
+        O(blocks).
+        """
         head = self._head or self.head()
         if self.is_behind:
             slot = self._known.reached(head).slot + 1
@@ -295,16 +310,17 @@ class ConsensusParticipant:
         slot = max(self._slot, head.slot + 1)
         return self._known.at(head, slot), slot
 
-    # ------------------------------------------------------------------ votes
+    # Votes
 
     def _view(self, vote: Vote, *, is_signed: bool) -> State | None:
-        """The state at the beginning of a vote's HOUR on top of its target; None while that is not known.
+        """Return the state at the start of a vote's epoch on its target's branch, or None if it is not known.
 
-        For an unsigned vote it is not worked out, unless it is where we are ourselves.
+        For a vote with an unverified signature, the state is computed only if the target is on this node's own branch.
         """
         key = vote.target, vote.target_hour
         if key not in self._views:
-            state, start = self.tree.state(vote.target), vote.target_hour * self.params.hour_slots
+            state = self.tree.state(vote.target)
+            start = vote.target_hour * self.params.hour_slots
             ours = at_hour(self.next()[0], vote.target_hour)
             if state is None or state.slot >= start or not (is_signed or (ours and ours.block == vote.target)):
                 return None
@@ -312,7 +328,8 @@ class ConsensusParticipant:
         return self._views[key]
 
     def _on_vote_heard(self, signed: SignedVote) -> tuple[Acceptance, list[Doing]]:
-        vote, hour = signed.vote, self._slot // self.params.hour_slots
+        vote = signed.vote
+        hour = self._slot // self.params.hour_slots
         key = vote.target_hour, vote.voter
         if not hour - 2 <= vote.target_hour <= hour + 1 or vote.voter in self._doubles:
             return Acceptance.IGNORE, []
@@ -337,7 +354,7 @@ class ConsensusParticipant:
         return Acceptance.ACCEPT, [] if self.signatory is None else self.signatory.heard_vote(public, signed)
 
     def _count(self, signed: SignedVote, *, is_placed: bool = True) -> None:
-        """A vote whose signature is good, for the pools and the fork choice: there it counts when its target is known."""
+        """Add a vote with a valid signature to the pools, and to the fork choice if its target is known."""
         vote = signed.vote
         self.pools.add_vote(signed)
         if vote.voter in self.pools.double_votes:
@@ -347,10 +364,10 @@ class ConsensusParticipant:
             self.latest[vote.voter] = vote.target_hour, vote.head
             self._has_votes = True
 
-    # ------------------------------------------------------------------ blocks
+    # Blocks
 
     def _take(self, now: Millis, block: Block, data: bytes, peer: NodeId | None) -> tuple[Acceptance, list[Doing]]:
-        """A block from a peer, or from ourselves."""
+        """Process a block from a peer or from this node."""
         header = block.header
         name = block_id(header, self.law.network)
         if name in self.tree or data in self._orphans or name in {one[2].id for one in self._executing.values()}:
@@ -362,7 +379,7 @@ class ConsensusParticipant:
         parent = self.tree.state(header.parent)
         if parent is None:
             if header.slot <= self.tree.parent(self.tree.root).slot:
-                return Acceptance.IGNORE, []  # it is final, or never will be
+                return Acceptance.IGNORE, []  # the block is already final or never can be
             self._orphans.add(block, data)
             return Acceptance.IGNORE, [] if peer is None else [FetchBlocks(peer, self.question())]
         state = self._known.after(parent, block, name)
@@ -378,7 +395,9 @@ class ConsensusParticipant:
         return Acceptance.ACCEPT, [ExecutePayload(self._call, block, terms)]
 
     def _is_third(self, header: BlockHeader, peer: NodeId | None) -> bool:
-        """Whether a peer spreads one more block for a slot, of somebody who is known to have made two; asked for, it is taken."""
+        """Return whether a gossiped block is one more by a known equivocator for that slot. Requested blocks are
+        exempt.
+        """
         known = self.pools.double_proposals.get(header.entity)
         return peer is not None and known is not None and known.first.header.slot == header.slot
 
@@ -392,10 +411,12 @@ class ConsensusParticipant:
         return out
 
     def executed(self, now: Millis, call: int, *, valid: bool) -> list[Doing]:
-        """The execution layer's word: a block with a valid payload joins the tree, and what waited for it follows."""
+        """Handle the execution result: if the payload is valid, add the block and process the records that waited for
+        it.
+        """
         block, data, state, is_late = self._executing.pop(call)
         if block.header.parent not in self.tree:
-            return []  # a final checkpoint contradicts it meanwhile
+            return []  # a checkpoint finalised in the meantime conflicts with it
         if not valid:
             remember(self._unpayable, state.id, None, REMEMBERED_MAX)
             return self._refuse(Topic.BLOCKS, UNPAYABLE)[1]
@@ -406,7 +427,7 @@ class ConsensusParticipant:
         return out
 
     def _join(self, block: Block, data: bytes, state: State, *, is_late: bool) -> list[Doing]:
-        """A block that keeps every rule becomes a part of the tree."""
+        """Add a fully validated block to the tree."""
         header = block.header
         self.tree.add(state, header.parent, is_late=is_late, block=block)
         self._head = None
@@ -425,7 +446,7 @@ class ConsensusParticipant:
         return out if self.signatory is None else out + self.signatory.heard_block(state, block)
 
     def _waiting_for(self, now: Millis, name: Digest) -> list[Doing]:
-        """Orphans and votes that waited for a block."""
+        """Process the orphans and votes that were waiting for a block."""
         out: list[Doing] = []
         for block, data in self._orphans.take(name):
             out += self._take(now, block, data, None)[1]
@@ -435,7 +456,9 @@ class ConsensusParticipant:
         return out
 
     def _follow(self, slot: int) -> list[Doing]:
-        """At the beginning of a slot: a new HOUR may start from a new justified checkpoint; what contradicts a final one goes."""
+        """At the start of a slot, update the justified checkpoint if an epoch begins, and prune to the final
+        checkpoint.
+        """
         hour = slot // self.params.hour_slots
         if hour > self._hour:
             self._hour = hour
@@ -454,27 +477,31 @@ class ConsensusParticipant:
         self._bytes = {name: data for name, data in self._bytes.items() if name not in gone}
         return [Told(NewFinal(final)), *rows]
 
-    # ------------------------------------------------------------------ catching up
+    # Block sync
 
     def peer_up(self, peer: NodeId) -> list[Doing]:
-        """A new peer: ask it for what we lack."""
+        """Request missing blocks from a newly connected peer."""
         return [FetchBlocks(peer, self.question())]
 
     def question(self, *got: Digest) -> bytes:
-        """What we have: our branch, and blocks that we have just got of another."""
+        """Return a block locator for this node's branch, preceded by the blocks in `got` just received from another
+        branch.
+        """
         return catchup.question((*got, *(one.id for one in self.tree.ancestors(self.head().id))), self.finalised.past)
 
     def answer(self, asked: bytes) -> bytes:
-        """The blocks of our branch that an asker lacks. Raises Malformed for no question."""
+        """Return the blocks of this node's branch that a requester is missing. Raise MalformedError for a bad
+        locator.
+        """
         path = [state.id for state in self.tree.ancestors(self.head().id)]
         return catchup.answer(asked, self.finalised.past, path[::-1], self.block)
 
     def block(self, block: Digest) -> bytes | None:
-        """A block that was kept."""
+        """Return the encoding of a stored block, or None."""
         return self._bytes.get(block) or self._stored("blocks", block)
 
     def answered(self, now: Millis, peer: NodeId, answer: bytes) -> tuple[Acceptance, list[Doing]]:
-        """Blocks that a peer sent: taken in one after the other; while they are new it is asked for more."""
+        """Process the blocks of a sync response in order, and request more as long as the peer sends new ones."""
         try:
             read = [(read_block(data), data) for data in unpack(catchup.BlockAnswer, answer).blocks]
         except MalformedError as error:
@@ -492,7 +519,7 @@ class ConsensusParticipant:
             return Acceptance.ACCEPT, out
         last = block_id(read[-1][0].header, self.law.network)
         known = self.tree.state(last)
-        if known is not None:  # nothing new in it: go on behind it, as long as that leads further
+        if known is not None:  # nothing new: continue after it, as long as that makes progress
             if before is not None and before.slot >= known.slot:
                 return Acceptance.ACCEPT, out
             out.append(FetchBlocks(peer, self.question(last)))

@@ -1,7 +1,7 @@
-"""What waits to be put into a block: votes, reports, registrations, evidence, and headers of those that came too late.
+"""The pools of records that await inclusion: votes, reports, registrations, evidence and potential uncles.
 
-Everything is bounded and keyed, so that a repetition costs nothing; what a branch has included or can include no more is
-left out when a body is made, and forgotten when its time is over.
+Every pool is bounded and keyed, so duplicates cost nothing. Records that a branch has included or can no longer include
+are skipped when a body is built, and dropped when they expire.
 """
 
 from collections.abc import Iterator
@@ -38,31 +38,31 @@ from consensus.members.report import SignedReport
 from consensus.params import OMISSION_SLOTS, UNCLE_SLOTS
 
 VOTES_KEPT: Final = 4
-"""HOURs for which votes are remembered, to find those that contradict each other."""
+"""The number of epochs for which votes are retained in order to detect conflicting votes."""
 
 Key = TypeVar("Key")
 Waiting = TypeVar("Waiting")
 
 
 class Pools:
-    """What a node has heard and no block has made superfluous."""
+    """The records that a node has received and that a block may still need."""
 
     def __init__(self) -> None:
         self.votes: dict[tuple[int, NodeId], SignedVote] = {}
         self.reports: dict[tuple[int, NodeId], SignedReport] = {}
         self.heard_at: dict[tuple[int, NodeId], int] = {}
-        """Since when each report was."""
+        """The slot in which each report was received."""
         self.registrations: dict[tuple[int, NodeId], SignedRegistration] = {}
         self.pools: dict[tuple[int, bytes], SignedPool] = {}
         self.double_votes: dict[NodeId, DoubleVote] = {}
         self.double_proposals: dict[bytes, DoubleProposal] = {}
         self.headers: dict[tuple[int, int, bytes], SignedHeader] = {}
         self.transactions_wait = False
-        """Whether any do for the execution layer, as its host says."""
+        """Whether the execution layer has pending transactions, as reported by the host."""
         self._tidied: Checkpoint | None = None
 
     def add_vote(self, signed: SignedVote) -> bool:
-        """Keep a vote whose signature was checked; whether it is new. One that contradicts another makes evidence."""
+        """Add a vote with a verified signature and return whether it is new. A conflicting vote produces evidence."""
         vote = signed.vote
         for hour in range(max(0, vote.target_hour - VOTES_KEPT), vote.target_hour + VOTES_KEPT):
             other = self.votes.get((hour, vote.voter))
@@ -71,34 +71,36 @@ class Pools:
         return _keep(self.votes, (vote.target_hour, vote.voter), signed)
 
     def add_header(self, signed: SignedHeader) -> None:
-        """Keep a valid header for the slots in which it may still be an uncle; two that contradict each other are evidence."""
+        """Retain a valid header while it can become an uncle. A conflicting header produces evidence."""
         header = signed.header
         other = self.headers.setdefault((header.slot, header.rank, header.entity), signed)
         if contradict_headers(other.header, header):
             self.double_proposals.setdefault(header.entity, DoubleProposal(other, signed))
 
     def add_report(self, signed: SignedReport, slot: int) -> bool:
-        """Keep a report that was checked, and in which slot that was; whether it is new."""
+        """Add a validated report received in `slot`, and return whether it is new."""
         key = signed.report.hour, signed.report.node
         self.heard_at.setdefault(key, slot)
         return _keep(self.reports, key, signed)
 
     def leaves_out(self, rules: Rules, head: State) -> bool:
-        """Whether the head leaves out a report that it could have included and that was held for long when it was made."""
+        """Return whether the head omits a report that it could have included and that had been pending for a long
+        time.
+        """
         long_held = (one for key, one in self.reports.items() if self.heard_at[key] < head.slot - OMISSION_SLOTS)
         return any(isinstance(check_report(rules, head, head.slot, one), Included) for one in long_held)
 
     def add_registration(self, signed: SignedRegistration) -> bool:
-        """Keep a registration that was checked; whether it is new."""
+        """Add a validated registration and return whether it is new."""
         one = signed.registration
         return _keep(self.registrations, (one.era, one.node), signed)
 
     def add_pool(self, signed: SignedPool, name: bytes) -> bool:
-        """Keep a pool's registration that was checked; whether it is new."""
+        """Add a validated pool registration and return whether it is new."""
         return _keep(self.pools, (signed.pool.era, name), signed)
 
     def body(self, rules: Rules, state: State, slot: int, payload: bytes) -> BlockBody:
-        """What a block on top of a state at its slot can carry, the oldest first; each is checked against that branch."""
+        """Build a block body for a slot from the records that are valid on the given branch, oldest first."""
         able = self._able(rules, state, slot)
         double_votes = tuple(islice(able.double_votes, EVIDENCE_MAX))
         accused = {one.first.vote.voter for one in double_votes}
@@ -116,11 +118,11 @@ class Pools:
         )
 
     def is_pending(self, rules: Rules, state: State, slot: int) -> bool:
-        """Whether such a block would be busy; costs the checks up to the first record that fits."""
+        """Return whether a block for this slot would have content. Stop at the first valid record."""
         return self.transactions_wait or any(True for _ in chain.from_iterable(self._able(rules, state, slot)))
 
     def _able(self, rules: Rules, state: State, slot: int) -> "_Able":
-        """What fits, of each kind, checked as it is taken."""
+        """Return lazy iterators over the includable records of each kind."""
         return _Able(
             (one for one in self.votes.values() if check_vote(rules, state, one) is None),
             (one for one in self.reports.values() if isinstance(check_report(rules, state, slot, one), Included)),
@@ -135,15 +137,17 @@ class Pools:
         )
 
     def forget(self, state: State, slot: int) -> None:
-        """Drop what can be included no more, and what a final block holds; state is that of the best branch.
+        """Drop the records that have expired or are in a final block. `state` is the state of the best branch.
 
-        A registration goes when its checkpoint is too old or of another branch, so that its node can make a new one.
+        A registration is dropped when its checkpoint is too old or on another branch, so that its node can register
+        again.
         """
         self.headers = {key: one for key, one in self.headers.items() if key[0] >= slot - UNCLE_SLOTS}
         if state.checkpoint is self._tidied:
-            return  # all the rest goes by that
+            return  # the other pools change only with the checkpoint
         self._tidied = state.checkpoint
-        hour, era = state.checkpoint.hour, state.checkpoint.registry.era
+        hour = state.checkpoint.hour
+        era = state.checkpoint.registry.era
         oldest = state.recent[0].hour
         self.votes = {key: one for key, one in self.votes.items() if key[0] > hour - VOTES_KEPT}
         self.reports = {key: one for key, one in self.reports.items() if key[0] >= oldest}
@@ -158,7 +162,7 @@ class Pools:
 
 
 def _keep(kept: dict[Key, Waiting], key: Key, one: Waiting) -> bool:
-    """Keep the first under a key; whether this is it."""
+    """Store an item unless its key is taken, and return whether it was stored."""
     is_new = key not in kept
     kept.setdefault(key, one)
     return is_new
@@ -169,7 +173,7 @@ def _is_fresh(state: State, one: Registration) -> bool:
 
 
 class _Able(NamedTuple):
-    """What makes a block busy."""
+    """The includable records of each kind that counts as block content."""
 
     votes: Iterator[SignedVote]
     reports: Iterator[SignedReport]

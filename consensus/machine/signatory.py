@@ -1,9 +1,9 @@
-"""One node's own part: when it proposes, votes and registers, and that it never signs two things that contradict.
+"""A node's signing duties: when it proposes, votes and registers, and how it avoids signing conflicting messages.
 
-Keys that were brought back from an export have signed what no journal here tells, and the machine that was thought lost may
-still run. So whoever restored them, and whoever learns that his key signed what he does not know, first listens for a whole
-HOUR: a voter votes in each, and two programs with one key do so in the same slot. The silence is kept as a journal of its
-own, or a restart would end it.
+Keys restored from an export have signed messages that the local journal does not know, and the computer that was
+presumed lost may still be running. A node therefore only listens for one whole epoch after a restore, or after it sees
+an unknown signature by its own key. One epoch is enough because a voter votes in every epoch, and two processes with
+the same key vote in the same slot. The suspension is stored as a separate journal so that it survives a restart.
 
 Source: docs/protocol.md §3, §6, §7.
 """
@@ -28,14 +28,14 @@ from consensus.records import pack, unpack
 from consensus.signing import KeyPair
 
 LISTENS: Final = 1
-"""Slots after its start for which a node only listens, for a double of its own."""
+"""The number of slots after startup in which a node only listens, to detect another process that uses its key."""
 SILENCE: Final = journal_key(bytes(32))
-"""Under which name it is kept until when a node listens longer: nobody has that key."""
+"""The journal key under which the end of a signing suspension is stored. No real key has this value."""
 
 
 @dataclass(frozen=True, slots=True)
 class EraKeys:
-    """A node's keys of one ERA."""
+    """A node's keys for one era."""
 
     signing: KeyPair
     vrf_secret: bytes
@@ -43,7 +43,10 @@ class EraKeys:
 
 @dataclass(frozen=True, slots=True)
 class Own:
-    """What a node is given of its own: `keys_of` finds the keys of an era key of its, `new_keys` makes those of an ERA."""
+    """The local node's identity, keys and registration settings.
+
+    `keys_of` looks up the secret keys for a public era key, and `new_keys` creates the keys for an era.
+    """
 
     node: NodeId
     identity: KeyPair
@@ -53,13 +56,15 @@ class Own:
     pool: bytes | None = None
     capacity: int = 0
     retire: Callable[[Collection[bytes]], None] = lambda _named: None
-    """Told now and then which era keys the chain still names: older ones sign nothing any more."""
+    """Called periodically with the era keys that the chain still refers to. Older keys are no longer needed."""
     has_signed: bool = False
-    """Whether its keys have signed on this chain: where no journal says what, they did so elsewhere."""
+    """Whether the keys have signed on this chain before. If so and there is no journal, they signed on another
+    computer.
+    """
 
 
 class Signatory:
-    """What one node signs. `rows` are its journals, `since` the slot in which this program began."""
+    """Signs on behalf of one node. `rows` holds its journals, and `since` is the slot in which this process started."""
 
     def __init__(self, law: Constitution, own: Own, rows: Mapping[Any, bytes], since: int) -> None:
         self.law = law
@@ -69,34 +74,41 @@ class Signatory:
         self._since = since
         self._signers: dict[bytes, Signer] = {}
         self._journals = {key: unpack(SigningJournal, row) for key, row in rows.items()}
-        """Of all era keys: on branches with other registries a node has other ones, and answers for them all."""
+        """The journals of all era keys. A node can have different keys on different branches and is liable for all."""
         self._proving: dict[int, Registration] = {}
         self._tried = -1
-        """The HOUR in which we registered last."""
+        """The epoch of the last registration attempt."""
         self._is_silence_told = False
 
     def start(self) -> list[Doing]:
-        """What to keep before anything is heard: keys that have signed, and no journal that tells what, are restored ones."""
+        """Return the rows to persist at startup: a suspension if the keys have signed before but have no journal."""
         is_restored = self.own.has_signed and not self._journals
         return [self._abstain(self._since // self.law.params.hour_slots + 1)] if is_restored else []
 
     def stop(self) -> None:
-        """Another program has this node's keys: this one signs nothing any more, before the two contradict each other."""
+        """Stop signing, because another process has this node's keys and the two could sign conflicting messages."""
         self.is_doubled = True
 
     def listens(self, slot: int) -> bool:
-        """Whether the node signs nothing in a slot: it has just begun, or has a double."""
+        """Return whether the node must not sign in a slot, because it has just started or its key is in use
+        elsewhere.
+        """
         return self.is_doubled or slot <= self._since + LISTENS
 
     def silence(self, state: State) -> Silent | None:
-        """Until when we sign nothing. Without a block of a chain on which it has signed a node would begin another one."""
+        """Return the current signing suspension, or None.
+
+        A node that has signed on a chain but has none of its blocks must wait, or it would start a second chain.
+        """
         if self.own.has_signed and state.height == 0 and not self._journals.keys() - {("journal", SILENCE)}:
             return Silent(0)
         hour = self._journals.get(("journal", SILENCE), FRESH).target_hour
         return Silent(hour + 1) if hour >= max(1, state.checkpoint.hour) else None
 
     def _abstain(self, hour: int) -> Keep:
-        """Sign neither votes nor blocks until an HOUR is over, in this life or another: a double would be heard in it."""
+        """Suspend votes and proposals until the end of an epoch, even across restarts, to detect a duplicate
+        process.
+        """
         kept = self._journals.get(("journal", SILENCE), FRESH)
         last = (hour + 1) * self.law.params.hour_slots - 1
         made = replace(kept, target_hour=max(kept.target_hour, hour), slot=max(kept.slot, last))
@@ -104,13 +116,15 @@ class Signatory:
         return Keep("journal", SILENCE, pack(made))
 
     def due(self, state: State, slot: int, drawn: tuple[bytes, ...], start: Millis) -> list[Doing]:
-        """When to propose and to vote in a slot that begins; state is that at its beginning."""
+        """Return the timers for proposing and voting in a slot, given the state at its start."""
         if self.listens(slot):
             return []
         if (silence := self.silence(state)) is not None:
-            told, self._is_silence_told = self._is_silence_told, True
+            told = self._is_silence_told
+            self._is_silence_told = True
             return [] if told else [Told(silence)]
-        params, me = self.law.params, self.own.node
+        params = self.law.params
+        me = self.own.node
         ranks = [rank for rank, entity in enumerate(drawn) if entity == me]
         if me == self.law.server:
             ranks.append(SERVER_RANK)
@@ -123,7 +137,7 @@ class Signatory:
         return out
 
     def _signer(self, public: bytes | None) -> Signer | None:
-        """The signer of one of our era keys."""
+        """Return the signer for one of this node's era keys, or None if it is unavailable."""
         if public is None or self.is_doubled:
             return None
         if public not in self._signers:
@@ -138,7 +152,7 @@ class Signatory:
     def propose(
         self, rules: Rules, pools: Pools, state: State, slot: int, rank: int, name: Digest, payload: bytes
     ) -> tuple[Block | None, list[Doing]]:
-        """Our block for a slot and rank; none where there is nothing to publish, unless we are the Server."""
+        """Build and sign a block for a slot and rank. Only the fallback proposer builds a block without content."""
         member = state.checkpoint.registry.members.get(self.own.node)
         signer = self._signer(None if member is None else member.era_key)
         keys = None if member is None else self.own.keys_of(member.era_key)
@@ -155,7 +169,9 @@ class Signatory:
         return Block(signed, body), [self._journal(signer), Told(DutyDone("block", slot))]
 
     def vote(self, state: State, head: Digest) -> tuple[SignedVote | None, list[Doing]]:
-        """Our vote in an HOUR, once: from its checkpoint's highest justified one; state is that at the present slot."""
+        """Sign this epoch's vote, once, from the highest justified checkpoint. `state` is the state at the current
+        slot.
+        """
         at = state.checkpoint
         signer = self._signer(at.key_of.get(self.own.node))
         if signer is None:
@@ -168,12 +184,16 @@ class Signatory:
         return vote, [] if vote is None else [self._journal(signer), Told(DutyDone("vote", at.hour))]
 
     def register(self, state: State, slot: int, call: int) -> list[Doing]:
-        """Register for the next ERA, once an HOUR until it is on the chain: its checkpoint may have been another branch's."""
+        """Start a registration for the next era.
+
+        Retry once per epoch until it is on the chain, because an earlier attempt may have used another branch's
+        checkpoint.
+        """
         at = state.checkpoint
         if self._tried == at.hour or self.listens(slot):
             return []
         if at.hour % self.law.params.era_hours >= self.law.params.era_hours - STATE_HOURS:
-            return []  # included now, it would come too late for the next ERA's registry, and count for no other
+            return []  # too late for the next era's registry, and it would count for no other era
         if self.own.node in at.joining or self.own.node in state.happened.registrations:
             return []
         self._tried = at.hour
@@ -195,14 +215,14 @@ class Signatory:
         return [Prove(call, at.block, at.difficulty)]
 
     def _named(self, state: State) -> set[bytes]:
-        """Our era keys by which somebody may still ask for a signature: while nothing becomes final, old ones go on voting."""
+        """Return this node's era keys that may still have to sign. While finality is stalled, old keys keep voting."""
         known = (state.at_final, *state.recent)
         voters = {voter for at in known for voter in (*at.voters, *at.successors, *at.electors)}
         members = [at.registry.members.get(self.own.node) for at in known]
         return {voter.key for voter in voters if voter.node == self.own.node} | {one.era_key for one in members if one}
 
     def proven(self, call: int, nonce: bytes) -> SignedRegistration | None:
-        """The registration with its proof of work, signed; None for one that was overtaken."""
+        """Return the signed registration with its proof of work, or None if the call was superseded."""
         one = self._proving.pop(call, None)
         if one is None:
             return None
@@ -210,16 +230,19 @@ class Signatory:
         return SignedRegistration(one, self.own.identity.sign_as_is(registration_signable(one, self.law.network)))
 
     def heard_vote(self, public: bytes, signed: SignedVote) -> list[Doing]:
-        """A vote by a key, which may be ours: learn from it, or find that we have a double."""
+        """Check a received vote. If it is signed with this node's key, update the journal or detect a duplicate
+        process.
+        """
         signer = self._signer(public) if signed.vote.voter == self.own.node else None
         if signer is None:
             return []
-        row, hour = signer.row, self._since // self.law.params.hour_slots
+        row = signer.row
+        hour = self._since // self.law.params.hour_slots
         doubled = signer.heard_vote(signed, hour)
         return self._learnt(signer, row, "vote", signed.vote.target_hour if doubled else None)
 
     def heard_block(self, state: State, block: Block) -> list[Doing]:
-        """A block, of which the header may be ours, or votes in it: whoever catches up hears of them in no other way."""
+        """Check a block's header and votes for this node's signatures. A syncing node sees them nowhere else."""
         member = state.checkpoint.registry.members.get(NodeId(block.header.entity))
         out = [] if member is None else self.heard_header(member.era_key, block.signed)
         for signed in block.body.votes:
@@ -229,16 +252,20 @@ class Signatory:
         return out
 
     def heard_header(self, public: bytes, signed: SignedHeader) -> list[Doing]:
-        """A header by a key, likewise."""
+        """Check a received header in the same way as `heard_vote` checks a vote."""
         signer = self._signer(public) if signed.header.entity == self.own.node else None
         if signer is None:
             return []
-        row, hour = signer.row, signed.header.slot // self.law.params.hour_slots
+        row = signer.row
+        hour = signed.header.slot // self.law.params.hour_slots
         doubled = signer.heard_proposal(signed, self._since)
         return self._learnt(signer, row, "block", hour if doubled else None)
 
     def _learnt(self, signer: Signer, row: bytes, what: str, doubled: int | None) -> list[Doing]:
-        """What follows from hearing our own key: `row` is the journal before, `doubled` the HOUR in which a double signed."""
+        """Return the actions after seeing a signature by this node's key.
+
+        `row` is the journal before the signature was seen, and `doubled` the epoch in which a duplicate process signed.
+        """
         if doubled is not None:
             self.is_doubled = True
             return [self._abstain(doubled + 1), Told(DoubleHeard(what))]

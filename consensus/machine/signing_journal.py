@@ -1,11 +1,11 @@
-"""What a node may sign: never two things that contradict each other, whatever it forgets, however often it is started.
+"""Slashing protection: a journal that prevents a node from signing conflicting messages, even across restarts.
 
-    wants to sign ──→ allowed by the journal? ──→ journal row, durable ──→ only then the signature leaves the machine
+    signing request ──→ allowed by the journal? ──→ journal row persisted ──→ signature sent
 
-The journal keeps the highest source and target of a vote and the last proposal, and refuses everything lower. It is a row
-for each era key. A copy of the data directory that runs elsewhere signs with the same key: who hears its own key sign, since
-it began, what its journal does not know has a double, and signs no more. What the key signed before that is learnt, so that
-an old copy contradicts nothing either.
+Each era key has one row with the highest source and target that it voted for and its last proposal. Anything lower is
+refused. A copy of the data directory on another computer signs with the same key. If a node sees an unknown signature
+by its own key from after its own start, such a copy is running and the node stops signing. Signatures from before its
+start are added to the journal, so that an outdated copy cannot contradict them either.
 
 Source: docs/protocol.md §7.
 """
@@ -23,16 +23,16 @@ from consensus.signing import KeyPair
 
 @dataclass(frozen=True, slots=True)
 class SigningJournal:
-    """The highest of what one era key has signed."""
+    """The highest vote and proposal that one era key has signed."""
 
     VERSION: ClassVar = 1
     source_hour: int
-    """Of its votes; 0 before the first."""
+    """The highest source epoch of any vote, or 0 before the first vote."""
     target_hour: int
     vote: Annotated[bytes, Size(64)] | None
     """The signature of the last vote."""
     slot: int
-    """Of its last proposal; 0 before the first."""
+    """The slot of the last proposal, or 0 before the first proposal."""
     rank: int
     proposal: Annotated[bytes, Size(64)] | None
 
@@ -41,7 +41,7 @@ FRESH = SigningJournal(0, 0, None, 0, 0, None)
 
 
 class Signer:
-    """One era key and its journal. `row` is the journal as it has to be kept before what was signed last is sent."""
+    """An era key with its journal. The caller must persist `row` before it sends a new signature."""
 
     def __init__(self, key: KeyPair, network: Network, row: bytes | None = None) -> None:
         self.public = key.public
@@ -51,11 +51,11 @@ class Signer:
 
     @property
     def row(self) -> bytes:
-        """The journal's bytes."""
+        """The encoded journal."""
         return pack(self.journal)
 
     def vote(self, vote: Vote) -> SignedVote | None:
-        """The signed vote; None when the journal forbids it: not a later HOUR, or a lower source."""
+        """Sign a vote. Return None if its target is not later, or its source is lower, than in the journal."""
         kept = self.journal
         if vote.target_hour <= kept.target_hour or vote.source_hour < kept.source_hour:
             return None
@@ -64,7 +64,7 @@ class Signer:
         return SignedVote(vote, signature)
 
     def propose(self, header: BlockHeader) -> SignedHeader | None:
-        """The signed header; None when the journal forbids it: not a later slot."""
+        """Sign a header. Return None if its slot is not later than the one in the journal."""
         kept = self.journal
         if header.slot <= kept.slot:
             return None
@@ -73,15 +73,17 @@ class Signer:
         return SignedHeader(header, SignatureList(1, (signature,)))
 
     def sign(self, message: bytes) -> bytes:
-        """The signature over bytes in a domain of which two never contradict each other: statements and reports."""
+        """Sign a message of a kind that cannot conflict with another: a witness statement or a report."""
         return self._key.sign_as_is(message)
 
     def heard_vote(self, signed: SignedVote, since: int) -> bool:
-        """Whether a vote by this key shows a double: one of a later HOUR than `since`, in which this program began.
+        """Return whether a vote by this key reveals a duplicate process. `since` is the epoch in which this one
+        started.
 
-        One from before is this key's own of an earlier life, and counts as if the journal had it.
+        An unknown vote from that epoch or earlier belongs to a previous run and is added to the journal.
         """
-        vote, kept = signed.vote, self.journal
+        vote = signed.vote
+        kept = self.journal
         if vote.target_hour < kept.target_hour or signed.signature == kept.vote:
             return False
         if vote.target_hour > since:
@@ -91,8 +93,9 @@ class Signer:
         return False
 
     def heard_proposal(self, signed: SignedHeader, since: int) -> bool:
-        """The same of a header; `since` is the slot in which this program began."""
-        header, kept = signed.header, self.journal
+        """Check a header as `heard_vote` checks a vote. `since` is the slot in which this process started."""
+        header = signed.header
+        kept = self.journal
         if header.slot < kept.slot or signed.signatures.signatures == (kept.proposal,):
             return False
         if header.slot > since:
@@ -102,5 +105,5 @@ class Signer:
 
 
 def journal_key(public: bytes) -> tuple[str, Digest]:
-    """Under which name the journal of an era key is kept."""
+    """Return the row key of an era key's journal."""
     return ("signed", Digest(public))

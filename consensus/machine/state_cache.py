@@ -1,10 +1,10 @@
-"""What follows from a block alone, worked out once: its state at a later slot, who leads then, the state after another block.
+"""A cache of results that depend only on a block: its state at a later slot, that slot's leaders, a child's state.
 
-A simulation keeps conclusions for all its nodes. A node keeps them for a slot, and no more than some: what peers send makes
-new ones. Invalid blocks are a conclusion, too; the block itself is not kept with it.
+A simulation shares one cache among all its nodes. A real node clears its cache every slot and bounds its size, because
+peers can cause new entries. Validation failures are cached too, without the block itself.
 
-Kept for longer: how far the empty HOURs after a block were followed. A network that stood still for a year begins nine
-thousand of them at once, or, with the short HOURs of a devnet, half a million; `approach` takes them in pieces.
+Progress through the empty epochs after a block is retained for longer. After a year-long halt, a network has nine
+thousand of them to process, and a devnet half a million. `approach` processes them in batches.
 """
 
 from collections.abc import Callable
@@ -21,27 +21,27 @@ Deduced = TypeVar("Deduced")
 
 CONCLUSIONS_MAX: Final = 256
 EMPTY_HOURS: Final = 64
-"""As many are followed in one step, and the next step comes"""
+"""The number of empty epochs processed in one batch."""
 EMPTY_PAUSE_MS: Final = 5
-"""later: the network stood still for long, and nothing else shall because of it."""
+"""The pause between batches, so that catching up after a long halt does not block other tasks."""
 FOLLOWED_MAX: Final = 64
-"""Blocks after which HOURs were empty."""
+"""The maximum number of blocks for which progress through empty epochs is retained."""
 
 
 class Conclusions:
-    """Of one node, or of all nodes of a simulation where `rules.shared` is given."""
+    """The state cache of one node, or of all nodes in a simulation if `rules.shared` is set."""
 
     def __init__(self, rules: Rules) -> None:
         self._rules = rules
         self._known: dict[Any, Any] = {} if rules.shared is None else rules.shared
         self._followed: dict[Digest, State] = {}
-        """The state at the beginning of the last HOUR that was reached after a block, by the block."""
+        """For each block, the state at the start of the last empty epoch reached after it."""
 
     def __len__(self) -> int:
         return len(self._known)
 
     def at(self, state: State, slot: int) -> State:
-        """The state at the beginning of a slot. The slots of an HOUR share the way to it."""
+        """Return the state at the start of a slot. The slots of an epoch share the computation up to its start."""
         law = self._rules.law
         first = slot - slot % law.params.hour_slots
         if state.slot + 1 < first:
@@ -49,21 +49,21 @@ class Conclusions:
         return self._deduce(("at", state.id, slot), partial(at_slot, law, state, slot))
 
     def reached(self, state: State) -> State:
-        """The state after a block, as far as its empty HOURs were followed."""
+        """Return the latest state reached in the empty epochs after a block."""
         return self._followed.get(state.id, state)
 
     def is_near(self, state: State, slot: int) -> bool:
-        """Whether no more empty HOURs are to be followed between a block and a slot than one step takes."""
+        """Return whether at most one batch of empty epochs remains between a block and a slot."""
         size = self._rules.law.params.hour_slots
         return slot // size <= self.reached(state).slot // size + EMPTY_HOURS
 
     def approach(self, state: State, slot: int) -> None:
-        """Follow the empty HOURs between a block and a slot, as many as one step takes."""
+        """Process one batch of the empty epochs between a block and a slot."""
         size = self._rules.law.params.hour_slots
         self._hour_after(state, min(slot // size, self.reached(state).slot // size + EMPTY_HOURS) * size)
 
     def _hour_after(self, state: State, first: int) -> State:
-        """The state at the first slot of an HOUR, from the last one of that way that is known."""
+        """Return the state at the first slot of an epoch, resuming from the last state reached."""
         known = self.reached(state)
         made = at_slot(self._rules.law, known if known.slot < first else state, first)
         self._followed.pop(state.id, None)
@@ -73,18 +73,18 @@ class Conclusions:
         return made
 
     def leaders(self, state: State, slot: int) -> tuple[bytes, ...]:
-        """Who may publish a slot; state is that at its beginning."""
+        """Return the leaders of a slot, given the state at its start."""
         return self._deduce(("leaders", state.id, slot), partial(leaders, self._rules.law, state, slot))
 
     def after(self, parent: State, block: Block, name: Digest) -> State | InvalidBlockError:
-        """The state after a block of that name, or why there is none."""
+        """Return the state after the block with ID `name`, or the validation error."""
         return self._deduce(("after", name, block.signed.signatures), partial(self._extended, parent, block))
 
     def _extended(self, parent: State, block: Block) -> State | InvalidBlockError:
         try:
             return extend(self._rules, self.at(parent, block.header.slot), block)
         except InvalidBlockError as error:
-            return InvalidBlockError(*error.args)  # without its traceback, which holds the block
+            return InvalidBlockError(*error.args)  # drop the traceback, which references the block
 
     def _deduce(self, key: Any, made: Callable[[], Deduced]) -> Deduced:
         if key not in self._known:
@@ -97,6 +97,6 @@ class Conclusions:
         return known
 
     def forget(self) -> None:
-        """Begin anew, unless others need them."""
+        """Clear the cache, unless it is shared."""
         if self._rules.shared is None:
             self._known.clear()

@@ -1,1 +1,1 @@
-"""Who takes part: admitted, listed, drawn for duties, and reported on by witnesses."""
+"""Membership: admission, the registry, leader election, witness reports and credits."""

@@ -1,4 +1,4 @@
-"""Who belongs to an ERA: each node with its keys, for whom it works and since when, fixed before the ERA begins.
+"""The registry of an era: each node with its keys, entity and seniority, fixed before the era begins.
 
 Source: docs/protocol.md §3, §7.
 """
@@ -15,14 +15,14 @@ class Member(NamedTuple):
 
     node: NodeId
     entity: bytes
-    """Its pool, or itself."""
+    """The node's pool, or its own ID."""
     era_key: bytes
     vrf_key: bytes
     address: Address
     capacity: int
-    """Bytes offered for replicas."""
+    """The space offered for replicas, in bytes."""
     since: int
-    """The HOUR from which on it has been registered without a break."""
+    """The epoch since which the node has been registered continuously."""
 
 
 class Pool(NamedTuple):
@@ -35,11 +35,11 @@ class Pool(NamedTuple):
 
 
 class Registry(NamedTuple):
-    """The nodes and pools of one ERA."""
+    """The nodes and pools of one era."""
 
     era: int
     members: Mapping[NodeId, Member]
-    """In the order of their ids."""
+    """The members, ordered by node ID."""
     entities: Mapping[NodeId, bytes]
     """Each node's entity, in the same order."""
     order: tuple[NodeId, ...]
@@ -47,14 +47,14 @@ class Registry(NamedTuple):
 
 
 def registry_of(era: int, members: Iterable[Member], pools: Mapping[bytes, Pool]) -> Registry:
-    """The registry of members in any order, and of pools."""
+    """Build a registry from members in any order and from pools."""
     ordered = {member.node: member for member in sorted(members)}
     entities = {node: member.entity for node, member in ordered.items()}
     return Registry(era, ordered, entities, tuple(ordered), dict(sorted(pools.items())))
 
 
 def founding(founders: Iterable[NodeId], addresses: Mapping[NodeId, Address]) -> Registry:
-    """The registry of the first ERA: the founders, each with its identity as era key and VRF key."""
+    """Return the registry of the first era: the founders, each using its identity key as era key and VRF key."""
     nothing = Address(bytes(20))
     return registry_of(0, [Member(one, one, one, one, addresses.get(one, nothing), 0, 0) for one in founders], {})
 
@@ -66,11 +66,10 @@ def following(
     hour: int,
     server: NodeId,
 ) -> Registry:
-    """The registry of the ERA that begins with an HOUR, from who registered for it.
+    """Build the registry of the era that starts at epoch `hour` from its registrations.
 
-    A node works for a pool that it names if the pool names it, else for itself.
-
-    The Server keeps its place, being the last who can publish; where nobody registered all do.
+    A node works for a pool if each names the other, and otherwise for itself. The fallback proposer stays registered,
+    because it is the proposer of last resort. If no node registered, all members stay.
     """
     if not joining:
         return before._replace(era=before.era + 1)
@@ -88,5 +87,5 @@ def following(
 
 
 def _entity(node: NodeId, wanted: bytes | None, pools: Mapping[bytes, PoolRegistration]) -> bytes:
-    """For whom a node works: the pool that it wants, if that is registered and names the node; else itself."""
+    """Return a node's entity: the requested pool if it is registered and lists the node, or else the node itself."""
     return wanted if wanted is not None and wanted in pools and node in pools[wanted].members else node

@@ -1,14 +1,15 @@
-"""What a node did in an HOUR, as its witnesses saw it: the HourReport, and who may witness.
+"""Epoch reports, which record a node's work as its witnesses observed it, and the selection of witnesses.
 
-    HOUR x − 1: the node commits to what it will be asked about in HOUR x ── attested by the witnesses of x − 1
-    HOUR x:     the seed at its start draws nine witnesses; each challenges the node and signs what it saw
-    afterwards: the node puts what they signed into one report, signs it and spreads it; a block includes it
+    epoch x − 1: the node commits to the replicas that it will be challenged on in x; the witnesses of x − 1 attest
+    epoch x:     the seed at its start selects nine witnesses; each challenges the node and signs the result
+    afterwards:  the node combines the statements into a report, signs and broadcasts it; a block includes it
 
-The number that counts is the median over all that were drawn, and a witness that reported nothing counts as zero. So four liars cannot
-move it beyond what others saw. What a node lacks earns it nothing, and is held against nobody.
+Each value is the median over all selected witnesses, and a witness without a statement counts as zero. Four dishonest
+witnesses therefore cannot move it outside the range that the others observed. Missing data earns nothing, but is not
+penalised.
 
-A statement is packed tightly, since a report carries nine: storage u24, relay u24 (both MB), uptime u16 (thousandths), each
-big-endian, and a signature of 64 bytes.
+Statements are packed tightly because a report carries nine: storage u24 and relay u24 (in MB) and uptime u16 (in
+thousandths), all big-endian, followed by a 64-byte signature.
 
 Source: docs/protocol.md §4.
 """
@@ -34,29 +35,29 @@ MB_MAX: Final = (1 << 24) - 1
 _NUMBERS: Final = 8
 _STATEMENT: Final = _NUMBERS + 64
 _DRAWS: Final = 4 * WITNESSES
-"""Draws for nine witnesses: a node of the same entity is drawn in vain."""
+"""The number of samples taken to find nine witnesses. Samples from the node's own entity are discarded."""
 
 _STREAM: Final = Struct(f">{_DRAWS}Q")
 
 
 @dataclass(frozen=True, slots=True)
 class HourReport:
-    """A node's evidence for one HOUR."""
+    """A node's evidence of work for one epoch."""
 
     VERSION: ClassVar = 1
     node: Annotated[NodeId, Size(32)]
     hour: int
     next: Annotated[Digest, Size(32)]
-    """The root of what the node answers for in the HOUR after; its witnesses attest when it was fixed."""
+    """The root of the replicas that the node claims for the next epoch. Its witnesses attest when it was fixed."""
     mask: Annotated[int, Between(0, (1 << WITNESSES) - 1)]
-    """Bit i: the i-th witness reported."""
+    """Bit i is set if witness i made a statement."""
     said: Annotated[bytes, Most(WITNESSES * _STATEMENT)]
-    """Their statements, in that order."""
+    """The concatenated statements, in witness order."""
 
 
 @dataclass(frozen=True, slots=True)
 class SignedReport:
-    """A report and its node's signature, which keeps others from leaving statements out."""
+    """A report signed by its node, which prevents others from removing statements."""
 
     VERSION: ClassVar = 1
     report: HourReport
@@ -66,13 +67,15 @@ class SignedReport:
 def witnesses(
     network: Network, seed: Digest, hour: int, node: NodeId, entity_of: Mapping[NodeId, bytes], nodes: Sequence[NodeId]
 ) -> tuple[NodeId, ...]:
-    """The witnesses of a node in an HOUR: up to nine of the registry, none of the node's entity.
+    """Return a node's witnesses for an epoch: up to nine registered nodes outside its own entity.
 
-    seed is that of the HOUR's start, nodes the registry in its order. Costs one hash, whatever the registry's size.
+    `seed` is the seed at the start of the epoch and `nodes` the ordered registry. Costs one hash for a registry of any
+    size.
     """
     start = domain("witness", network) + seed + hour.to_bytes(8, "big") + node
     stream = _STREAM.unpack(blake3(start).digest(length=_STREAM.size))
-    count, own = len(nodes), entity_of.get(node)
+    count = len(nodes)
+    own = entity_of.get(node)
     moved: dict[int, int] = {}
     found: list[NodeId] = []
     for turn, drawn in enumerate(stream[:count]):
@@ -87,25 +90,25 @@ def witnesses(
 
 
 def numbers(work: Work) -> bytes:
-    """The eight bytes of a statement's numbers; raises ValueError for numbers beyond them."""
+    """Encode a statement's values in eight bytes. Raise ValueError if one is out of range."""
     if not (0 <= work.storage <= MB_MAX and 0 <= work.relay <= MB_MAX and 0 <= work.uptime <= PER_MILLE):
         raise ValueError(f"{work} does not fit a statement")
     return work.storage.to_bytes(3, "big") + work.relay.to_bytes(3, "big") + work.uptime.to_bytes(2, "big")
 
 
 def statement_signable(network: Network, node: NodeId, hour: int, following: Digest, said: bytes) -> bytes:
-    """The bytes that a witness's era key signs: domain ‖ node ‖ HOUR u64 ‖ the next HOUR's root ‖ its eight bytes."""
+    """Return the bytes that a witness signs: domain ‖ node ‖ epoch u64 ‖ next epoch's root ‖ encoded values."""
     return domain("statement", network) + node + hour.to_bytes(8, "big") + following + said
 
 
 def state_work(key: KeyPair, network: Network, node: NodeId, hour: int, following: Digest, work: Work) -> bytes:
-    """A witness's statement of a node's HOUR, 72 bytes."""
+    """Return a witness's signed 72-byte statement on a node's work in an epoch."""
     said = numbers(work)
     return said + key.sign_as_is(statement_signable(network, node, hour, following, said))
 
 
 def assemble(node: NodeId, hour: int, following: Digest, statements: Mapping[int, bytes]) -> HourReport:
-    """The report made of statements, by the place of each witness in its draw."""
+    """Build a report from statements, keyed by witness index."""
     places = sorted(statements)
     mask = sum(1 << place for place in places)
     return HourReport(node, hour, following, mask, b"".join(statements[place] for place in places))
@@ -113,30 +116,30 @@ def assemble(node: NodeId, hour: int, following: Digest, statements: Mapping[int
 
 @lru_cache(maxsize=4_096)
 def report_signable(report: HourReport, network: Network) -> bytes:
-    """The bytes that the node's era key signs."""
+    """Return the bytes that a node signs with its era key."""
     return domain("report", network) + pack(report)
 
 
 @lru_cache(maxsize=4_096)
 def read_report(data: bytes) -> SignedReport:
-    """The report that data spells, with as many statements as its mask says; or Malformed. No signature is looked at."""
+    """Decode a report and check its structure, but no signatures. Raise MalformedError if it is invalid."""
     if len(data) > REPORT_BYTES_MAX:
-        raise MalformedError("a report that is too long")
+        raise MalformedError("report is too long")
     signed = unpack(SignedReport, data)
     check_shape(signed.report)
     return signed
 
 
 def check_shape(report: HourReport) -> None:
-    """Raises Malformed for a report whose statements are not those of its mask, or say more than there is."""
+    """Raise MalformedError if a report's statements do not match its mask or claim more than full uptime."""
     if len(report.said) != report.mask.bit_count() * _STATEMENT:
-        raise MalformedError("a report without the statements of its mask")
+        raise MalformedError("report's statements do not match its mask")
     if any(work.uptime > PER_MILLE for _, work, _ in _statements(report)):
-        raise MalformedError("a report of more than the whole time")
+        raise MalformedError("report claims more than 100 % uptime")
 
 
 def _statements(report: HourReport) -> list[tuple[int, Work, bytes]]:
-    """The place, the numbers and the whole of each statement."""
+    """Return the witness index, the values and the raw bytes of each statement."""
     made = []
     places = [place for place in range(WITNESSES) if report.mask >> place & 1]
     for turn, place in enumerate(places):
@@ -152,9 +155,9 @@ def judge_report(
     keys: Sequence[bytes],
     verify: Callable[[bytes, bytes, bytes], bool],
 ) -> Work | Reason:
-    """The work that a report proves, or why it proves none; keys are the era keys of its witnesses in their order.
+    """Return the work that a report proves, or why it is invalid. `keys` holds the witnesses' era keys in order.
 
-    Costs one signature check a statement, nine at the most. The node's own signature is not looked at.
+    Costs one signature check per statement, at most nine. The node's own signature is not checked.
     """
     seen = []
     for place, work, said in _statements(report):

@@ -1,11 +1,12 @@
-"""Who may publish a slot: six ranks, drawn by weight from the seed of the slot before, alike on every machine.
+"""Leader election: six ranks per slot, selected deterministically by weight from the previous slot's seed.
 
     u = 1 + BLAKE3("draw" ‖ seed ‖ slot ‖ entity)[:8]        e = 64·2³² − log2fix(u)        key = (e << 64) // weight
 
-−log₂ of a uniform number divided by a weight is exponential with that weight, and the least of such numbers belongs to an
-entity with a chance in proportion to its weight, the second of the rest likewise (Efraimidis & Spirakis, 2006). So work that
-is split among identities leads exactly as often as work that is not. `rank` takes the
-highest weights, `bands` sorts them into steps; both let the best few win every slot, and are there to be compared.
+−log₂ of a uniform number, divided by a weight, is exponentially distributed with a rate proportional to that weight.
+Each entity therefore has the smallest key with a probability proportional to its weight, and the same holds for the
+next rank among the rest (Efraimidis & Spirakis, 2006). Splitting work among identities does not change how often it
+leads. Two other rules exist for comparison: `rank` selects the highest weights and `bands` groups weights into tiers.
+Under both, the few largest entities win every slot.
 
 Source: docs/protocol.md §5.
 """
@@ -29,14 +30,14 @@ _WHOLE: Final = 64 << FRACTION
 _TOP: Final = 1 << 64
 
 _NEAR: Final = 24
-"""How many entities the draw looks at closely in the mean, to find six; three in 10⁶ draws begin anew where nobody rests."""
+"""The mean number of entities whose keys are computed to find six. Without cooldowns, 3 in 10⁶ elections need more."""
 
 _PER_LN2: Final = 6_196_328_018
 """⌊2³² ÷ ln 2⌋."""
 
 
 def log2fix(number: int) -> int:
-    """The binary logarithm of 1 to 2⁶⁴ in units of 2⁻³², truncated: 32 fractional bits by squaring a 64-bit mantissa."""
+    """Return log₂ of a number from 1 to 2⁶⁴, truncated to units of 2⁻³², by repeatedly squaring a 64-bit mantissa."""
     whole = number.bit_length() - 1
     mantissa = number << 63 - whole if whole < 64 else number >> 1
     result = whole
@@ -50,24 +51,25 @@ def log2fix(number: int) -> int:
 
 
 def uniform(start: bytes, entity: bytes) -> int:
-    """The entity's number of a draw, 1 to 2⁶⁴: `start` is the draw's domain, seed and slot."""
+    """Return an entity's uniform number, from 1 to 2⁶⁴. `start` is the election's domain, seed and slot."""
     return 1 + int.from_bytes(blake3(start + entity).digest(8), "big")
 
 
 def draw_key(number: int, weight: int) -> int:
-    """What the ranks are sorted by, from a uniform number and a weight above 0."""
+    """Return the sort key for a uniform number and a positive weight."""
     return (_WHOLE - log2fix(number) << 64) // weight
 
 
 def drawing(network: Network, seed: Digest, slot: int) -> bytes:
-    """What every entity's number of one slot is hashed behind: domain ‖ seed ‖ slot u64 big-endian."""
+    """Return the hash prefix of a slot's election: domain ‖ seed ‖ slot u64 big-endian."""
     return domain("draw", network) + seed + slot.to_bytes(8, "big")
 
 
 def cooldown(weights: Mapping[bytes, int], slots: int) -> int:
-    """For how many slots who has published does not lead: `slots`, and fewer where few entities share the weight.
+    """Return the number of slots for which a proposer cannot lead again: min(slots, ⌊total ÷ (8 × largest)⌋).
 
-    min(slots, ⌊total ÷ (8 × largest)⌋). A flat one would give whoever splits among few the slots that the others sit out.
+    The cooldown is shorter when few entities share the weight. With a fixed cooldown, an operator who splits into
+    several identities would win the slots that the others sit out.
     """
     largest = max(weights.values(), default=0)
     return min(slots, sum(weights.values()) // (8 * largest)) if largest else 0
@@ -81,9 +83,9 @@ def ranks(
     weights: Mapping[bytes, int],
     resting: Collection[bytes] = (),
 ) -> tuple[bytes, ...]:
-    """The entities that may publish a slot, the first first: at most six, none that rests or has no weight.
+    """Return up to six leaders for a slot, rank 0 first, excluding entities in cooldown or without weight.
 
-    seed is that of the slot before. Costs a hash for each entity: 8 ms for 10,000.
+    `seed` is the previous slot's seed. Costs one hash per entity: 8 ms for 10,000.
     """
     start = drawing(network, seed, slot)
     if rule is LeaderRule.SORTITION:
@@ -95,23 +97,18 @@ def ranks(
     return _by_tiers(start, {entity: weight * BANDS // (largest + 1) for entity, weight in able.items()})
 
 
-def sortition_exact(start: bytes, able: Mapping[bytes, int]) -> tuple[bytes, ...]:
-    """The draw as it is defined, every key computed: what `ranks` finds sooner."""
-    keys = [(draw_key(uniform(start, entity), weight), entity) for entity, weight in able.items()]
-    return tuple(entity for _, entity in nsmallest(RANKS, keys))
-
-
 def _sortition(start: bytes, weights: Mapping[bytes, int], resting: Collection[bytes]) -> tuple[bytes, ...]:
-    """`sortition_exact` of those alone whose number is near enough to 2⁶⁴ for their weight, in integers alone.
+    """Return the entities with the smallest keys, computing keys only for numbers close enough to 2⁶⁴ for their weight.
 
-    With y = 1 − u ÷ 2⁶⁴, −log₂(1 − y) is at least y ÷ ln 2, and log2fix is never above the logarithm. So who is left out, its y
-    at least weight × reach ÷ 2⁶⁴, has a key of at least reach × 2³² ÷ ln 2; below that, the keys that are found are the least of all.
-    Where a few have most of the weight the first reach is too short, and all numbers are kept while it grows.
+    Only integers are used. With y = 1 − u ÷ 2⁶⁴, −log₂(1 − y) is at least y ÷ ln 2, and log2fix never exceeds the
+    logarithm. A skipped entity has y ≥ weight × reach ÷ 2⁶⁴, and so a key of at least reach × 2³² ÷ ln 2. Keys found
+    below that bound are therefore the smallest of all. If a few entities have most of the weight, the initial reach is
+    too short, and all numbers are cached while it grows.
     """
     reach = 1 + _NEAR * _TOP // (1 + sum(weights.values()))
     near = [
         (entity, weight)
-        for entity, weight in weights.items()  # `uniform` written out: a call for each would be a third of the cost
+        for entity, weight in weights.items()  # `uniform` is inlined: the calls would be a third of the cost
         if _TOP - int.from_bytes(blake3(start + entity).digest(8), "big") <= weight * reach and entity not in resting
     ]
     numbers: list[tuple[int, bytes, int]] = []
@@ -127,6 +124,6 @@ def _sortition(start: bytes, weights: Mapping[bytes, int], resting: Collection[b
 
 
 def _by_tiers(start: bytes, able: Mapping[bytes, int]) -> tuple[bytes, ...]:
-    """The highest first, equals in the order of their numbers."""
+    """Return the entities in the highest tiers, breaking ties by their uniform numbers."""
     keys = [(-tier, uniform(start, entity), entity) for entity, tier in able.items()]
     return tuple(entity for _, _, entity in nsmallest(RANKS, keys))

@@ -1,12 +1,13 @@
-"""From witnessed work to the weight in the draw: credits of a node and HOUR, their sum over a window, misses.
+"""Credits and weights: converts witnessed work into per-epoch credits, sums them over a window and applies misses.
 
-    HourReport ── medians ──→ Work ── `credit` ──→ Credit ── `advance` ──→ Tally ── of_entities, × liveScore ──→ weights
+    HourReport ── medians ──→ Work ──→ Credit ──→ Tally ── per entity, × liveScore ──→ weights
 
-Uptime and votes multiply and never add: added, twenty identities on one machine would earn ten times its work. Who did
-nothing but be there has a floor of 1, and all floors together are a twentieth of the weight, so that identities without
-work are worth nothing together and a newcomer is not shut out. An HOUR counts for at most half as much again as a node's usual
-one. Whoever has a fifth of all nodes finds five friends among its nine witnesses in one HOUR of fifty, and they could claim to
-have seen a hundred times its disk.
+Uptime and votes are multipliers. If they were added, twenty identities on one computer would earn ten times its work. A
+node that was online but did no work earns a floor of 1, and all floors together are capped at a twentieth of the
+weight. Idle identities thus gain almost nothing, while new nodes are not shut out.
+
+An epoch counts for at most 1.5 times a node's usual work. An operator with a fifth of all nodes controls five of a
+node's nine witnesses in one epoch out of fifty, and those witnesses could attest a hundred times its real storage.
 
 Source: docs/protocol.md §4.
 """
@@ -24,20 +25,20 @@ from consensus.ids import NodeId
 from consensus.params import PER_MILLE, PPM
 
 RELAY_SHARE: Final = 4
-"""Relayed bytes count up to a fourth of those stored."""
+"""Relayed bytes count up to a quarter of the stored bytes."""
 
 FLOORS_SHARE: Final = 20
-"""All floors together are at most a twentieth of the total."""
+"""All floors together are at most a twentieth of the total weight."""
 
 LED_PRIOR: Final = 19
-"""Slots that everybody is taken to have led before the window, for its liveScore."""
+"""The number of slots that every entity is assumed to have led before the window, for its liveScore."""
 
 LIVE_MIN_PPM: Final = 100_000
-"""A liveScore never falls below a tenth: who comes back is drawn again, and can show that it is there."""
+"""The minimum liveScore, one tenth. A node that comes back online is still selected and can prove itself."""
 
 
 class Work(NamedTuple):
-    """What a node's witnesses say of one HOUR, or their median: MB stored, MB relayed, uptime in thousandths."""
+    """One witness's observation of a node's epoch, or the median: MB stored, MB relayed and uptime in thousandths."""
 
     storage: int
     relay: int
@@ -45,58 +46,59 @@ class Work(NamedTuple):
 
 
 class Credit(NamedTuple):
-    """Of one node and HOUR, or the sum of several: work in MB that counts, and floors for those that did none."""
+    """A node's credit for one epoch, or a sum of credits: credited MB, and floors for epochs without credited work."""
 
     work: int
     floors: int
     hours: int = 0
-    """HOURs with a report."""
+    """The number of epochs with a report."""
     uptime: int = 0
-    """The sum of their uptimes, in thousandths."""
+    """The sum of the uptimes of those epochs, in thousandths."""
     witnessed: int = 0
-    """MB that its witnesses saw, whether they count or not."""
+    """The MB that witnesses observed, whether credited or not."""
 
 
 _NOTHING: Final = Credit(0, 0)
 _NAME_BYTES: Final = 32
 _ENTRY: Final = Struct(f">{_NAME_BYTES}sQIIIQ")
-"""A name, and what a Credit says, big-endian: read and written by the ten thousand."""
+"""An ID and the fields of a Credit, big-endian. Entries are read and written by the tens of thousands."""
 _WITNESSED: Final = Struct(f">{_NAME_BYTES}s20xQ")
-"""The name and the last number of an entry alone."""
+"""Only the ID and the last field of an entry."""
 _HOUR_BYTES: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
 class HourCredits:
-    """All nodes' credits of one settled HOUR, or all entities'.
+    """The credits of all nodes or entities in one settled epoch.
 
-    They are kept as they are spelled, 60 bytes each: a window has 720 HOURs of all nodes, and objects took five times as much.
+    They are held in encoded form, 60 bytes each. A window has 720 epochs of all nodes, and objects would need five
+    times as much memory.
     """
 
     hour: int
     packed: bytes = b""
-    """Entries one behind the other, sorted by name."""
+    """The concatenated entries, sorted by ID."""
 
     @classmethod
     def of(cls, hour: int, entries: Iterable[tuple[bytes, Credit]]) -> Self:
-        """Those entries, each name once, in the order of their names."""
+        """Build the credits from entries with distinct IDs, which must already be sorted."""
         return cls(hour, b"".join(_ENTRY.pack(name, *one) for name, one in entries))
 
     @property
     def count(self) -> int:
-        """How many nodes, or entities, it has credits of."""
+        """The number of nodes or entities with credits."""
         return len(self.packed) // _ENTRY.size
 
     def entries(self) -> Iterator[tuple[bytes, Credit]]:
-        """Each name and its credit, sorted by name."""
+        """Yield each ID with its credit, sorted by ID."""
         return ((name, Credit(*numbers)) for name, *numbers in _ENTRY.iter_unpack(self.packed))
 
     def witnessed(self) -> Iterator[tuple[bytes, int]]:
-        """Each name and the MB that were seen, sorted by name; a third of the cost of `entries`."""
+        """Yield each ID with its witnessed MB, sorted by ID. This is three times faster than `entries`."""
         return _WITNESSED.iter_unpack(self.packed)
 
     def get(self, name: bytes) -> Credit | None:
-        """The credit of one name, if it has any; costs a binary search."""
+        """Return the credit of an ID by binary search, or None if it has none."""
 
         def name_at(number: int) -> bytes:
             return self.packed[_ENTRY.size * number : _ENTRY.size * number + _NAME_BYTES]
@@ -108,22 +110,22 @@ class HourCredits:
 
 
 class Tally(NamedTuple):
-    """The window: its HOURs, oldest first, and the sum of each name. Never changed; `advance` makes the next one."""
+    """The immutable credit window: its epochs, oldest first, and the sum per ID. `advance` returns the next one."""
 
     hours: tuple[HourCredits, ...] = ()
     sums: Mapping[bytes, Credit] = {}
 
 
 def quorum(witnesses: int) -> int:
-    """How many of so many witnesses have to report: five of nine, or more than half of fewer."""
+    """Return the number of statements required: more than half of the witnesses, so five of nine."""
     return witnesses // 2 + 1
 
 
 def median(reported: Sequence[Work], witnesses: int) -> Work | None:
-    """The median of each number, the lower of two, a witness that is missing counting as one that saw nothing.
+    """Return the lower median of each value, counting a missing witness as zero, or None if too few reported.
 
-    None when too few reported. A node puts its report together itself: were the missing left out of the count, three
-    friends of nine would do to carry it, since it may leave out whom it likes.
+    A node assembles its own report and can omit any statement. If missing witnesses were not counted, three colluding
+    witnesses out of nine could decide the result.
     """
     if len(reported) < quorum(witnesses):
         return None
@@ -134,10 +136,10 @@ def median(reported: Sequence[Work], witnesses: int) -> Work | None:
 
 
 def credit(work: Work, votes: int, cap_mb: int, usual_mb: int) -> Credit:
-    """A node's credit of an HOUR: min(cap, 3/2 × usual, seen) × uptime‰ × votes‰ ÷ 10⁶, in MB; or the floor.
+    """Return a node's credit for an epoch in MB: min(cap, 3/2 × usual, seen) × uptime‰ × votes‰ ÷ 10⁶, or the floor.
 
-    What was seen is storage + min(relay, storage/4). votes are the thousandths of its due votes that were included; 1000
-    for who has none to give. usual_mb is of `usual`.
+    Here seen is storage + min(relay, storage/4). `votes` is the share of the node's due votes that were included, in
+    thousandths, or 1000 if none were due. `usual_mb` is the median of its recent epochs.
     """
     seen = min(cap_mb, work.storage + min(work.relay, work.storage // RELAY_SHARE))
     counted = min(seen, 3 * usual_mb // 2) * work.uptime * votes // PER_MILLE**2
@@ -145,10 +147,11 @@ def credit(work: Work, votes: int, cap_mb: int, usual_mb: int) -> Credit:
 
 
 def usual(tally: Tally, span: int) -> dict[bytes, int]:
-    """The median of the MB that each node's witnesses saw in the last `span` HOURs of a tally, the lower of two.
+    """Return each node's lower median of witnessed MB over the last `span` epochs. Costs O(span × nodes).
 
-    An HOUR without a report is one in which nothing was seen, or who reports its captured HOURs alone would be used to
-    them: who is new, or was away for half of the span, begins at 0. Costs O(span × nodes).
+    An epoch without a report counts as zero. Otherwise a node could report only the epochs in which it controls its
+    witnesses, and those would become its usual work. A node that is new, or was offline for half of the span, starts at
+    0.
     """
     seen = defaultdict[bytes, list[int]](list)
     for hour in tally.hours[-span:]:
@@ -163,7 +166,7 @@ def usual(tally: Tally, span: int) -> dict[bytes, int]:
 
 
 def settled(hour: int, earned: Iterable[tuple[bytes, Credit]]) -> HourCredits:
-    """The credits of one HOUR, added up for each name, in any order."""
+    """Sum credits, given in any order, into the credits of one epoch."""
     sums: dict[bytes, Credit] = {}
     for name, one in earned:
         _add(sums, name, one, 1)
@@ -171,22 +174,22 @@ def settled(hour: int, earned: Iterable[tuple[bytes, Credit]]) -> HourCredits:
 
 
 def spell(made: HourCredits) -> bytes:
-    """The one spelling of an HOUR's credits: hour u64, then name ‖ work u64 ‖ floors u32 ‖ hours u32 ‖ uptime u32 ‖ witnessed u64."""
+    """Encode an epoch's credits: hour u64, then ID ‖ work u64 ‖ floors u32 ‖ hours u32 ‖ uptime u32 ‖ witnessed u64."""
     return made.hour.to_bytes(_HOUR_BYTES, "big", signed=True) + made.packed
 
 
 def read_spelled(data: bytes) -> HourCredits:
-    """The credits that bytes spell; raises Malformed for what `spell` never makes."""
+    """Decode an epoch's credits. Raise MalformedError unless the encoding is canonical."""
     if len(data) < _HOUR_BYTES or (len(data) - _HOUR_BYTES) % _ENTRY.size:
-        raise MalformedError("credits of no whole number of entries")
+        raise MalformedError("credits are not a whole number of entries")
     made = HourCredits(int.from_bytes(data[:_HOUR_BYTES], "big", signed=True), data[_HOUR_BYTES:])
     if any(one >= other for (one, _), (other, _) in pairwise(made.witnessed())):
-        raise MalformedError("credits whose names are not ascending")
+        raise MalformedError("credit IDs are not in ascending order")
     return made
 
 
 def advance(tally: Tally, latest: HourCredits, window_hours: int) -> Tally:
-    """The tally after one more HOUR is settled; what is older than the window goes. Costs a copy of the sums."""
+    """Return the tally with one more settled epoch, dropping epochs outside the window. The sums are copied."""
     hours = (*tally.hours, latest)
     sums = dict(tally.sums)
     for name, one in latest.entries():
@@ -199,7 +202,9 @@ def advance(tally: Tally, latest: HourCredits, window_hours: int) -> Tally:
 
 
 def recompute(hours: Iterable[HourCredits]) -> Tally:
-    """The tally of a window from its HOURs alone, as a node makes it that begins at a checkpoint; 10,000 × 168 in seconds."""
+    """Compute a tally from its epochs, as needed when starting from a checkpoint. 10,000 nodes × 168 epochs take
+    seconds.
+    """
     kept = tuple(hours)
     sums: dict[bytes, list[int]] = {}
     for hour in kept:
@@ -232,7 +237,7 @@ def _add(sums: dict[bytes, Credit], name: bytes, one: Credit, sign: int) -> None
 
 
 def of_entities(sums: Mapping[bytes, Credit], entity_of: Mapping[NodeId, bytes]) -> dict[bytes, Credit]:
-    """The sums of entities from those of their nodes; a node that is in no entity counts for none (docs/protocol.md §10)."""
+    """Sum the credits of nodes by entity, ignoring nodes without an entity (docs/protocol.md §10)."""
     made: dict[bytes, Credit] = {}
     for node, entity in entity_of.items():
         if node in sums:
@@ -241,19 +246,20 @@ def of_entities(sums: Mapping[bytes, Credit], entity_of: Mapping[NodeId, bytes])
 
 
 def live_ppm(led: int, misses: int) -> int:
-    """The liveScore of who led so many slots in the window and missed so many: 1 for no miss and one, then the part it led.
+    """Return the liveScore in ppm: (19 + led) ÷ (19 + led + misses − 1).
 
-    (19 + led) ÷ (19 + led + misses − 1), so the second miss of a newcomer costs a twentieth. A part and not a number: who
-    leads often misses often, and counted in numbers the same work led four times as often once it was split.
+    The first miss is free, and a new node's second miss costs a twentieth. The score is a ratio because an entity that
+    leads often also misses often. With absolute counts, the same work led four times as often once it was split.
     """
     kept = LED_PRIOR + led
     return max(LIVE_MIN_PPM, PPM * kept // (kept + max(0, misses - 1)))
 
 
 def weights(sums: Mapping[bytes, Credit], live: Mapping[bytes, int]) -> dict[bytes, int]:
-    """Each entity's weight in the draw, from its credits and its liveScore in ppm; of those with a liveScore only.
+    """Return the election weight of each entity in `live`, from its credits and its liveScore in ppm.
 
-    All floors together weigh a twentieth at most. While nobody's work counts all are alike.
+    All floors together weigh at most a twentieth. As long as no work has been credited, the weights are the liveScores
+    alone.
     """
     counted = {entity: sums[entity] for entity in live if entity in sums}
     total = sum(one.work for one in counted.values())

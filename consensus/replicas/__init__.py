@@ -1,1 +1,1 @@
-"""Who holds which chunk, and what holders prove of it."""
+"""Replica placement, storage receipts and storage proofs."""

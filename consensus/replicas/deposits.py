@@ -1,13 +1,13 @@
-"""Storage receipts and challenges: the records, what makes them valid, and what an answer has to show.
+"""Deposits, storage receipts and challenges: the records, their validation and the verification of responses.
 
     sealed file ── ChaCha20(K_j) ──→ replica j ── 16 KiB segments ──→ root_j
-    owner:  Deposit {chunk, size, roots 0…R−1, seed} signed      ── commits to every replica before anybody has one
-    holder: Receipt {chunk, j, root_j, size, since, until} signed ── after it has recomputed root_j from its own disk
-    challenge: 32 segments drawn from (a nonce, receipt, HOUR)   answer: those segments, each with its proof
+    owner:        signs Deposit {chunk, size, roots 0…R−1, seed}        before any replica is sent
+    storage node: signs Receipt {chunk, j, root_j, size, since, until}  after recomputing root_j from its own disk
+    challenge:    32 segments derived from (nonce, receipt, epoch)      response: those segments with their proofs
 
-Replicas are different bytes, so three identities on one disk cannot answer for three with one copy. The cipher is not
-run here: `replica_key` gives K_j, used once, with nonce and counter 0. Deadlines belong to the caller; nothing is
-concluded from how quickly an answer comes (over Tor it tells nothing).
+Each replica has different bytes, so three identities on one disk cannot pass challenges with a single copy. This module
+does not run the cipher: `replica_key` returns K_j, which is used once with nonce and counter 0. The caller enforces
+timeouts. Response times are not used as evidence, because they are meaningless over Tor.
 
 Source: docs/protocol.md §4, docs/architecture.md.
 """
@@ -26,19 +26,19 @@ from consensus.replicas.placement import REPLICAS
 from consensus.signing import domain
 
 CHALLENGED: Final = 32
-"""Segments of one challenge: a holder that lost 10 % of a replica fails 97 % of them."""
+"""The number of segments per challenge. A node that lost 10 % of a replica fails 97 % of challenges."""
 
 REPLICA_BYTES_MAX: Final = 1 << 25
-"""A sealed chunk is 8 to 16 MB; twice that can be replicated."""
+"""The maximum size of a replica, twice that of the largest sealed chunk (8 to 16 MB)."""
 
 DEPOSIT_BYTES_MAX: Final = 512
 RECEIPT_BYTES_MAX: Final = 384
-"""Caps on the packed records, for whoever reads them from a peer."""
+"""Size limits for packed deposits and receipts that are received from peers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deposit:
-    """An owner's commitment to all replicas of one sealed chunk; whoever holds or repairs one knows it by this."""
+    """An owner's commitment to all replicas of one sealed chunk. Storage and repair identify replicas by it."""
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
@@ -46,14 +46,14 @@ class Deposit:
     size: Annotated[int, Between(1, REPLICA_BYTES_MAX)]
     owner: Annotated[NodeId, Size(32)]
     opened: int
-    """The slot in which the chunk was committed to on the chain, or sealed if it was not; `seed` is that of two slots later."""
+    """The slot in which the chunk was committed on the chain, or else sealed. `seed` is the seed of two slots later."""
     seed: Annotated[Digest, Size(32)]
     roots: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(REPLICAS)]
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """A holder's word that it has replica j and will answer for it from slot `since` to slot `until`, the latter excluded."""
+    """A storage node's promise to store replica j from slot `since` up to, but excluding, slot `until`."""
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
@@ -68,7 +68,7 @@ class Receipt:
 
 
 class Segment(NamedTuple):
-    """One segment of a replica and the siblings that lead from it to the root."""
+    """One segment of a replica with its Merkle proof."""
 
     number: int
     data: bytes
@@ -76,80 +76,84 @@ class Segment(NamedTuple):
 
 
 def replica_key(secret: bytes, chunk: Digest, j: int) -> bytes:
-    """K_j, 32 bytes: BLAKE3-keyed(replica secret 32 B, "lucid/replica/v1" ‖ chunk ‖ j u8).
+    """Return the 32-byte key K_j: BLAKE3-keyed(replica secret 32 B, "lucid/replica/v1" ‖ chunk ‖ j u8).
 
-    Of one (chunk, j) only, so ChaCha20 runs with nonce and counter 0. Raises ValueError for another size of secret.
+    The key is unique to (chunk, j), so ChaCha20 can use nonce and counter 0. Raise ValueError for a secret of the wrong
+    size.
     """
     if len(secret) != 32:
-        raise ValueError("a replica secret is 32 bytes")
+        raise ValueError("a replica secret must be 32 bytes")
     return blake3(b"lucid/replica/v1" + chunk + bytes((j,)), key=secret).digest()
 
 
 def signable(record: Deposit | Receipt) -> bytes:
-    """The bytes that the owner of a deposit, or the holder of a receipt, signs: its domain, then its packing."""
+    """Return the bytes to sign for a deposit or a receipt: its domain followed by the packed record."""
     return domain("deposit" if isinstance(record, Deposit) else "receipt", record.network) + pack(record)
 
 
 def receipt_id(receipt: Receipt) -> Digest:
-    """What a challenge calls the receipt: BLAKE3 of its signed bytes."""
+    """Return the ID by which challenges refer to a receipt: BLAKE3 of its signed bytes."""
     return Digest(blake3(signable(receipt)).digest())
 
 
 def read_deposit(data: bytes, network: Network) -> Deposit:
-    """The deposit that data spells, of this network and with a root for each replica, all different; or Malformed."""
+    """Decode a deposit. Raise MalformedError unless it is for this network and has a distinct root for each replica."""
     if len(data) > DEPOSIT_BYTES_MAX:
-        raise MalformedError("a deposit that is too long")
+        raise MalformedError("deposit is too long")
     deposit = unpack(Deposit, data)
     if deposit.network != network:
-        raise MalformedError("a deposit of another network")
+        raise MalformedError("deposit is for another network")
     if len(set(deposit.roots)) != REPLICAS:
-        raise MalformedError(f"a deposit without {REPLICAS} different roots")
+        raise MalformedError(f"deposit does not have {REPLICAS} different roots")
     return deposit
 
 
 def read_receipt(data: bytes, network: Network) -> Receipt:
-    """The receipt that data spells, of this network and for at least one slot; or Malformed."""
+    """Decode a receipt. Raise MalformedError unless it is for this network and covers at least one slot."""
     if len(data) > RECEIPT_BYTES_MAX:
-        raise MalformedError("a receipt that is too long")
+        raise MalformedError("receipt is too long")
     receipt = unpack(Receipt, data)
     if receipt.network != network:
-        raise MalformedError("a receipt of another network")
+        raise MalformedError("receipt is for another network")
     if receipt.since >= receipt.until:
-        raise MalformedError("a receipt for no time")
+        raise MalformedError("receipt covers no time")
     return receipt
 
 
 def discrepancy(receipt: Receipt, deposit: Deposit, slot: int, slots_max: int) -> str | None:
-    """Why a receipt is not one for a replica of this deposit in this slot; None when it is. Signatures are not looked at.
+    """Return why a receipt does not match a deposit in a slot, or None if it does. Signatures are not checked.
 
-    `slots_max` is the longest time that a receipt may be given for.
+    `slots_max` is the longest term that a receipt may have.
     """
     if (receipt.network, receipt.chunk, receipt.owner) != (deposit.network, deposit.chunk, deposit.owner):
-        return "a receipt for another chunk"
+        return "receipt is for another chunk"
     if receipt.size != deposit.size or receipt.root != deposit.roots[receipt.j]:
-        return "a receipt for other bytes than the owner committed to"
+        return "receipt does not match the size and root in the deposit"
     if receipt.holder == deposit.owner:
-        return "a receipt by the owner itself"
+        return "receipt is signed by the chunk's owner"
     if not receipt.since <= slot < receipt.until or receipt.until - receipt.since > slots_max:
-        return "a receipt for another time"
+        return "receipt is not valid at this time, or its term is too long"
     return None
 
 
 def term(hour: int, hour_slots: int, era_hours: int, overlap_hours: int) -> tuple[int, int]:
-    """The slots, first and excluded last, of a receipt given in an HOUR: to the ERA's end and an overlap for its renewal."""
+    """Return the half-open slot range of a receipt issued in an epoch: to the end of the era, plus a renewal
+    overlap.
+    """
     era_end = (hour // era_hours + 1) * era_hours
     return hour * hour_slots, (era_end + overlap_hours) * hour_slots
 
 
 def segment_count(size: int) -> int:
-    """Segments of a replica of that size."""
+    """Return the number of segments in a replica of `size` bytes."""
     return -(-size // SEGMENT)
 
 
 def challenge(network: Network, seed: Digest, receipt: Digest, hour: int, size: int) -> tuple[int, ...]:
-    """The segments that the holder of a receipt has to show in an HOUR, ascending: 32 different ones, or all there are.
+    """Return the segments to challenge for a receipt in an epoch, ascending: 32 distinct ones, or all if there are
+    fewer.
 
-    Drawn without replacement by Fisher and Yates from BLAKE3's output stream, 8 bytes big-endian a draw.
+    They are sampled by a Fisher-Yates shuffle from BLAKE3's output stream, 8 big-endian bytes per sample.
     """
     count = segment_count(size)
     if count <= CHALLENGED:
@@ -166,7 +170,7 @@ def challenge(network: Network, seed: Digest, receipt: Digest, hour: int, size: 
 
 
 def show(replica: bytes | memoryview, indexes: Iterable[int]) -> tuple[Segment, ...]:
-    """What a holder answers from a replica in memory; raises IndexError for a segment that it does not have."""
+    """Build a challenge response from a replica in memory. Raise IndexError for a segment that does not exist."""
     parts = [bytes(replica[at : at + SEGMENT]) for at in range(0, len(replica), SEGMENT)]
     proofs = prove_all([blake3(part).digest() for part in parts])
     answer = []
@@ -178,7 +182,7 @@ def show(replica: bytes | memoryview, indexes: Iterable[int]) -> tuple[Segment, 
 
 
 def shown(root: Digest, size: int, segment: Segment) -> bool:
-    """Whether the segment is the one at its index of the replica with this root and size."""
+    """Return whether a segment belongs at its index in the replica with this root and size."""
     index, data, proof = segment
     count = segment_count(size)
     if not 0 <= index < count or len(data) != min(SEGMENT, size - index * SEGMENT):
@@ -187,5 +191,5 @@ def shown(root: Digest, size: int, segment: Segment) -> bool:
 
 
 def passed(root: Digest, size: int, asked: Sequence[int], answer: Sequence[Segment]) -> bool:
-    """Whether an answer shows exactly the segments that were asked for, in their order."""
+    """Return whether a response proves exactly the requested segments, in order."""
     return [segment.number for segment in answer] == list(asked) and all(shown(root, size, one) for one in answer)

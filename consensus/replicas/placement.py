@@ -1,11 +1,13 @@
-"""Who shall hold a replica, who watches over it, and who comes next: drawn from a seed, so that nobody chooses.
+"""Replica placement: selects storage nodes, challengers and repairers from a seed, so that no party chooses them.
 
     key of replica j = H("place" ‖ seed ‖ chunk ‖ j)      order = nodes by BLAKE3-keyed(key, node id), ascending
 
-Rendezvous hashing: a node that comes or goes moves only its own share, every node has the same chance whatever its id
-(with plain distances an id ground into a wide gap would draw more), and each replica has an order of its own, so that the
-load of one that fails spreads over all. The seed is that of the deposit's open slot + 2 (docs/protocol.md §4), and a holder takes
-a first replica only of a deposit opened about now. One entity holds one replica of a chunk, the owner's entity none.
+This is rendezvous hashing. A node that joins or leaves moves only its own share. Every node has the same chance
+whatever its ID, whereas with plain distances an ID ground to fall into a wide gap would attract more. Each replica has
+its own order, so the load of a failed node spreads over all others.
+
+The seed is that of the deposit's opening slot + 2, and a node accepts an initial replica only for a recent deposit. An
+entity stores at most one replica of a chunk, and the owner's entity stores none.
 
 Source: docs/protocol.md §4; Thaler & Ravishankar, "Using name-based mappings to increase hit rates" (1998).
 """
@@ -20,24 +22,24 @@ from consensus.ids import Digest, Network, NodeId
 from consensus.signing import digest
 
 REPLICAS: Final = 3
-"""R: encoded replicas of a chunk, each on an entity of its own."""
+"""R: the number of encoded replicas per chunk, each stored by a different entity."""
 
 MEMBERS_MAX: Final = 7
-"""Holders of one chunk that lots are drawn for; more than R stand only between a repair and the ERA's end."""
+"""The most storage nodes of one chunk that lots cover. More than R exist only from a repair to the end of the era."""
 
 
 REVEALED: Final = 2
-"""Slots from a deposit's opening to the one whose seed draws its holders."""
+"""The number of slots from a deposit's opening to the slot whose seed places its replicas."""
 
 PLACING_HOURS: Final = 24
-"""How long a deposit may be without any holder; then its owner opens it anew, under another seed."""
+"""The number of epochs for which a deposit may stay unplaced. Its owner then reopens it with a new seed."""
 
 SKEW_HOURS: Final = 2
-"""By how much the HOURs of two honest nodes may differ, and what they say to each other still counts."""
+"""The tolerated clock difference between two honest nodes, in epochs."""
 
 
 class Registrant(NamedTuple):
-    """A node of the ERA's registry: the entity whose work it does, and the bytes that it offers."""
+    """A node in the era's registry, with its entity and the space that it offers in bytes."""
 
     node: NodeId
     entity: bytes
@@ -45,35 +47,39 @@ class Registrant(NamedTuple):
 
 
 def placement_key(network: Network, seed: Digest, chunk: Digest, j: int) -> Digest:
-    """The key that orders the nodes for replica j: H("place" ‖ seed ‖ chunk ‖ j u8) in its domain; j of 0 to 255."""
+    """Return the key that orders the nodes for replica j (0 to 255): H("place" ‖ seed ‖ chunk ‖ j u8) in its domain."""
     return digest("place", network, seed + chunk + bytes((j,)))
 
 
 def order(key: Digest, registry: Sequence[Registrant], size: int, first: int) -> tuple[NodeId, ...]:
-    """The first so many nodes for the replica of a key, best first, of those that offer room for size bytes.
+    """Return the `first` best nodes for a placement key, in order, among those that offer at least `size` bytes.
 
-    Independent of the registry's own order. Costs one hash for each registrant: about 1 ms for 1,000.
+    The result does not depend on the order of `registry`. Costs one hash per registrant: about 1 ms for 1,000.
     """
     scored = [(blake3(one.node, key=key).digest(), one.node) for one in registry if one.capacity >= size]
     return tuple(node for _, node in nsmallest(first, scored))
 
 
 def drawn(key: Digest, node: NodeId, eligible: int, ranks: int) -> bool:
-    """Whether a node is among the first of a key's order, of so many that have room, as far as its own score tells.
+    """Return whether a node's score alone puts it among the first `ranks` of `eligible` nodes.
 
-    As many as `ranks` are on average, and all where no more have room; costs one hash, where the order costs one for each.
+    On average `ranks` nodes qualify, and all do if there are no more than that. Costs one hash instead of one per node.
     """
     score = int.from_bytes(blake3(node, key=key).digest(), "big")
     return score * eligible < ranks << 256
 
 
 def opening(hour: int, hour_slots: int) -> tuple[int, int]:
-    """The slots, first and excluded last, of which a deposit without a holder may be by the clock of its owner in an HOUR."""
+    """Return the half-open range of opening slots that an unplaced deposit may have in an epoch, by the owner's
+    clock.
+    """
     return (hour - PLACING_HOURS) * hour_slots, (hour + 1) * hour_slots
 
 
 def admitted(hour: int, hour_slots: int) -> tuple[int, int]:
-    """The same by the clock of whoever is asked to hold it, which may be SKEW_HOURS behind the owner's, or ahead."""
+    """Return the range of opening slots that a storage node accepts: the owner's, widened by SKEW_HOURS on each
+    side.
+    """
     first, end = opening(hour, hour_slots)
     return first - SKEW_HOURS * hour_slots, end + SKEW_HOURS * hour_slots
 
@@ -84,7 +90,7 @@ def next_holder(
     taken: Collection[bytes],
     passed_over: Collection[NodeId],
 ) -> NodeId | None:
-    """The first of the order whose entity is known and not taken, and which nobody has passed over; None when none is."""
+    """Return the first node in `order` whose entity is known and not taken and that was not passed over, or None."""
     for node in order:
         entity = entities.get(node)
         if entity is not None and entity not in taken and node not in passed_over:
@@ -112,14 +118,15 @@ def first_holders(
 
 
 def lots(network: Network, seed: Digest, chunk: Digest, hour: int) -> Digest:
-    """An HOUR's lots for the members of one chunk, 32 bytes: read them with `watcher` and `repairer`."""
+    """Return an epoch's 32 random bytes for one chunk, from which its challengers and its repairer are selected."""
     return digest("watch", network, seed + chunk + hour.to_bytes(8, "big"))
 
 
 def watcher(drawn: Digest, holders: Sequence[NodeId], target: int, owner: NodeId) -> NodeId:
-    """Who challenges the holder at an index of the sorted holders this HOUR: one of the other holders, or the owner.
+    """Return this epoch's challenger of the node at index `target` of the sorted `holders`: another of them, or the
+    owner.
 
-    Those have the means: they know the root. At most MEMBERS_MAX holders; the bias of the draw is below 2⁻²⁹.
+    These are the parties that know the root. There may be at most MEMBERS_MAX storage nodes. The bias is below 2⁻²⁹.
     """
     at = int.from_bytes(drawn[4 * target : 4 * target + 4], "big") % len(holders)
     if at == len(holders) - 1:
@@ -128,5 +135,5 @@ def watcher(drawn: Digest, holders: Sequence[NodeId], target: int, owner: NodeId
 
 
 def repairer(drawn: Digest, holders: Sequence[NodeId]) -> NodeId:
-    """Which of the sorted holders starts a repair this HOUR; at least one."""
+    """Return the node in the sorted, non-empty `holders` that starts repairs in this epoch."""
     return holders[int.from_bytes(drawn[28:], "big") % len(holders)]

@@ -1,12 +1,15 @@
-"""What a payload says of sessions and their storage: the part of its outcome that the consensus goes by.
+"""Session events: the part of a payload's execution result that the consensus depends on.
 
-    payload of kind TELLING:  02 ‖ u32 length ‖ events ‖ block        events: an encoded list, in their order
+    payload with events:  02 ‖ u32 length ‖ events ‖ block        events: an encoded list, in order
 
-The consensus executes nothing. A publisher spells what the contracts of its payload said, whoever executes the payload
-compares (node/chain/engine), and one that says anything else is invalid. So what a block leads to follows from the block.
+The consensus executes nothing. The proposer records the events that the contracts emitted, and every node that executes
+the payload compares them (node/chain/engine). A mismatch makes the payload invalid. The state after a block therefore
+follows from the block alone.
 
-    [0, session, owner]                     it was closed        [2, session, holder, replica, first, bits]    chunks are held
-    [1, session, owner, first, [[chunk, size, roots] …]] committed   [3, session, number, replica, holder, prober] one was shown
+    [0, session, owner]                                   session closed
+    [1, session, owner, first, [[chunk, size, roots] …]]  chunks committed
+    [2, session, holder, replica, first, bits]            replicas stored
+    [3, session, number, replica, holder, prober]         challenge passed
 
 Source: docs/protocol.md §8; contracts/src/LucidAnchors.sol, LucidChunkStore.sol.
 """
@@ -19,32 +22,33 @@ from blake3 import blake3
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.ids import Address, Digest, SessionId
 
-IDLE, BUSY = b"\0", b"\1"
-"""The first byte of a payload without session events: nothing waited for it, or something did."""
+IDLE = b"\0"
+BUSY = b"\1"
+"""The first byte of a payload without session events: IDLE if no transactions were pending, or else BUSY."""
 TELLING: Final = b"\2"
-"""The first byte of a payload that begins with session events; something waited for it, too."""
+"""The first byte of a payload that starts with session events. Such a payload counts as busy."""
 LENGTH_BYTES: Final = 4
 BITS_BYTES: Final = 32
 
 
 class SessionEnded(NamedTuple):
-    """A session was closed."""
+    """Event: a session was closed."""
 
     session: SessionId
     owner: Address
 
 
 class ChunkNamed(NamedTuple):
-    """A sealed chunk as its owner commits to it."""
+    """An owner's commitment to a sealed chunk."""
 
     chunk: Digest
     size: int
     roots: Digest
-    """`roots_name` of its replicas' roots."""
+    """The digest of the Merkle roots of the chunk's replicas."""
 
 
 class ChunksNamed(NamedTuple):
-    """A session's owner committed to chunks, of which the first has this number."""
+    """Event: a session's owner committed to chunks, numbered from `first`."""
 
     session: SessionId
     owner: Address
@@ -53,18 +57,18 @@ class ChunksNamed(NamedTuple):
 
 
 class ReplicasHeld(NamedTuple):
-    """An account says that it holds a replica of the chunks `first` + i for each bit i that is set."""
+    """Event: an account claims to store a replica of chunk `first` + i for each bit i that is set."""
 
     session: SessionId
     holder: Address
     replica: int
     first: int
     bits: int
-    """Of 256."""
+    """A bitmap of 256 bits."""
 
 
 class ReplicaShown(NamedTuple):
-    """An account says that a holder has shown it a part of its replica of a chunk."""
+    """Event: an account attests that a storage node passed a challenge on its replica of a chunk."""
 
     session: SessionId
     number: int
@@ -77,34 +81,36 @@ SessionEvent: TypeAlias = SessionEnded | ChunksNamed | ReplicasHeld | ReplicaSho
 
 
 def roots_name(roots: Sequence[bytes]) -> Digest:
-    """One name for the roots of a chunk's replicas: BLAKE3 over them."""
+    """Return the BLAKE3 digest of the concatenated roots of a chunk's replicas."""
     return Digest(blake3(b"".join(roots)).digest())
 
 
 def is_busy(payload: bytes) -> bool:
-    """Whether something waited for a payload: it is there, and does not begin with IDLE."""
+    """Return whether transactions were pending for a payload: it is not empty and does not start with IDLE."""
     return bool(payload) and payload[:1] != IDLE
 
 
 def told(events: Sequence[SessionEvent], block: bytes) -> bytes:
-    """The payload that spells session events before a block of the execution layer."""
+    """Encode a payload from session events and an execution block."""
     said = encode([_spelled(one) for one in events])
     return TELLING + len(said).to_bytes(LENGTH_BYTES, "big") + said + block
 
 
 def split(payload: bytes) -> tuple[tuple[SessionEvent, ...], bytes]:
-    """The session events of a payload, and its block; of another kind than TELLING there are none. Raises Malformed."""
+    """Split a payload into its session events, if it has any, and its execution block. Raise MalformedError if
+    invalid.
+    """
     if payload[:1] != TELLING:
         return (), payload[1:]
     begins = 1 + LENGTH_BYTES
     ends = begins + int.from_bytes(payload[1:begins], "big")
     if not begins < ends <= len(payload):
-        raise MalformedError("a payload whose session events are cut off")
+        raise MalformedError("payload's session events are truncated")
     match decode(payload[begins:ends]):
         case [_, *_] as items:
             return tuple(map(_read, items)), payload[ends:]
         case _:
-            raise MalformedError("a payload with session events that say nothing")
+            raise MalformedError("payload's session events are not a non-empty list")
 
 
 def _spelled(one: SessionEvent) -> Value:
@@ -136,7 +142,7 @@ def _read(value: Any) -> SessionEvent:
         ) and _counts(number, replica):
             return ReplicaShown(SessionId(session), number, replica, Address(holder), Address(prober))
         case _:
-            raise MalformedError("an event of a session that spells nothing")
+            raise MalformedError("malformed session event")
 
 
 def _chunk(value: Any) -> ChunkNamed:
@@ -144,7 +150,7 @@ def _chunk(value: Any) -> ChunkNamed:
         case [bytes(chunk), int(size), bytes(roots)] if _sized((chunk, roots)) and _counts(size):
             return ChunkNamed(Digest(chunk), size, Digest(roots))
         case _:
-            raise MalformedError("an event of a chunk that spells nothing")
+            raise MalformedError("malformed chunk in a session event")
 
 
 def _sized(words: Iterable[bytes], accounts: Iterable[bytes] = ()) -> bool:
@@ -152,5 +158,5 @@ def _sized(words: Iterable[bytes], accounts: Iterable[bytes] = ()) -> bool:
 
 
 def _counts(*numbers: int) -> bool:
-    """None of them is below 0, nor a boolean, which is an int to Python."""
+    """Return whether all numbers are non-negative and none is a bool, which Python treats as an int."""
     return all(number >= 0 and not isinstance(number, bool) for number in numbers)

@@ -1,14 +1,17 @@
-"""The sessions that a slot will pay for, and what the chain has of their storage: a part of the state.
+"""The part of the state that tracks unpaid sessions and the on-chain evidence that they are stored.
 
-    commitments ── seed of two slots later ── receipts of whom it drew ── one of them shown ── closed ──→ `due`, so many slots on
+    commitments ── seed two slots later ── receipts of selected nodes ── challenge passed ── closed ──→ paid later
 
-Sessions are followed from their first commitment or their closing on, at most 8 of an owner: until the slot has passed that
-pays for them, or for 24 HOURs after the last thing that was heard of an open one.
+A session is tracked from its first commitment or its closing, at most 8 per owner. Tracking ends after the slot that
+pays for it or, for an open session, 24 epochs after its last activity.
 
-Accounts stand for the nodes that registered them. A receipt counts where the seed drew its node: its score is below
-PAID_RANKS shares of the nodes with room, so one hash tells, however many nodes there are (16 are drawn on average; whoever
-stands within the first eight of the order is among them in 99.6 of 100 cases, and where 16 or fewer have room all are).
-Nothing here is invalid: what does not count is passed over, since anybody may call the contracts with anything.
+An account stands for the nodes that registered it. A receipt counts if the seed selected its node, meaning that the
+node's score is below PAID_RANKS shares of the nodes with enough space. This takes one hash for a network of any size.
+On average 16 nodes are selected, a node among the first eight of the placement order is selected in 99.6 % of cases,
+and all nodes are selected if 16 or fewer have space.
+
+No event makes a block invalid. Anyone can call the contracts with any arguments, so events that do not count are
+skipped.
 
 Source: docs/protocol.md §4, §8.
 """
@@ -27,11 +30,11 @@ from consensus.replicas.session_events import ChunksNamed, ReplicasHeld, Replica
 from consensus.rewards.reward import OWNER_HOURS, ClosedSession, Receipted, counted, paid_slots, recent
 
 OWNED_MAX: Final = 8
-"""Sessions of one owner that are followed at a time; two in 24 HOURs count."""
+"""The most sessions tracked per owner at a time. Only two in any 24 epochs earn a reward."""
 CHUNKS_MAX: Final = 256
-"""Chunks of a session that count."""
+"""The maximum number of chunks that count per session."""
 FOLLOWED_HOURS: Final = 24
-"""How long an open session is followed after the last that was heard of it."""
+"""The number of epochs for which an open session is tracked after its last activity."""
 PAID_RANKS: Final = 16
 
 
@@ -40,44 +43,44 @@ class StoredChunk(NamedTuple):
 
     chunk: Digest
     size: int
-    """0 for one that counts for nothing: of no size, of one that cannot be, or of another session already."""
+    """0 if the chunk does not count because it is empty, too large or already part of another session."""
     roots: Digest
     slot: int
-    """Of that block."""
+    """The slot of the block with the commitment."""
     seed: bytes
-    """That which draws its holders, of two slots later; nothing before."""
+    """The placement seed from two slots later. Empty until then."""
     holders: tuple[tuple[NodeId, bytes], ...]
-    """Who holds it and was drawn to, with its entity."""
+    """The selected nodes that store the chunk, each with its entity."""
 
 
 class StoredSession(NamedTuple):
     """A session that later slots may pay for."""
 
     closed: int
-    """The slot of the block that has its closing; 0 while it is open."""
+    """The slot of the block that closed the session, or 0 while it is open."""
     heard: int
-    """The slot of the last block that had something of it from its owner."""
+    """The slot of the last block with an event from the session's owner."""
     owner: bytes
     """The owner's entity."""
     chunks: tuple[StoredChunk, ...]
     passed: int
-    """Challenges that holders have passed."""
+    """The number of challenges that its storage nodes have passed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """Of one branch; never changed."""
+    """The immutable session-tracking state of one branch."""
 
     sessions: Mapping[SessionId, StoredSession] = field(default_factory=dict)
     paid: tuple[tuple[int, bytes], ...] = ()
-    """The slots in which sessions were closed that counted, and their owners: of the last 24 HOURs."""
+    """The closing slot and owner of each session rewarded in the last 24 epochs."""
 
 
 NOTHING: Final = Storage()
 
 
 def revealed(storage: Storage, slot: int, seed: Digest) -> Storage:
-    """After the seed of a slot is known: it draws the holders of what was committed to two slots before."""
+    """Record a slot's seed as the placement seed of the chunks committed two slots earlier."""
     wanted = slot - REVEALED
     drawing = {name: one for name, one in storage.sessions.items() if any(chunk.slot == wanted for chunk in one.chunks)}
     if not drawing:
@@ -92,7 +95,7 @@ def revealed(storage: Storage, slot: int, seed: Digest) -> Storage:
 
 
 def due(storage: Storage, slot: int, hour_slots: int) -> tuple[ClosedSession, ...]:
-    """The sessions that a slot pays for; storage is that at its beginning."""
+    """Return the sessions that a slot pays for, given the storage state at its start."""
     closed = slot - paid_slots(hour_slots)
     if closed <= 0:
         return ()
@@ -111,10 +114,11 @@ def _closed(name: SessionId, one: StoredSession) -> ClosedSession:
 
 
 def settled(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedSession]) -> Storage:
-    """After a slot has paid for sessions: those whose slot has passed are forgotten, who was paid for is remembered."""
+    """Drop the sessions that are past their payment slot or inactive, and record the owners of those in `paid`."""
     if storage is NOTHING:
         return storage
-    closed, silent = slot - paid_slots(hour_slots), slot - FOLLOWED_HOURS * hour_slots
+    closed = slot - paid_slots(hour_slots)
+    silent = slot - FOLLOWED_HOURS * hour_slots
     sessions = {
         name: one
         for name, one in storage.sessions.items()
@@ -128,7 +132,7 @@ def settled(storage: Storage, slot: int, hour_slots: int, paid: Iterable[ClosedS
 def learned(
     storage: Storage, events: Iterable[SessionEvent], slot: int, registry: Registry, network: Network
 ) -> Storage:
-    """After a block of a slot with session events, by the registry of its ERA. Costs O(nodes) once, and a hash for each receipt."""
+    """Apply a block's session events, using the registry of its era. Costs O(nodes), plus one hash per receipt."""
     accounts: dict[Address, list[Member]] = {}
     for member in registry.members.values():
         accounts.setdefault(member.address, []).append(member)
@@ -155,7 +159,7 @@ def learned(
 
 
 def _begun(followed: Iterable[StoredSession], owners: Sequence[Member] | None) -> StoredSession | None:
-    """A session of a registered owner who has not too many that are followed."""
+    """Return a new tracked session, or None if the owner is unregistered or already has too many."""
     if owners is None:
         return None
     entity = owners[0].entity
@@ -164,7 +168,7 @@ def _begun(followed: Iterable[StoredSession], owners: Sequence[Member] | None) -
 
 
 def _name(known: StoredSession, one: ChunksNamed, slot: int, named: set[Digest]) -> StoredSession:
-    """Chunks are committed to in their order, each for one session: in another it has no size."""
+    """Append committed chunks, which must arrive in order. A chunk that is already in a session gets size 0."""
     if one.first != len(known.chunks):
         return known
     made = list(known.chunks)
@@ -182,7 +186,7 @@ def _add_holders(
     rooms: Sequence[int],
     network: Network,
 ) -> StoredSession:
-    """Add whom the seed drew to the holders of chunks."""
+    """Add the claiming account's nodes to each chunk for which the seed selected them."""
     nodes = [member for member in accounts.get(one.holder, ()) if member.entity != known.owner]
     if not nodes or one.replica >= REPLICAS:
         return known
@@ -205,7 +209,7 @@ def _add_holders(
 
 
 def _show(known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, list[Member]]) -> StoredSession:
-    """A holder of a chunk was challenged by another holder of it, who works for somebody else."""
+    """Count a passed challenge if both parties store the chunk and belong to different entities."""
     if one.number >= len(known.chunks):
         return known
     holders = dict(known.chunks[one.number].holders)
@@ -217,11 +221,11 @@ def _show(known: StoredSession, one: ReplicaShown, accounts: Mapping[Address, li
     return known._replace(passed=known.passed + passes)
 
 
-# ---------------------------------------------------------------------- as a value
+# Encoding
 
 
 def spell_storage(storage: Storage) -> Value:
-    """Storage as a state spells it."""
+    """Convert the storage state to the value that the state digest and snapshots contain."""
     sessions: list[Value] = [
         [
             name,
@@ -237,7 +241,10 @@ def spell_storage(storage: Storage) -> Value:
 
 
 def read_storage(value: Any) -> Storage:
-    """The storage that a value spells. Raises what any mismatch of shapes raises: whoever reads a stranger's checks its digest."""
+    """Convert a value back to the storage state.
+
+    A malformed value can raise any exception. For untrusted input, the caller must also check the state digest.
+    """
     sessions, paid = value
     found = {
         name: StoredSession(

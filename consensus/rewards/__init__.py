@@ -1,1 +1,1 @@
-"""What work earns: counted, paid, and what follows from it for votes."""
+"""Block rewards, revenue sharing and eligibility for governance votes."""

@@ -1,10 +1,11 @@
-"""What is kept of nodes so that the chain's contracts can be told who may vote: MONTHs of uptime, who was paid, who could.
+"""The state from which governance voters are derived: uptime per payout period, rewarded accounts and past voters.
 
-    settled HOUR ── uptimes ──→ months: the one in progress and three before       blocks ── payees ──→ paid
-    new ERA: registry, months, paid ── `eligibility` ──→ voters {account: may vote}
+    settled epoch ── uptimes ──→ months: the current payout period and three before      blocks ── payees ──→ paid
+    new era: registry, months, paid ── `eligibility` ──→ voters {account: may vote}
 
-Who could vote once and no longer can stays in the list with False, for the contracts keep what they were shown. A node's vote is
-that of its account, so nodes that share one have one. A pool's members have earned what their pool has.
+An account that loses its vote stays in the list with False, because the contracts retain the last value that was proven
+to them. Votes belong to accounts, so nodes that share an account share one vote. A pool's earnings count for each of
+its members.
 
 Source: docs/protocol.md §8.
 """
@@ -22,28 +23,29 @@ from consensus.rewards.eligibility import EARNED_MIN, MONTHS, Attendance, electo
 from consensus.rewards.facts import NOBODY
 
 _UPTIME: Final = Struct(">32sI")
-"""A node, and the sum of its HOURs' uptimes in thousandths."""
+"""A node ID and the sum of its per-epoch uptimes in thousandths."""
 
 
 @dataclass(frozen=True, slots=True)
 class Electorate:
-    """As a checkpoint knows it; never changed."""
+    """The immutable governance state of a checkpoint."""
 
     months: tuple[Mapping[NodeId, int], ...] = ()
-    """The sums of uptimes, in thousandths: of the MONTH of the last settled HOUR, last, and of up to three before."""
+    """Uptime sums in thousandths, for up to four payout periods, ending with that of the last settled epoch."""
     paid: frozenset[Address] = frozenset()
-    """Accounts that blocks have paid, and that are registered or were voters."""
+    """The accounts that have received a block reward and are registered or have been voters."""
     voters: Mapping[Address, bool] = field(default_factory=dict)
-    """Who may vote in the present ERA, and with False who once could."""
+    """True for accounts that may vote in the current era, False for former voters."""
 
 
 def attended(known: Electorate, hour: HourCredits, registry: Registry, month_hours: int) -> Electorate:
-    """After one more HOUR is settled; those of before the genesis count for nothing."""
+    """Add the uptimes of a newly settled epoch. Epochs before the genesis are ignored."""
     if hour.hour < 0:
         return known
     *before, current = known.months or ({},)
     if hour.hour % month_hours == 0 and known.months:
-        before, current = [*before, current], {}
+        before = [*before, current]
+        current = {}
     sums = dict(current)
     for name, credit in hour.entries():
         if credit.uptime and name in registry.members:
@@ -54,7 +56,7 @@ def attended(known: Electorate, hour: HourCredits, registry: Registry, month_hou
 def elected(
     known: Electorate, registry: Registry, expelled: Collection[bytes], settled_to: int, month_hours: int
 ) -> Electorate:
-    """At the beginning of an ERA with its registry; settled_to is the last HOUR that is settled."""
+    """Recompute the voters at the start of an era from its registry. `settled_to` is the last settled epoch."""
     months = (*({},) * (MONTHS + 1), *known.months)[-MONTHS - 1 : -1]
 
     def earned(member: Member) -> bool:
@@ -78,23 +80,26 @@ def elected(
 
 
 def spell_month(month: Mapping[NodeId, int]) -> bytes:
-    """A MONTH's sums as rows of 36 bytes, by their nodes."""
+    """Encode a payout period's uptime sums as 36-byte entries, ordered by node ID."""
     return b"".join(_UPTIME.pack(node, month[node]) for node in sorted(month))
 
 
 def read_month(data: bytes) -> dict[NodeId, int]:
-    """The sums of such rows; raises Malformed for bytes that are none."""
+    """Decode a payout period's uptime sums. Raise MalformedError if the data is truncated."""
     if len(data) % _UPTIME.size:
-        raise MalformedError("a MONTH that is cut off")
+        raise MalformedError("uptime sums of a payout period are truncated")
     return {NodeId(node): count for node, count in _UPTIME.iter_unpack(data)}
 
 
 def spell_rest(known: Electorate) -> Value:
-    """All but its MONTHs, as a value."""
+    """Convert every field except `months` to an encodable value."""
     return [[*map(bytes, sorted(known.paid))], [[account, known.voters[account]] for account in sorted(known.voters)]]
 
 
 def read_rest(months: Iterable[Mapping[NodeId, int]], value: Any) -> Electorate:
-    """The electorate of MONTHs and such a value. Raises what mismatches raise: whoever reads a stranger's checks its digest."""
+    """Rebuild the electorate from its uptime sums and the value of its other fields.
+
+    A malformed value can raise any exception. For untrusted input, the caller must also check the state digest.
+    """
     paid, voters = value
     return Electorate(tuple(months), frozenset(paid), {Address(account): may for account, may in voters})

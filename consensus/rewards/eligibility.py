@@ -1,9 +1,9 @@
-"""Which nodes may vote on parameters and signers in a MONTH: those that were there for three, and have earned a LUCID.
+"""Eligibility to vote on parameters and signers: three payout periods of uptime, and at least one LUCID earned.
 
-One node, one vote. What a node holds is no input here, and of what it has earned only that it is one LUCID, so neither
-tokens nor work weigh. Proposals, votes and the timelock are the contracts'; this is what EligibilityManager is told.
-Eligibility is of a MONTH, not of a block: the electorate stays the same while a proposal is open, and changes for one
-write a node.
+Each node has one vote. Its balance is not an input and its earnings are only a threshold, so neither tokens nor work
+add weight. The contracts implement proposals, votes and the timelock, and this module computes the input of
+EligibilityManager. Eligibility is determined per payout period rather than per block, so the electorate is stable while
+a proposal is open and a change costs one write per node.
 
 Source: docs/protocol.md §12; contracts/src.
 """
@@ -16,50 +16,50 @@ from consensus.params import PER_MILLE
 from consensus.rewards.reward import LUCID
 
 MONTHS: Final = 3
-"""Complete MONTHs that are looked at."""
+"""The number of complete payout periods that are evaluated."""
 
 UPTIME_MIN: Final = 800
-"""In thousandths of those MONTHs together."""
+"""The minimum uptime over those payout periods together, in thousandths."""
 
 EARNED_MIN: Final = LUCID
-"""In base units: by block rewards, ever. Bought tokens were not earned, and sold ones still were."""
+"""The minimum lifetime block rewards, in base units. Buying or selling tokens does not change earnings."""
 
 
 class Attendance(NamedTuple):
-    """What counts of a registered node: who was expelled, or has let its registration lapse, has none."""
+    """The eligibility data of a registered node. Expelled nodes and nodes whose registration lapsed have none."""
 
     node: NodeId
     since: int
-    """The HOUR from which on it has been registered without a break."""
+    """The epoch since which the node has been registered continuously."""
     uptime: tuple[int, ...]
-    """Of each of the last three complete MONTHs, the latest last, the sum of its HOURs' uptimes in thousandths.
+    """The sum of per-epoch uptimes in thousandths, for each of the last three complete payout periods, oldest first.
 
-    An HOUR without a report adds nothing: a mean of the reported ones alone would be high for who reports rarely.
+    An epoch without a report adds nothing. A mean over reported epochs alone would favour nodes that rarely report.
     """
     earned: int
-    """In base units of LUCID."""
+    """The node's earnings in base units of LUCID."""
 
 
 def shortcoming(attendance: Attendance, month: int, month_hours: int) -> str | None:
-    """Why a node may not vote in a MONTH, given by its number; None when it may.
+    """Return why a node may not vote in payout period `month`, or None if it may.
 
-    A node that is younger than the three MONTHs before may not, whatever its uptime was: else an identity would be worth a
-    vote after a day. That holds for founders too, so nothing can be changed in a network's first three MONTHs. Raises
-    ValueError for an attendance of another number of MONTHs.
+    A node must have been registered for all three preceding periods, whatever its uptime. Otherwise a new identity
+    would get a vote after one day. This also applies to founders, so nothing can be changed in a network's first three
+    payout periods. Raise ValueError if the attendance covers another number of periods.
     """
     if len(attendance.uptime) != MONTHS:
-        raise ValueError(f"an attendance is of {MONTHS} MONTHs")
+        raise ValueError(f"attendance must cover {MONTHS} payout periods")
     if attendance.since > (month - MONTHS) * month_hours:
-        return f"registered since HOUR {attendance.since}, has to be since HOUR {(month - MONTHS) * month_hours}"
+        return f"registered since epoch {attendance.since}, but required since epoch {(month - MONTHS) * month_hours}"
     whole = MONTHS * month_hours
     if sum(attendance.uptime) < UPTIME_MIN * whole:
         permille = sum(attendance.uptime) // whole
-        return f"{permille} ‰ uptime in {MONTHS} MONTHs, {UPTIME_MIN} of {PER_MILLE} are needed"
+        return f"{permille} ‰ uptime in {MONTHS} payout periods, but {UPTIME_MIN} of {PER_MILLE} are required"
     if attendance.earned < EARNED_MIN:
         return "has not earned a LUCID yet"
     return None
 
 
 def electorate(attendances: Iterable[Attendance], month: int, month_hours: int) -> tuple[NodeId, ...]:
-    """The nodes with a vote in a MONTH, ascending, each once."""
+    """Return the distinct nodes that may vote in a payout period, in ascending order."""
     return tuple(sorted({one.node for one in attendances if shortcoming(one, month, month_hours) is None}))

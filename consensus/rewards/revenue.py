@@ -1,13 +1,15 @@
-"""Where a month's income goes, to the last millionth of a USDT, and what each holder of LUCID is entitled to.
+"""Revenue sharing: splits a payout period's income exactly and computes the entitlement of each LUCID holder.
 
     income ─┬─ 18 % tax
             ├─  2 % management
             ├─ 40 % holdings vault ←┐ 10 % of Goal_k, once the vault has reached it
-            └─ 40 % distributable ←─┴── dust of the month before
-    distributable ── by snapshot balance, rounded down ──→ shares ── + rolled over ──→ entitlements of 10 USDT and more
+            └─ 40 % distributable ←─┴── dust from the previous period
 
-Nothing is lost: what does not divide goes on in `Books`, and parts and books add up to books before and income. All money
-is in µUSDT; a USDT is a USD. LUCID are base units, of which only the ratios matter.
+    distributable ── by snapshot balance, rounded down ──→ shares ── + rolled over ──→ entitlements of 10 USDT or more
+
+No money is lost. Remainders are carried forward in `Books`, and the parts plus the new books equal the old books plus
+the income. All amounts are in µUSDT, and a USDT counts as one USD. LUCID balances are in base units, and only their
+ratios matter.
 
 Source: docs/protocol.md §8.
 """
@@ -19,19 +21,21 @@ from consensus.ids import Address
 from consensus.rewards.reward import LUCID
 
 USDT: Final = 1_000_000
-"""µUSDT of a USDT: a TRC-20 transfer's own unit."""
+"""The number of µUSDT in a USDT. TRC-20 transfers use µUSDT."""
 
-TAX, MANAGEMENT, VAULT = 18, 2, 40
-"""Hundredths of the income; the rest, 40 and what does not divide, is distributable."""
+TAX = 18
+MANAGEMENT = 2
+VAULT = 40
+"""Percentages of the income. The remaining 40 % and any rounding remainder are distributable."""
 
 GOAL_FIRST: Final = 20_000_000 * USDT
 GOAL_STEP: Final = 5_000_000 * USDT
 
 STIMULUS: Final = 10
-"""The vault gives a tenth of a goal."""
+"""The vault releases a tenth of each goal that it reaches."""
 
 PAYABLE_MIN: Final = 10 * USDT
-"""Who is entitled to less, before fees, is paid when it is more."""
+"""The minimum payment before fees. Smaller entitlements roll over until they reach it."""
 
 
 class Split(NamedTuple):
@@ -44,32 +48,32 @@ class Split(NamedTuple):
 
 
 class Books(NamedTuple):
-    """What goes on from month to month: the vault, the number of the next goal, and what was not paid out."""
+    """The amounts carried between payout periods: the vault, the number of the next goal, and unpaid money."""
 
     vault: int = 0
     goal: int = 1
     dust: int = 0
-    """What did not divide among the holders; below one µUSDT a holder, or a whole month's where there were none."""
+    """The rounding remainder: less than 1 µUSDT per token holder, or the whole amount if there were no holders."""
     rolled: Mapping[Address, int] = {}
-    """Entitlements below 10 USDT, in the order of addresses."""
+    """Entitlements below 10 USDT, ordered by address."""
 
 
 class MonthClose(NamedTuple):
-    """A month's result, in µUSDT."""
+    """The result of a payout period, in µUSDT."""
 
     split: Split
     stimulus: int
-    """What the vault gave."""
+    """The amount released from the vault."""
     distributable: int
-    """The split's, the stimulus and the last month's dust."""
+    """The distributable part of the income, plus the stimulus and the previous period's dust."""
     entitlements: Mapping[Address, int]
-    """Gross, 10 USDT and more, in the order of addresses: the leaves of the month's Merkle tree."""
+    """Gross entitlements of 10 USDT or more, ordered by address. They are the leaves of the period's Merkle tree."""
     books: Books
-    """As they are after the month."""
+    """The books after the period."""
 
 
 class Payment(NamedTuple):
-    """How an entitlement is paid, in µUSDT: its three parts add up to it."""
+    """The three parts of a paid entitlement, in µUSDT. They add up to the gross amount."""
 
     net: int
     network_fee: int
@@ -77,31 +81,31 @@ class Payment(NamedTuple):
 
 
 def split(income: int) -> Split:
-    """The parts of an income, rounded down but for the distributable, which takes what is left.
+    """Split an income, rounding every part down and adding the remainder to the distributable part.
 
-    So the holders gain by rounding, less than 3 µUSDT, and nobody who keeps the books does. Raises ValueError for an income
-    below 0.
+    Rounding thus favours the token holders, by less than 3 µUSDT, and never the bookkeeper. Raise ValueError for a
+    negative income.
     """
     if income < 0:
-        raise ValueError("an income is not below 0")
+        raise ValueError("income must not be below 0")
     tax, management, vault = (income * part // 100 for part in (TAX, MANAGEMENT, VAULT))
     return Split(tax, management, vault, income - tax - management - vault)
 
 
 def goal(number: int) -> int:
-    """Goal_k in µUSDT, k from 1: 20 M, 25 M, 30 M, …"""
+    """Return Goal_k in µUSDT, for k from 1: 20 M, 25 M, 30 M USDT and so on."""
     return GOAL_FIRST + (number - 1) * GOAL_STEP
 
 
 def close_month(books: Books, income: int, snapshot: Mapping[Address, int]) -> MonthClose:
-    """A month's parts, entitlements and books, from its income in µUSDT and the balances of its snapshot.
+    """Compute a payout period's split, entitlements and new books from its income in µUSDT and its balance snapshot.
 
-    The goal is compared with the vault before the month's own 40 % accrues, and one goal a month at most is reached: the rule's
-    first example has 18 M "after the stimulus", to which they are added. A holder that sold everything keeps what rolled
-    over. Raises ValueError for an income or a balance below 0.
+    The vault is compared with the goal before this period's 40 % is added, and at most one goal is reached per period.
+    This follows the rule's first example, which adds the 40 % to 18 M "after the stimulus". A token holder who has sold
+    everything keeps any amount that rolled over. Raise ValueError for a negative income or balance.
     """
     if min(snapshot.values(), default=0) < 0:
-        raise ValueError("a balance is not below 0")
+        raise ValueError("a balance must not be below 0")
     parts = split(income)
     reached = books.vault >= goal(books.goal)
     stimulus = goal(books.goal) // STIMULUS if reached else 0
@@ -126,9 +130,9 @@ def close_month(books: Books, income: int, snapshot: Mapping[Address, int]) -> M
 
 
 def shares(distributable: int, snapshot: Mapping[Address, int]) -> dict[Address, int]:
-    """Each holder's part in proportion to its balance, in µUSDT, rounded down; empty when nobody holds anything.
+    """Return each token holder's pro rata share in µUSDT, rounded down, or an empty mapping if no tokens are held.
 
-    By the product and not by `rate`: a rate that was rounded first would lose up to a µUSDT a token.
+    The product is computed first, because using the rounded `rate` would lose up to 1 µUSDT per token.
     """
     total = sum(snapshot.values())
     if total == 0:
@@ -137,17 +141,20 @@ def shares(distributable: int, snapshot: Mapping[Address, int]) -> dict[Address,
 
 
 def rate(distributable: int, supply: int) -> int:
-    """µUSDT a whole LUCID, rounded down, for people to read; supply is the sum of a snapshot's balances, above 0."""
+    """Return µUSDT per whole LUCID, rounded down, for display. `supply` is the positive sum of a snapshot's
+    balances.
+    """
     return distributable * LUCID // supply
 
 
 def settle(gross: int, network_fee: int, platform_fee: int) -> Payment:
-    """Net = gross − network fee − platform fee, never below 0: fees are cut to what there is, the platform's first.
+    """Deduct the fees from a gross amount. If they exceed it, reduce the platform fee first and then the network fee.
 
-    A net of 0 is not worth a transfer; the entitlement can wait for lower fees. Raises ValueError for amounts below 0.
+    A net amount of 0 is not worth a transfer, and the entitlement can wait for lower fees. Raise ValueError for a
+    negative amount.
     """
     if min(gross, network_fee, platform_fee) < 0:
-        raise ValueError("neither an entitlement nor a fee is below 0")
+        raise ValueError("an entitlement or a fee must not be below 0")
     network = min(network_fee, gross)
     platform = min(platform_fee, gross - network)
     return Payment(gross - network - platform, network, platform)

@@ -1,1 +1,1 @@
-"""Worlds in which the daemon's consensus agrees, or has to."""
+"""Simulations of the daemon's consensus."""

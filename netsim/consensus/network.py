@@ -1,12 +1,12 @@
-"""Worlds of consensus machines: who agrees on what, when blocks are late, nodes die, links are cut and some sign twice.
+"""Simulated nodes that run only the consensus, for tests with late blocks, crashes, partitions and equivocation.
 
-    Citizen = ConsensusParticipant as in the daemon (node.overlay.consensus.agreement), with every record sent once to every other node
+Each node runs a ConsensusParticipant as the daemon does (node.overlay.consensus.agreement) and sends every record once
+to every other node. The overlay is omitted. The link latency stands in for the few round trips that gossip needs, and
+lost records are not resent. This makes a day with 200 nodes feasible. One scenario also runs on full peers and must
+reach the same result.
 
-The overlay is left out: gossip reaches everybody within some round trips, which the link model's latency stands for, and what
-is lost here is not pushed again. So 200 nodes can live a day. One scenario runs on whole peers as well, and has to agree.
-
-Every node is up, serves its storage and has it witnessed: its report of an HOUR is signed by its witnesses' real keys,
-without their challenges being sent. What matters here is who may publish and vote, and that it changes.
+Every node is assumed to serve its storage. Its epoch report is signed with its witnesses' real keys, but no challenges
+are sent. The subject here is who may propose and vote, and how that changes.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -54,7 +54,9 @@ GREET: Final[TimerKey] = ("citizen", "greet")
 
 
 class Society:
-    """What the nodes of a world share: the law, keys made from the seed, and each signature's and proof's one check."""
+    """The data that all simulated nodes share: consensus parameters, keys derived from the seed and verification
+    caches.
+    """
 
     def __init__(self, seed: int, nodes: int, founders: int, params: Params) -> None:
         self.seed = seed
@@ -73,7 +75,7 @@ class Society:
         return self._proofs[asked]
 
     def own(self, number: int) -> Own:
-        """What a node is given of its own."""
+        """Return the identity and keys of a node."""
         me = self.identities[number]
         ours = {me.public: self.keys[me.public]}
 
@@ -86,11 +88,14 @@ class Society:
         return Own(self.ids[number], me, ours.get, new_keys, capacity=1 << 40)
 
     def report(self, state: State, hour: int, node: NodeId, work: Work) -> SignedReport | None:
-        """A node's report of an HOUR, signed by its witnesses and itself, as its branch knows them; None where it is not registered."""
+        """Return a node's epoch report, signed by its witnesses on that branch and by itself, or None if it is
+        unregistered.
+        """
         at = at_hour(state, hour)
         if at is None or node not in at.registry.members:
             return None
-        network, members = self.law.network, at.registry.members
+        network = self.law.network
+        members = at.registry.members
         drawn = witnesses(network, at.seed, hour, node, at.registry.entities, at.registry.order)
         root = Digest(bytes(32))
         said = {
@@ -103,7 +108,7 @@ class Society:
 
 
 class Citizen:
-    """A node that is a agreement and nothing else, connected with all others."""
+    """A simulated node that runs only the consensus and is connected to all other nodes."""
 
     def __init__(self, society: Society, number: int, records: Mapping[Any, bytes], work: Work | None) -> None:
         self.me = society.ids[number]
@@ -125,11 +130,11 @@ class Citizen:
         return self._exchange
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Begin."""
+        """Start the consensus and begin connecting to peers."""
         return [SetTimer(GREET, now), *self.told(self.agreement.start(now))]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What an event leads to."""
+        """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, Channel.BLOCKS, frame, exchange):
                 return self.told(self.agreement.on_frame(now, peer, frame, exchange))
@@ -164,19 +169,19 @@ class Citizen:
         return self.told(out)
 
     def _report(self, now: Millis, hour: int) -> list[Out]:
-        """Our report of the HOUR that has ended."""
+        """Submit this node's report for the epoch that just ended."""
         made = None if self.work is None else self.society.report(self.participant.next()[0], hour, self.me, self.work)
         if made is None:
             return []
         return self.agreement.submit(now, made)
 
     def _greet(self, now: Millis) -> Sequence[Action]:
-        """Be connected with everybody whose id is higher; the others see to it themselves."""
+        """Dial every unconnected node with a higher ID. Nodes with lower IDs dial this one."""
         missing = [node for node in self.others if node not in self._up and node > self.me]
         return [SetTimer(GREET, Millis(now + GREET_MS)), *(Send(node, Channel.GOSSIP, b"") for node in missing)]
 
     def told(self, out: Iterable[Out]) -> list[Action]:
-        """Announcements go to everybody who is connected."""
+        """Convert consensus output to actions, sending each announcement to all connected peers."""
         done: list[Action] = []
         for one in out:
             if isinstance(one, Announce):
@@ -189,7 +194,7 @@ class Citizen:
         return done
 
     def _write(self, row: Persist) -> None:
-        """What the world keeps for us, to be read again."""
+        """Mirror a persisted row so that the consensus can read it back."""
         if row.value is None:
             self._disk.pop((row.table, row.key[0]), None)
         else:

@@ -1,9 +1,11 @@
-"""Do they agree? Worlds of consensus machines under partitions, deaths, double signatures, wrong clocks and slow links.
+"""Consensus scenarios: partitions, crashes, equivocation, clock skew and slow links.
 
-    Chronicle ── every block and every final checkpoint that any node tells of ──→ checks and numbers
+Every block and final checkpoint that any node reports is recorded and checked against these invariants:
 
-What must hold: no two honest nodes hold conflicting checkpoints for final; a slot has a block wherever a quorum is
-connected; when the faults are over finality is back within three HOURs; no honest node is ever expelled.
+- No two honest nodes finalise conflicting checkpoints.
+- Slots have blocks wherever a quorum is connected.
+- Finality recovers within three epochs after the faults end.
+- No honest node is expelled.
 
 Source: docs/protocol.md §6, §7.
 """
@@ -35,20 +37,20 @@ from node.overlay.feeds.logs import Announce, Out
 from node.overlay.machine import Action, Channel, Machine, Send
 
 LAG_HOURS: Final = 3
-"""Finality is at most so far behind (§ issue: within 3 HOURs at 80 % uptime)."""
+"""The largest acceptable finality lag in epochs. The requirement is 3 epochs at 80 % uptime."""
 
 FILLED: Final = 990
-"""Of 1,000 slots, those that have a block."""
+"""The number of slots per 1,000 that must have a block."""
 
 LINKS: Final = replace(TOR, life_ms=0, silent=0, outbox_frames=4_096)
-"""Connections for ever, so that nothing but the faults of a scenario breaks one."""
+"""Connections never expire, so that only the scenario's faults break them."""
 
 
 class Equivocator(Citizen):
-    """A node that signs two votes and two blocks where it should sign one, and shows each half of the others one of them."""
+    """A node that signs two conflicting versions of each vote and block, and sends each to half of its peers."""
 
     def told(self, out: Iterable[Out]) -> list[Action]:
-        """Announcements of our own are doubled."""
+        """Convert consensus output to actions, sending two versions of each of this node's own votes and blocks."""
         done: list[Action] = []
         for one in out:
             other = self._other(one) if isinstance(one, Announce) else None
@@ -61,7 +63,7 @@ class Equivocator(Citizen):
         return done
 
     def _other(self, one: Announce) -> bytes | None:
-        """What contradicts an announcement of our own; None for what is not our own, or cannot be."""
+        """Return a record that conflicts with this node's own announcement, or None if there is no such record."""
         network = self.society.law.network
         if one.topic == Topic.VOTES:
             vote = read_vote(one.data).vote
@@ -93,11 +95,14 @@ class Equivocator(Citizen):
 
 
 class Chronicle:
-    """What all nodes told: blocks, final checkpoints, and who is honest."""
+    """The blocks and final checkpoints that all nodes have reported, and which nodes are honest."""
 
     def __init__(self, world: World, society: Society, crooked: frozenset[int]) -> None:
-        self.world, self.society, self.crooked = world, society, crooked
-        self.begun, self.slot_ms = world.now, society.law.params.slot_ms
+        self.world = world
+        self.society = society
+        self.crooked = crooked
+        self.begun = world.now
+        self.slot_ms = society.law.params.slot_ms
         self.hour_ms = self.slot_ms * society.law.params.hour_slots
         self.blocks: dict[Digest, NewBlock] = {}
         self.seen_ms: dict[Digest, int] = {}
@@ -106,7 +111,7 @@ class Chronicle:
         self.last: NewFinal | None = None
         self.conflict: str | None = None
         self.weights: list[int] = []
-        """Bytes that an honest node keeps that is up, in the mean, at the end of each HOUR."""
+        """The mean number of bytes that a running honest node stores, at the end of each epoch."""
         world.on_fact(NewBlock, self._on_block)
         world.on_fact(NewFinal, self._on_final)
         world.every(self.hour_ms, self._weigh)
@@ -128,16 +133,18 @@ class Chronicle:
         if self.last is None or fact.point.hour > self.last.point.hour:
             if self.last is not None and not self._follows(fact.point.block, self.last.point.block):
                 self.conflict = (
-                    f"HOUR {fact.point.hour} is final at node {index}, and does not follow HOUR {self.last.point.hour}"
+                    f"node {index} finalised epoch {fact.point.hour}, which does not descend from epoch "
+                    f"{self.last.point.hour}"
                 )
             self.last = fact
         elif not self._follows(self.last.point.block, fact.point.block):
             self.conflict = (
-                f"HOUR {fact.point.hour} is final at node {index}, and HOUR {self.last.point.hour} does not follow it"
+                f"node {index} finalised epoch {fact.point.hour}, which is not an ancestor of epoch "
+                f"{self.last.point.hour}"
             )
 
     def _follows(self, block: Digest, ancestor: Digest) -> bool:
-        """Whether an ancestor, or the genesis, lies below a block."""
+        """Return whether `block` descends from `ancestor`. Every block descends from the genesis."""
         root = self.society.genesis.id
         while block not in {ancestor, root}:
             block = self.blocks[block].parent
@@ -145,12 +152,12 @@ class Chronicle:
 
     @property
     def honest(self) -> list[Citizen]:
-        """The machines of the honest nodes that are up."""
+        """The state machines of the running honest nodes."""
         nodes = (node for node in self.world.nodes if node.index not in self.crooked and node.machine is not None)
         return [node.machine for node in nodes if isinstance(node.machine, Citizen)]
 
     def canonical(self) -> list[NewBlock]:
-        """The blocks of the branch that most honest nodes are on, the last first."""
+        """Return the blocks of the branch that most honest nodes follow, newest first."""
         heads = Counter(one.participant.head().id for one in self.honest)
         block = max(heads, key=lambda head: (heads[head], head), default=self.society.genesis.id)
         chain = []
@@ -160,10 +167,11 @@ class Chronicle:
         return chain
 
     def numbers(self) -> dict[str, Any]:
-        """What there is to say at the end."""
+        """Return the final metrics as JSON data."""
         chain = self.canonical()
-        begins = (self.world.now - 1 - self.begun) // self.slot_ms  # a slot that begins at the end has no block yet
-        slots = max(1, begins - 1)  # nobody signs in slot 1, the first after a start
+        # a slot that starts as the run ends has no block yet
+        begins = (self.world.now - 1 - self.begun) // self.slot_ms
+        slots = max(1, begins - 1)  # nodes do not sign in slot 1, the first after they start
         server = self.society.law.server
         spread = sorted(self.spread_ms)
         lags = sorted(self.lags)
@@ -196,13 +204,13 @@ def _part(numbers: Sequence[int], percent: int) -> int | None:
 
 
 class NoConflict(Check):
-    """No two honest nodes hold checkpoints for final of which neither follows the other."""
+    """Checks that no two honest nodes finalise conflicting checkpoints."""
 
     def __init__(self, chronicle: Chronicle) -> None:
         self.chronicle = chronicle
 
     def watch(self, world: World, report: Report) -> None:
-        """After each final checkpoint."""
+        """Check after each finalised checkpoint."""
 
         def look(_now: int, index: int, _fact: NewFinal) -> None:
             if self.chronicle.conflict is not None:
@@ -212,54 +220,57 @@ class NoConflict(Check):
 
 
 class Finalises(Check):
-    """At the end finality is at most three HOURs behind, at every honest node that is up."""
+    """Checks that finality lags by at most three epochs on every running honest node at the end."""
 
     def __init__(self, chronicle: Chronicle) -> None:
         self.chronicle = chronicle
 
     def end(self, world: World, report: Report) -> None:
-        """Look at all."""
+        """Check every honest node."""
         hour = (world.now - self.chronicle.begun) // self.chronicle.hour_ms
         for one in self.chronicle.honest:
             if one.participant.final.hour < hour - LAG_HOURS:
                 number = self.chronicle.society.ids.index(one.me)
-                report(number, f"in HOUR {hour} its last final checkpoint is that of HOUR {one.participant.final.hour}")
+                report(number, f"in epoch {hour}, its last final checkpoint is from epoch {one.participant.final.hour}")
                 return
 
 
 class Filled(Check):
-    """Enough of the slots have a block on the branch that the honest are on."""
+    """Checks that enough slots have a block on the honest nodes' branch."""
 
     def __init__(self, chronicle: Chronicle, least: int) -> None:
-        self.chronicle, self.least = chronicle, least
+        self.chronicle = chronicle
+        self.least = least
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
+        """Compare the share of filled slots with the minimum."""
         del world
         numbers = self.chronicle.numbers()
         if 1000 * numbers["blocks"] < self.least * numbers["slots"]:
             report(
-                -1, f"{numbers['blocks']} of {numbers['slots']} slots have a block; {self.least} in 1,000 are expected"
+                -1,
+                f"{numbers['blocks']} of {numbers['slots']} slots have a block, "
+                f"but {self.least} per 1,000 are required",
             )
 
 
 class NobodyFaulted(Check):
-    """No honest node is expelled, and none believes that it has a double."""
+    """Checks that no honest node is expelled or wrongly detects a duplicate of itself."""
 
     def __init__(self, chronicle: Chronicle) -> None:
         self.chronicle = chronicle
 
     def watch(self, world: World, report: Report) -> None:
-        """Hear of doubles."""
+        """Watch for reports of duplicate processes."""
 
         def doubled(_now: int, index: int, fact: DoubleHeard) -> None:
             if index not in self.chronicle.crooked:
-                report(index, f"it believes that another program signed its {fact.what}")
+                report(index, f"it wrongly detected another process signing its {fact.what}")
 
         world.on_fact(DoubleHeard, doubled)
 
     def end(self, world: World, report: Report) -> None:
-        """Look at who was expelled."""
+        """Check the list of expelled nodes."""
         del world
         for number in self.chronicle.numbers()["expelled"]:
             if number not in self.chronicle.crooked:
@@ -267,36 +278,37 @@ class NobodyFaulted(Check):
 
 
 class CrookedCaught(Check):
-    """Who signed twice is expelled in the end."""
+    """Checks that every equivocating node is expelled by the end."""
 
     def __init__(self, chronicle: Chronicle) -> None:
         self.chronicle = chronicle
 
     def end(self, world: World, report: Report) -> None:
-        """Compare."""
+        """Compare the equivocating nodes with the expelled ones."""
         del world
         missing = {*self.chronicle.crooked} - {*self.chronicle.numbers()["expelled"]}
         if missing:
-            report(min(missing), f"{len(missing)} nodes that signed twice were not expelled")
+            report(min(missing), f"{len(missing)} equivocating nodes were not expelled")
 
 
 @dataclass(frozen=True, slots=True)
 class Sitting:
-    """What a scenario adds to an agreement's world."""
+    """The faults and expectations of one consensus scenario."""
 
     faults: Callable[[int, int, Options], tuple[Fault, ...]] = lambda _nodes, _ms, _options: ()
     filled: int = FILLED
     kills_leaders: bool = False
     is_final: bool = True
-    """Whether finality has to be back at the end."""
+    """Whether finality must have recovered by the end."""
     is_of_links: bool = False
-    """Whether `share` is that of slow nodes, which may be all."""
+    """Whether `share` is the percentage of slow nodes, which may be 100."""
 
 
 def _split(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """A cut both ways for the middle third of the time, or several short ones."""
+    """Return a two-way partition for the middle third of the run, or several shorter ones."""
     count = nodes * options["share"] // 100
-    one, other = tuple(range(count)), tuple(range(count, nodes))
+    one = tuple(range(count))
+    other = tuple(range(count, nodes))
     times = max(1, options["times"])
     period = ms // 3 // times
     begins = [ms // 3 + turn * period for turn in range(times)]
@@ -309,20 +321,20 @@ def _split(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 
 def _dead(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """So many per cent of the nodes leave for good after an HOUR, the Server stays."""
+    """Return a fault that removes `dead` per cent of the nodes after one epoch, sparing the fallback proposer."""
     del ms
     count = nodes * options["dead"] // 100
     return (Gone(tuple(range(nodes - count, nodes)), hour_ms(options)),) if count else ()
 
 
 def _attrition(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """`lost` per cent of the nodes leave for good, one after the other, evenly over the time; the Server stays."""
+    """Return faults that remove `lost` per cent of the nodes evenly over the run, sparing the fallback proposer."""
     count = nodes * options["lost"] // 100
     return tuple(Gone((nodes - 1 - turn,), ms * (2 * turn + 1) // (2 * count)) for turn in range(count))
 
 
 def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """Each node but the Server is down for `down` per cent of the time, an HOUR and a half between two of its ends."""
+    """Return churn that takes every node but the fallback proposer offline for `down` per cent of each 1.5 epochs."""
     hour = hour_ms(options)
     down = 3 * hour // 2 * options["down"] // 100
     if not down:
@@ -332,19 +344,22 @@ def _churn(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
 
 
 def _skew(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """Every third clock is set forward, every third back, by `skew` seconds; they drift by 50 in a million, too."""
+    """Return faults that set a third of the clocks forward and a third back by `skew` seconds, with 50 ppm of drift."""
     del ms
-    sign, slot = (1, -1, 0), law_of(options).slot_ms
+    sign = (1, -1, 0)
+    slot = law_of(options).slot_ms
     steps = [StepClock(node, slot, sign[node % 3] * 1000 * options["skew"]) for node in range(nodes) if sign[node % 3]]
     return (*steps, *(DriftClock(node, slot, 50 * sign[node % 3]) for node in range(nodes) if sign[node % 3]))
 
 
 def _slowed(nodes: int, ms: int, options: Options) -> tuple[Fault, ...]:
-    """Where not all nodes are slow, those that are: the last ones, for the Server is the first."""
+    """Return a fault that slows the last nodes (the fallback proposer is the first), unless all nodes are slow."""
     del ms
     count = nodes * options["share"] // 100
     if options["share"] and not count:
-        raise UnknownScenarioError(f"{options['share']} per cent of {nodes} nodes are nobody")
+        raise UnknownScenarioError(
+            f"{options['share']} per cent of {nodes} nodes is less than one node: increase share or --nodes"
+        )
     return (Slow(tuple(range(nodes - count, nodes)), 0, options["latency_ms"]),) if 0 < count < nodes else ()
 
 
@@ -362,30 +377,35 @@ SITTINGS: Final[Mapping[str, Sitting]] = {
 
 
 class AgreementStage:
-    """A world of consensus machines that is set up to run: with its measures and its checks."""
+    """A consensus simulation that is ready to run, with its metrics and checks."""
 
     def __init__(self, world: World, chronicle: Chronicle, checks: Sequence[Check]) -> None:
-        self.world, self.measures, self.checks = world, chronicle, checks
+        self.world = world
+        self.measures = chronicle
+        self.checks = checks
         self.broken: Broken | None = None
 
     def behind(self) -> float:
-        """HOURs that finality is behind."""
+        """Return the current finality lag in epochs."""
         chronicle = self.measures
         hour = (self.world.now - chronicle.begun) // chronicle.hour_ms
         return float(hour - (chronicle.last.point.hour if chronicle.last else 0))
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
-    """The world of a recipe with everything scheduled; raises Unknown for options that make none."""
+    """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
-    sitting, nodes = SITTINGS[recipe.scenario], recipe.nodes
-    law = replace(law_of(options), voter_hours=0)  # everybody may vote at once
+    sitting = SITTINGS[recipe.scenario]
+    nodes = recipe.nodes
+    law = replace(law_of(options), voter_hours=0)  # all nodes may vote immediately
     least = -(-(2 + LAG_HOURS) * hour_ms(options) // MINUTE)
     if recipe.duration_ms < least * MINUTE:
-        raise UnknownScenarioError(f"an agreement takes {2 + LAG_HOURS} HOURs at least: --minutes {least}")
+        raise UnknownScenarioError(
+            f"a consensus scenario requires at least {2 + LAG_HOURS} epochs: use --minutes {least} or more"
+        )
     for name in ("share", "dead", "lost", "down", "crooked"):
         if not 0 <= options.get(name, 0) < (101 if sitting.is_of_links else 100):
-            raise UnknownScenarioError(f"{name} is {options[name]}: per cent, below 100")
+            raise UnknownScenarioError(f"{name} is {options[name]}: must be a percentage below 100")
     society = Society(recipe.seed, nodes, nodes, law)
     crooked = frozenset(range(nodes - nodes * options.get("crooked", 0) // 100, nodes))
     number = {node: place for place, node in enumerate(society.ids)}
@@ -421,14 +441,16 @@ def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> AgreementStage:
 
 
 def _links(options: Options) -> LinkModel:
-    """All links alike, unless `share` says that only some are slow."""
+    """Return the link model. It applies `latency_ms` to all links unless `share` limits it to some nodes."""
     latency = options.get("latency_ms", 0)
     return replace(LINKS, latency_ms=latency) if latency and options.get("share", 100) == 100 else LINKS
 
 
 def _hunt(world: World, chronicle: Chronicle, duration_ms: int) -> None:
-    """Kill each slot's first leader a moment before its slot, for half a slot; until an HOUR before the end."""
-    first, slot, hour = world.now, chronicle.slot_ms, chronicle.hour_ms
+    """Kill each slot's first leader just before the slot and restart it later. Stop LAG_HOURS epochs before the end."""
+    first = world.now
+    slot = chronicle.slot_ms
+    hour = chronicle.hour_ms
 
     def strike() -> None:
         citizens = chronicle.honest

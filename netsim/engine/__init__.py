@@ -1,1 +1,1 @@
-"""Any machines in one process on virtual time: links, clocks, faults, checks, and tapes of what broke."""
+"""The simulation engine: virtual time, links, clocks, faults, checks and replay files for any state machines."""

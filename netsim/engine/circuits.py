@@ -1,16 +1,16 @@
-"""Connections between nodes: dialled, shared by all channels, and lost in the ways that netsim.engine.links describes.
+"""Connections between nodes: dialled on demand, shared by all channels, and failing as netsim.engine.links describes.
 
-A connection is two pipes, one for each direction. Its rules, on top of the link model's:
+A connection is two pipes, one per direction. These rules apply in addition to the link model:
 
-* Who dialled is up first; the other side learns it with the first thing that comes through the pipe, so nothing can
-  arrive before `PeerUp`. `PeerLost` comes to both sides once each, after a `Failed` for every exchange that was open.
-* A node that drops a connection reads no more; what it has sent still arrives, and then the end does.
-* Two nodes that dial each other get one connection. A dial that finds a connection which is dead and not yet noticed
-  replaces it: `PeerLost`, then `PeerUp`.
-* A request is numbered anew for the side that is asked, below 0; its answer goes back under the asker's own number. Only
-  the first answer counts.
-* Frames to a peer that is not connected wait for the dial in a bounded outbox; when it fails they are gone, and those that
-  open an exchange yield `Failed`.
+* The dialler is connected first. The other side learns of the connection from the first item in the pipe, so nothing
+  arrives before `PeerUp`. Each side receives `PeerLost` once, after a `Failed` for every open exchange.
+* A node that drops a connection stops reading. The frames that it has sent still arrive, followed by the close.
+* Two nodes that dial each other get one connection. A dial replaces a connection whose failure has not been noticed
+  yet, producing `PeerLost` and then `PeerUp`.
+* The receiver of a request sees it under a new, negative number. The response returns under the requester's own number,
+  and only the first response counts.
+* Frames for an unconnected peer wait for the dial in a bounded outbox. If the dial fails they are dropped, and those
+  that open an exchange produce `Failed`.
 """
 
 from collections import Counter, deque
@@ -26,17 +26,18 @@ from netsim.engine.nodes import Node, Pipe
 from node.overlay.machine import Channel, Failed, PeerLost, PeerUp, Received, Send
 
 _DRAW_SHIFT: Final = 31 - QUANTILE_BITS
-"""Jitter comes from a linear congruential generator in each pipe (ISO C's example), by its high bits: a Mersenne Twister's
-2.5 kB for each node do not fit the processor's cache, and that alone would cost a fifth of the speed."""
+"""Jitter uses the high bits of a linear congruential generator per pipe (the example in ISO C). A 2.5 kB Mersenne
+Twister per node would not fit in the CPU cache and would slow the simulation by a fifth.
+"""
 
 DIAL_TRIPS: Final = 6
-"""Times that a dial crosses the line of either side, one way: introduction, rendezvous and handshake."""
+"""The number of one-way trips that a dial makes on each side: introduction, rendezvous and handshake."""
 
 _new: Final = tuple.__new__  # a NamedTuple's own constructor takes twice as long
 
 
 class Circuits:
-    """All connections of a world, and who cannot reach whom."""
+    """All connections in a simulation, and the cuts that block them."""
 
     def __init__(self, agenda: Agenda, model: LinkModel, by_id: Mapping[NodeId, Node], counts: Counter[str]) -> None:
         self.agenda = agenda
@@ -55,14 +56,15 @@ class Circuits:
     # Sending
 
     def _post_stream(self, pipe: Pipe, send: Send) -> None:
-        """Put a frame on its way; the hot path of every world."""
+        """Send a frame. This is the hot path of every simulation."""
         _, channel, frame, exchange = send
         if exchange and not (exchange := self._number(pipe, channel, exchange)):
             return
         if pipe.fate:
             self.counts["frames sent into a " + pipe.fate] += 1
             return
-        src, agenda = pipe.src, self.agenda
+        src = pipe.src
+        agenda = self.agenda
         now = agenda.now
         size = len(frame)
         cost = size * self.us_per_mib >> 20
@@ -87,7 +89,7 @@ class Circuits:
             pipe.last = at
         src.bytes_out += size
         entry = (pipe.dst, _new(Received, (src.id, channel, frame, exchange)), pipe)
-        bucket = agenda.buckets.get(at)  # Agenda.push, without the call; a frame never arrives in the past
+        bucket = agenda.buckets.get(at)  # Agenda.push inlined; a frame never arrives in the past
         if bucket is None:
             agenda.buckets[at] = [entry]
             heappush(agenda.times, at)
@@ -95,10 +97,12 @@ class Circuits:
             bucket.append(entry)
 
     def _post_datagram(self, pipe: Pipe, send: Send) -> None:
-        model, draw, counts = self.model, pipe.src.net.randrange, self.counts
+        model = self.model
+        draw = pipe.src.net.randrange
+        counts = self.counts
         if draw(1000) < model.loss:
             counts["frames lost"] += 1
-            if send.exchange:  # it was opened, or answered, all the same
+            if send.exchange:  # the exchange still counts as opened or answered
                 self._number(pipe, send.channel, send.exchange)
             return
         kept = pipe.last
@@ -108,10 +112,10 @@ class Circuits:
             self._post_stream(pipe, send)
         if draw(1000) < model.overtaken:
             counts["frames overtaken"] += 1
-            pipe.last = kept  # what comes next need not wait for this one
+            pipe.last = kept  # the next frame may overtake this one
 
     def _number(self, pipe: Pipe, channel: Channel, exchange: int) -> int:
-        """The number under which the other side sees an exchange; 0 when the frame goes nowhere."""
+        """Return the number under which the other side sees an exchange, or 0 if the frame is dropped."""
         if exchange < 0:
             asker = None if pipe.answering is None else pipe.answering.pop(-exchange, None)
             if asker is None:
@@ -121,12 +125,13 @@ class Circuits:
         if asked is None:
             asked = pipe.asked = {}
         if exchange in asked:
-            raise ValueError(f"exchange {exchange} is still open: the machine used its number twice")
+            raise ValueError(f"exchange {exchange} is still open: the state machine used its number twice")
         if len(asked) >= self.model.exchanges:
             oldest = next(iter(asked))
             self._fail(pipe.src, pipe.dst.id, asked.pop(oldest), oldest)
         asked[exchange] = channel
-        dst, twin = pipe.dst, pipe.twin
+        dst = pipe.dst
+        twin = pipe.twin
         if channel in dst.refused:
             self.counts["exchanges refused"] += 1
             self.agenda.push(self.agenda.now + 2 * pipe.latency, (None, partial(self._refuse, pipe, exchange), None))
@@ -156,7 +161,7 @@ class Circuits:
     # Dialling
 
     def dial_for(self, node: Node, send: Send) -> None:
-        """Keep a frame for a peer that is not connected, and dial it unless that is under way."""
+        """Queue a frame for an unconnected peer, and dial the peer unless a dial is in progress."""
         if send.exchange < 0 or send.peer == node.id:
             self.counts["answers that nobody waits for" if send.exchange < 0 else "frames to itself"] += 1
             return
@@ -180,7 +185,7 @@ class Circuits:
     def _dialled(self, node: Node, life: int, peer: NodeId, fails: bool, took: int) -> None:
         if node.life != life or node.machine is None or peer not in node.dialling:
             return
-        if node.frozen:  # it finds out when it goes on
+        if node.frozen:  # it handles the result when it thaws
             node.backlog.append((None, partial(self._dialled, node, life, peer, fails, took), None))
             return
         other = self.by_id.get(peer)
@@ -205,11 +210,12 @@ class Circuits:
         for mine in (node.pipes.get(other.id), other.pipes.get(node.id)):
             if mine is not None:
                 if not mine.fate and not mine.twin.fate:
-                    return  # the other side was faster: its PeerUp is on the way, and takes the outbox
+                    return  # the other side connected first: its PeerUp is on the way and will flush the outbox
                 self._leave(mine)
         latency = self.latencies[node.net.getrandbits(QUANTILE_BITS)] + node.lag_ms + other.lag_ms
         draw = node.net.getrandbits(30)
-        there, back = Pipe(node, other, latency, draw), Pipe(other, node, latency, draw ^ 0x2AAAAAAA)
+        there = Pipe(node, other, latency, draw)
+        back = Pipe(other, node, latency, draw ^ 0x2AAAAAAA)
         there.twin, back.twin = back, there
         if self.model.lossy:
             there.fate = "cut" if self.blocked(node.index, other.index) else ""
@@ -227,8 +233,9 @@ class Circuits:
         self._flush(there)
 
     def accept(self, back: Pipe) -> bool:
-        """Let the side that was dialled know the connection; False when it never comes to be."""
-        node, peer = back.src, back.dst.id
+        """Complete a connection on the dialled side. Return False if it cannot be established."""
+        node = back.src
+        peer = back.dst.id
         if back.twin.fate or node.machine is None or peer in node.pipes:
             if back.twin.up:
                 self._notice_later(back.twin, self.model.dead_after_ms)
@@ -237,7 +244,7 @@ class Circuits:
             return False
         node.pipes[peer] = back
         back.up = True
-        # What waited goes out after PeerUp was handled: pushed for now, and now comes after this.
+        # Queued frames must be sent after PeerUp is handled, so schedule the flush later in this millisecond.
         self.agenda.push(self.agenda.now, (None, partial(self._flush, back), None))
         return True
 
@@ -247,24 +254,24 @@ class Circuits:
                 self.post(pipe, send)
 
     def reachable(self, node: Node, other: Node) -> bool:
-        """Whether no cut keeps a node from dialling another."""
+        """Return whether a node can dial another without crossing a cut."""
         there = self.blocked(node.index, other.index)
         return not (there or (not self.model.lossy and self.blocked(other.index, node.index)))
 
-    # Ending
+    # Closing
 
     def drop(self, node: Node, peer: NodeId) -> None:
-        """Close a connection from one side, or give up dialling it."""
+        """Close a connection from one side, or cancel the dial."""
         pipe = node.pipes.get(peer)
         if pipe is None:
             self._undialled(node, node.life, peer)
             return
-        if not pipe.fate:  # else its end is on the way already
+        if not pipe.fate:  # otherwise the close is already on its way
             self._end_after(pipe)
         self._leave(pipe)
 
     def crash(self, node: Node) -> None:
-        """End all connections of a node that is gone: some ends are told, the others noticed by keepalive."""
+        """Close all connections of a crashed node. Some peers are notified, and the others notice by keepalive."""
         for pipe in node.pipes.values():
             pipe.up = False
             if not pipe.fate:
@@ -278,20 +285,22 @@ class Circuits:
         node.dialling = {}
 
     def break_all(self, node: Node, life: int) -> None:
-        """What the keepalives of its peers do to a node that is frozen for too long."""
+        """Break all connections of a node that has been frozen for longer than its peers' keepalive timeout."""
         if node.frozen and node.life == life:
             for pipe in list(node.pipes.values()):
                 self._doom(pipe, "frozen node", 0)
 
     def slow(self, node: Node, more_ms: int) -> None:
-        """Let a node's connections take so much longer, one way, from now on; less when it is negative."""
+        """Add `more_ms`, which may be negative, to the one-way latency of a node's connections."""
         node.lag_ms += more_ms
         for pipe in node.pipes.values():
             pipe.latency += more_ms
             pipe.twin.latency += more_ms
 
     def cut(self, name: str, sources: frozenset[int], targets: frozenset[int], nodes: list[Node]) -> None:
-        """Let nothing through from sources to targets until `heal`; a connection across ends, unless lossy."""
+        """Block traffic from `sources` to `targets` until `heal`. Connections across the cut break, except in lossy
+        mode.
+        """
         self.cuts[name] = (sources, targets)
         for index in sorted(sources | targets):
             for pipe in list(nodes[index].pipes.values()):
@@ -303,7 +312,7 @@ class Circuits:
                         way.fate = way.fate or "cut"
 
     def heal(self, name: str, nodes: list[Node]) -> None:
-        """Undo a cut: circuits can be built again, and datagrams pass."""
+        """Remove a cut, so that circuits can be built and datagrams pass again."""
         sources, targets = self.cuts.pop(name)
         for index in sorted(sources | targets):
             for pipe in nodes[index].pipes.values():
@@ -312,7 +321,7 @@ class Circuits:
                         way.fate = ""
 
     def blocked(self, source: int, target: int) -> bool:
-        """Whether a cut lies between two nodes, in that direction."""
+        """Return whether a cut blocks traffic from `source` to `target`."""
         return any(source in sources and target in targets for sources, targets in self.cuts.values())
 
     def _break(self, pipe: Pipe) -> None:
@@ -327,12 +336,12 @@ class Circuits:
             self._notice_later(way, notice)
 
     def _end_after(self, pipe: Pipe) -> None:
-        """Let the end of a connection follow the frames that are on their way."""
+        """Schedule a connection's close to arrive after the frames in flight."""
         at = max(pipe.last, self.agenda.now + pipe.latency)
         self.agenda.push(at, (None, partial(self._arrive_end, pipe), None))
 
     def _arrive_end(self, pipe: Pipe) -> None:
-        if pipe.fate:  # cut or broken on the way: the other side has only its keepalive
+        if pipe.fate:  # the close was lost on the way, so the other side must rely on its keepalive
             self._notice_later(pipe.twin, self.model.dead_after_ms)
         else:
             self._notice(pipe.twin)
@@ -345,8 +354,9 @@ class Circuits:
             self._leave(pipe)
 
     def _leave(self, pipe: Pipe) -> None:
-        """Take a connection from the side that learns of its end."""
-        node, peer = pipe.src, pipe.dst.id
+        """Remove a connection from the side that has noticed its end."""
+        node = pipe.src
+        peer = pipe.dst.id
         pipe.up = False
         pipe.twin.fate = pipe.twin.fate or "closed connection"
         if node.pipes.get(peer) is pipe:

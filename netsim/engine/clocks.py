@@ -1,56 +1,56 @@
-"""The clock of one node: wrong by a drift, set by a step, and never going back for the machine that reads it.
+"""A node's clock, which can drift and be stepped but never runs backwards for its state machine.
 
-A machine's `now` is the host's epoch + monotonic time. When the wall clock is set, the host tells the machine
-(`ClockStepped`) and lets `now` run faster or slower until it agrees again (machine.py); so does this model, at SLEW_PPM.
+A state machine's `now` is a fixed start time plus monotonic time. When the wall clock is stepped, the host sends
+`ClockStepped` and slews `now` until the two agree again (see machine.py). This model does the same at SLEW_PPM.
 """
 
 from typing import Final
 
 SLEW_PPM: Final = 100_000
-"""How much faster or slower `now` runs while it makes up for a step: a minute takes ten."""
+"""The slew rate after a step. Correcting one minute takes ten."""
 
 DRIFT_PPM_MAX: Final = 500_000
-"""Far beyond any quartz (about 100), and with the slew still a clock that runs forward."""
+"""Far more than any quartz crystal (about 100 ppm), yet the clock still runs forward while slewing."""
 
 _MILLION: Final = 1_000_000
 
 
 class Clock:
-    """A piecewise linear clock in integer milliseconds; `read` and `when` are exact inverses of each other."""
+    """A piecewise linear clock in integer milliseconds. `read` and `when` are exact inverses."""
 
     __slots__ = ("behind", "drift_ppm", "node0", "ppm", "world0")
 
     def __init__(self, now: int) -> None:
         self.world0 = self.node0 = now
         self.ppm = self.drift_ppm = 0
-        self.behind = 0  # what the wall clock is ahead of the machine's
+        self.behind = 0  # how far the wall clock is ahead of the state machine's
 
     def read(self, now: int) -> int:
-        """The node's time at a time of the world."""
+        """Convert a simulation time to the node's time."""
         past = now - self.world0
         return self.node0 + past + past * self.ppm // _MILLION
 
     def when(self, at: int) -> int:
-        """The first time of the world at which the node's clock shows at least that."""
+        """Return the earliest simulation time at which the node's clock reads at least `at`."""
         rate = _MILLION + self.ppm
         return self.world0 - ((self.node0 - at) * _MILLION // rate)
 
     def drift(self, now: int, ppm: int) -> int:
-        """Run wrong by so many millionths from now on; what is left to slew, as `settle` tells it."""
+        """Set the drift in ppm. Return the remaining slew time, as `settle` does."""
         self.settle(now)
         self.drift_ppm = ppm
         self._turn(now)
         return self._left()
 
     def step(self, now: int, delta: int) -> int:
-        """Set the wall clock by delta; what is left to slew, as `settle` tells it."""
+        """Step the wall clock by `delta`. Return the remaining slew time, as `settle` does."""
         self.settle(now)
         self.behind += delta
         self._turn(now)
         return self._left()
 
     def settle(self, now: int) -> int:
-        """Account for the slewing until now: the milliseconds of the world until it must be called again, 0 for never."""
+        """Apply the slewing so far. Return the simulated milliseconds until the next call is due, or 0 if none is."""
         past = now - self.world0
         wall = self.node0 + self.behind + past + past * self.drift_ppm // _MILLION
         self.behind = wall - self.read(now)
@@ -58,7 +58,7 @@ class Clock:
         return self._left()
 
     def boot(self, now: int) -> None:
-        """Begin anew from the wall clock, as a process does that was restarted: the machine's time may go back by that."""
+        """Reset to the wall clock, as a restarted process does. The state machine's time may jump backwards."""
         self.settle(now)
         self.node0 += self.behind
         self.behind = 0

@@ -1,8 +1,8 @@
-"""What happens when: the queue of everything that is due, in the order of time and then of scheduling.
+"""The event queue, ordered by time and then by order of scheduling.
 
-Time is whole milliseconds, so entries of one millisecond share a list, and the heap holds each distinct millisecond once.
-That gives exactly the order of a heap of (time, sequence number, …) at a fraction of its cost when thousands of nodes are
-busy: no comparison of tuples, no sequence numbers, and appending keeps the order of scheduling by itself.
+Time is in whole milliseconds, so the entries of one millisecond share a list and the heap holds each millisecond once.
+The order is exactly that of a heap of (time, sequence number, …), but it is much cheaper with thousands of busy nodes
+because it needs neither tuple comparisons nor sequence numbers.
 """
 
 from heapq import heapify, heappush
@@ -11,11 +11,11 @@ from typing import Any, TypeAlias
 from node.overlay.machine import TimerFired
 
 Entry: TypeAlias = tuple[Any, Any, Any]
-"""(node or None, event or what to call, guard); see netsim.engine.world, which alone takes entries apart."""
+"""(node or None, event or callback, guard). Only netsim.engine.world interprets entries."""
 
 
 class Agenda:
-    """The entries that are due and the present moment, in Unix milliseconds."""
+    """The scheduled entries and the current time, in Unix milliseconds."""
 
     __slots__ = ("buckets", "now", "times")
 
@@ -25,7 +25,7 @@ class Agenda:
         self.times: list[int] = []
 
     def push(self, at: int, entry: Entry) -> None:
-        """Put an entry after all others of its millisecond; the past is now."""
+        """Add an entry after all others of its millisecond. A time in the past means now."""
         if at < self.now:  # noqa: PLR1730 - max() costs more than all the rest
             at = self.now
         bucket = self.buckets.get(at)
@@ -36,10 +36,10 @@ class Agenda:
             bucket.append(entry)
 
     def prune(self, stale: int, limit: int) -> int:
-        """Drop timers that can no longer fire once they outnumber limit; how many may still be stale is returned.
+        """Drop stale timers if there are more than `limit`, and return the number that may remain.
 
-        A machine that resets a long timer with every frame would otherwise fill the memory with entries that do nothing.
-        Called between two milliseconds.
+        Without this, a state machine that resets a long timer on every frame would fill the memory with dead entries.
+        Call it only between two milliseconds.
         """
         if stale <= limit:
             return stale
@@ -58,6 +58,6 @@ class Agenda:
 
 
 def is_stale(entry: Entry) -> bool:
-    """Whether it is a timer that was cancelled or replaced: an armed timer is the very entry that the node names."""
+    """Return whether an entry is a cancelled or replaced timer. A live timer is the entry in its node's `armed` map."""
     node, event, _ = entry
     return type(event) is TimerFired and node.armed.get(event.key) is not entry

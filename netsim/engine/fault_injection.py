@@ -1,14 +1,15 @@
-"""What may befall a node or the network, one function each; a plan of them is in netsim.engine.faults.
+"""Fault injection, with one function per fault. netsim.engine.faults schedules them from a plan.
 
-Each counts what it did in `World.counts`, so that a run can prove that its faults took place; one that finds nothing to do
-(a crash of a node that is down) does nothing and counts nothing.
+Each function increments a counter in `World.counts`, so that a run can prove that its faults happened. A fault without
+effect, such as crashing a stopped node, is not counted.
 
-* A crash loses everything but what was persisted. The store commits whole transactions, so a write is there or not; `torn`
-  is for disks that lie: "lost" undoes the last write although what followed it was sent, "half" leaves half of its value.
-* A frozen node handles nothing, then all that came meanwhile. Frozen for longer than the keepalive allows, its peers take
-  it for dead and the connections end.
-* A step of the clock is told to the machine, whose `now` is slewed; drift nobody notices.
-* Disks of chunks are those of the durability world, which hears of their hazards and counts them.
+* A crash loses everything that was not persisted. The store commits whole transactions, so writes are atomic. `torn`
+  models a faulty disk: "lost" undoes the last write although the messages after it were sent, and "half" truncates its
+  value.
+* A frozen node handles nothing, and then handles its backlog. If it is frozen for longer than the keepalive timeout,
+  its peers close their connections.
+* A clock step is reported to the state machine, whose `now` is slewed. Drift is not reported.
+* Chunk disks exist only in the durability simulation, which handles and counts their faults.
 """
 
 from collections.abc import Iterable
@@ -22,28 +23,28 @@ from node.overlay.machine import ClockStepped
 
 
 class Crashed(NamedTuple):
-    """A node was killed."""
+    """Event: a node was killed."""
 
 
 class ReachChanged(NamedTuple):
-    """A node froze or goes on; noted of node -1, a cut began or was healed."""
+    """Event: a node froze or thawed. For node -1, a cut began or healed."""
 
 
 class DiskMissing(NamedTuple):
-    """The disk with a node's chunks is not there from now on, or is there again; lost: it never will be."""
+    """Event: a node's chunk disk went missing or returned. `is_lost` means that it will never return."""
 
     is_missing: bool
     is_lost: bool = False
 
 
 class DiskRots(NamedTuple):
-    """Of 1,000 replicas on a node's disk so many are damaged."""
+    """Event: `share` per 1,000 replicas on a node's disk were damaged."""
 
     share: int
 
 
 def crash(world: World, index: int, torn: str = "") -> None:
-    """Kill a node: all but its records is gone; torn "lost" undoes its last write, "half" leaves half of it."""
+    """Kill a node, keeping only its persisted records. `torn` undoes ("lost") or truncates ("half") its last write."""
     node = world.nodes[index]
     if not node.up:
         return
@@ -56,19 +57,20 @@ def crash(world: World, index: int, torn: str = "") -> None:
 
 
 def restart(world: World, index: int) -> None:
-    """Start a node that is down, from its records, with a generator of its own."""
+    """Start a stopped node from its records, with a new random generator."""
     if not world.nodes[index].up and not world.nodes[index].gone:
         world.counts["restarts"] += 1
         world.start(world.nodes[index])
 
 
 def freeze(world: World, index: int, duration: int) -> None:
-    """Let a node handle nothing for so many milliseconds."""
+    """Suspend a node for `duration` milliseconds."""
     node = world.nodes[index]
     if not node.up or node.frozen:
         return
     world.counts["freezes"] += 1
-    node.frozen, node.handle = True, None
+    node.frozen = True
+    node.handle = None
     world.at(world.now + duration, partial(_thaw, world, node, node.life))
     dead_after = world.links.dead_after_ms
     if duration >= dead_after:
@@ -77,14 +79,15 @@ def freeze(world: World, index: int, duration: int) -> None:
 
 
 def fill_disk(world: World, index: int, *, full: bool) -> None:
-    """Let every Persist of a node fail from now on, or no longer."""
+    """Make every Persist of a node fail, or succeed again."""
     world.nodes[index].disk_full = full
     world.counts["full disks"] += full
 
 
 def step_clock(world: World, index: int, delta: int) -> None:
-    """Set the wall clock of a node by so many milliseconds."""
-    node, clock = world.nodes[index], _clock(world, index)
+    """Step a node's wall clock by `delta` milliseconds."""
+    node = world.nodes[index]
+    clock = _clock(world, index)
     world.counts["clock steps"] += 1
     _slew(world, node, clock, clock.step(world.now, delta))
     if node.up:
@@ -92,28 +95,28 @@ def step_clock(world: World, index: int, delta: int) -> None:
 
 
 def drift_clock(world: World, index: int, ppm: int) -> None:
-    """Let the clock of a node run fast or slow from now on."""
+    """Make a node's clock drift by `ppm` from now on."""
     clock = _clock(world, index)
     world.counts["clock drifts"] += 1
     _slew(world, world.nodes[index], clock, clock.drift(world.now, ppm))
 
 
 def slow(world: World, nodes: Iterable[int], more_ms: int) -> None:
-    """Let the connections of nodes take so much longer, one way, or as much less again."""
+    """Add `more_ms`, which may be negative, to the one-way latency of the nodes' connections."""
     world.counts["slow links"] += more_ms > 0
     for index in nodes:
         world.circuits.slow(world.nodes[index], more_ms)
 
 
 def cut(world: World, name: str, sources: Iterable[int], targets: Iterable[int]) -> None:
-    """Let nothing through from sources to targets, until `heal` of the same name."""
+    """Block traffic from `sources` to `targets` until `heal` is called with the same name."""
     world.counts["cuts"] += 1
     world.circuits.cut(name, frozenset(sources), frozenset(targets), world.nodes)
     world.note(-1, ReachChanged())
 
 
 def heal(world: World, name: str) -> None:
-    """Undo a cut."""
+    """Remove a cut."""
     world.counts["heals"] += 1
     world.circuits.heal(name, world.nodes)
     world.note(-1, ReachChanged())
@@ -135,7 +138,8 @@ def _thaw(world: World, node: Node, life: int) -> None:
     if node.frozen and node.life == life:
         node.frozen = False
         world.attach(node)
-        backlog, node.backlog = node.backlog, []
+        backlog = node.backlog
+        node.backlog = []
         for entry in backlog:
             world.agenda.push(world.now, entry)
         world.note(node.index, ReachChanged())
@@ -149,7 +153,7 @@ def _clock(world: World, index: int) -> Clock:
 
 
 def _slew(world: World, node: Node, clock: Clock, left: int) -> None:
-    """Put the timers where the clock will now show their time, and look again when the slewing is over."""
+    """Reschedule a node's timers for its changed clock, and again when the slewing ends."""
     for key, (_, event, at) in list(node.armed.items()):
         entry = (node, event, at)
         node.armed[key] = entry

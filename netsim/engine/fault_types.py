@@ -1,6 +1,7 @@
-"""What can go wrong, one class for each kind; a plan of them is in netsim.engine.faults, what they do in netsim.engine.fault_injection.
+"""The fault types. netsim.engine.faults combines them into plans, and netsim.engine.fault_injection applies them.
 
-Times are milliseconds from the world's beginning, nodes are given by index.
+Times are milliseconds from the start of the simulation, and nodes are given by index. The first line of each docstring
+is printed by `lucid-netsim run --example`.
 """
 
 from dataclasses import dataclass
@@ -9,17 +10,17 @@ from typing import Final, TypeAlias
 
 @dataclass(frozen=True, slots=True)
 class Crash:
-    """A node is killed; started again after down_ms, or by a Restart when that is 0."""
+    """A node is killed. It restarts after down_ms or, if that is 0, when a restart fault occurs."""
 
     node: int
     at: int
     down_ms: int = 0
-    torn: str = ""  # what becomes of its last write: "" kept, "lost" undone, "half" cut in half
+    torn: str = ""  # the fate of its last write: "" kept, "lost" undone, "half" truncated
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """A node that was killed, or stopped by itself, is started again."""
+    """A node that was killed or has stopped is started again."""
 
     node: int
     at: int
@@ -27,7 +28,7 @@ class Restart:
 
 @dataclass(frozen=True, slots=True)
 class Freeze:
-    """A node handles nothing for a while, then everything that came meanwhile."""
+    """A node is suspended for for_ms, then handles everything that arrived in the meantime."""
 
     node: int
     at: int
@@ -36,7 +37,7 @@ class Freeze:
 
 @dataclass(frozen=True, slots=True)
 class FullDisk:
-    """Nothing more can be persisted until for_ms later (0: for good): a node that tries stops."""
+    """A node's disk is full for for_ms (0: permanently). The node stops if it tries to write."""
 
     node: int
     at: int
@@ -45,7 +46,7 @@ class FullDisk:
 
 @dataclass(frozen=True, slots=True)
 class MissingDisk:
-    """The disk with a node's chunks is missing until for_ms later (0: for good), and the node runs on; durability alone."""
+    """A running node's chunk disk is missing for for_ms (0: permanently). Durability scenario only."""
 
     node: int
     at: int
@@ -54,7 +55,7 @@ class MissingDisk:
 
 @dataclass(frozen=True, slots=True)
 class RottenDisk:
-    """Of 1,000 chunks on a node's disk so many (share) are damaged, a segment each; durability alone."""
+    """One segment is damaged in `share` per 1,000 chunks on a node's disk. Durability scenario only."""
 
     node: int
     at: int
@@ -63,7 +64,7 @@ class RottenDisk:
 
 @dataclass(frozen=True, slots=True)
 class StepClock:
-    """A node's wall clock is set."""
+    """A node's wall clock jumps by delta_ms."""
 
     node: int
     at: int
@@ -72,7 +73,7 @@ class StepClock:
 
 @dataclass(frozen=True, slots=True)
 class DriftClock:
-    """A node's clock runs wrong by millionths from then on."""
+    """A node's clock starts to drift by ppm parts per million."""
 
     node: int
     at: int
@@ -81,7 +82,7 @@ class DriftClock:
 
 @dataclass(frozen=True, slots=True)
 class Slow:
-    """The connections of some nodes take latency_ms longer, one way, until for_ms later (0: to the end)."""
+    """The one-way latency of some nodes increases by latency_ms for for_ms (0: until the end)."""
 
     nodes: tuple[int, ...]
     at: int
@@ -91,7 +92,7 @@ class Slow:
 
 @dataclass(frozen=True, slots=True)
 class MassRestart:
-    """A share of all nodes (in thousandths) is killed within spread_ms, each for down_ms."""
+    """Within spread_ms, `share` per 1,000 nodes are killed, each for down_ms."""
 
     at: int
     share: int
@@ -101,7 +102,7 @@ class MassRestart:
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """Nodes leave for good."""
+    """Nodes leave permanently."""
 
     nodes: tuple[int, ...]
     at: int
@@ -109,18 +110,18 @@ class Gone:
 
 @dataclass(frozen=True, slots=True)
 class Churn:
-    """Nodes come and go between two times: each stays up for session_ms and down for down_ms in the mean, both exponential."""
+    """Nodes alternate between online and offline, for exponential times with the means session_ms and down_ms."""
 
     at: int
     until: int
     session_ms: int
     down_ms: int
-    nodes: tuple[int, ...] = ()  # none named: all
+    nodes: tuple[int, ...] = ()  # empty means all nodes
 
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """Nothing passes from sources to targets, in that direction, for a while or until a Heal of that name."""
+    """Traffic from sources to targets is blocked for for_ms, or until a heal fault with the same name."""
 
     name: str
     at: int
@@ -131,7 +132,7 @@ class Cut:
 
 @dataclass(frozen=True, slots=True)
 class Heal:
-    """A cut ends."""
+    """The cut with this name ends."""
 
     name: str
     at: int
@@ -170,7 +171,7 @@ KINDS: Final[dict[str, type[Fault]]] = {
     "cut": Cut,
     "heal": Heal,
 }
-"""The tables of a plan in TOML."""
+"""The fault type for each TOML table name."""
 
 EVIDENCE: Final[dict[type, str]] = {
     Crash: "crashes",
@@ -188,6 +189,6 @@ EVIDENCE: Final[dict[type, str]] = {
     Cut: "cuts",
     Heal: "heals",
 }
-"""The world's counter that moves when a fault of a kind happens."""
+"""The counter that each kind of fault increments."""
 OF_CHUNKS: Final = (MissingDisk, RottenDisk)
-"""Faults of disks of chunks, which only the durability world has."""
+"""Faults of chunk disks, which exist only in the durability simulation."""

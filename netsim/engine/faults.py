@@ -1,14 +1,15 @@
-"""What goes wrong in a run, as data: a plan of faults with times, checked for contradictions before anything happens.
+"""Fault plans: lists of timed faults that are validated before the run starts.
 
-Times are milliseconds from the world's beginning, nodes are given by index. A plan can be written in TOML, one table for
-each fault, with the fields of its class below:
+Times are milliseconds from the start of the simulation, and nodes are given by index. In TOML, each fault is a table
+with the fields of its class in netsim.engine.fault_types:
 
     [[crash]]
     node = 3
     at = 10_000
     down_ms = 60_000
 
-`expand` turns what is drawn at random (`Churn`, `MassRestart`) into single crashes, so that shrinking a plan can remove one.
+`expand` turns random faults (`Churn`, `MassRestart`) into individual crashes, so that shrinking can remove them one by
+one.
 """
 
 import tomllib
@@ -43,18 +44,18 @@ from netsim.engine.world import World
 
 
 class InvalidPlanError(LucidError):
-    """A plan that cannot happen as it is written; the text is a sentence for each reason."""
+    """A fault plan is invalid or contradictory. The message lists every reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Faults in any order; those of one time happen in the order of the plan."""
+    """Faults in any order. Simultaneous faults are applied in the order listed."""
 
     faults: tuple[Fault, ...] = ()
 
     @property
     def end(self) -> int:
-        """When the last fault is over, in milliseconds from the beginning; a fault without end is over when it begins."""
+        """The time at which the last fault ends, in ms from the start. For a permanent fault, its start counts."""
         return max((_end(fault) for fault in self.faults), default=0)
 
 
@@ -62,17 +63,17 @@ NO_FAULTS: Final = Plan()
 
 
 def parse(text: str) -> Plan:
-    """The plan of a TOML text; raises Contradiction for tables and fields that do not exist."""
+    """Parse a plan from TOML. Raise InvalidPlanError for unknown tables or fields."""
     try:
         tables = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise InvalidPlanError(f"the plan is not TOML: {error}") from error
+        raise InvalidPlanError(f"the plan is not valid TOML: {error}") from error
     faults: list[Fault] = []
     wrong: list[str] = []
     for name, entries in tables.items():
         kind = KINDS.get(name)
         if kind is None or not isinstance(entries, list):
-            wrong.append(f"there is no fault [[{name}]]: write one of {', '.join(KINDS)} in double brackets")
+            wrong.append(f"there is no fault [[{name}]]: use one of {', '.join(KINDS)} in double brackets")
             continue
         for entry in entries:
             try:
@@ -85,34 +86,34 @@ def parse(text: str) -> Plan:
 
 
 def from_fields(kind: type[Fault], entry: object) -> Fault:
-    """A fault from its fields by name; raises Contradiction when one is missing, unknown or of another type."""
+    """Build a fault from its fields. Raise InvalidPlanError if one is missing, unknown or of the wrong type."""
     if not isinstance(entry, dict):
         raise InvalidPlanError("has no fields")
     known = {field.name: field for field in fields(kind)}
     if unknown := [str(name) for name in entry if name not in known]:
         raise InvalidPlanError(f"has no field {', '.join(unknown)}: its fields are {', '.join(known)}")
     if missing := [name for name, field in known.items() if field.default is MISSING and name not in entry]:
-        raise InvalidPlanError(f"lacks {', '.join(missing)}")
+        raise InvalidPlanError(f"is missing {', '.join(missing)}")
     values: dict[str, object] = {}
     for name, value in entry.items():
         if "tuple" in str(known[name].type):
             if not (isinstance(value, list) and all(type(item) is int for item in value)):
-                raise InvalidPlanError(f"{name} is a list of node indices")
+                raise InvalidPlanError(f"{name} must be a list of node indices")
             values[name] = tuple(value)
         elif type(value) is not (expected := str if known[name].type is str else int):
-            raise InvalidPlanError(f"{name} is {'text' if expected is str else 'a whole number'}")
+            raise InvalidPlanError(f"{name} must be {'text' if expected is str else 'a whole number'}")
         else:
             values[name] = value
     return kind(**values)  # type: ignore[arg-type] # checked against the fields just above
 
 
 def table_of(fault: Fault) -> str:
-    """The table of a plan in TOML in which a fault stands."""
+    """Return the name of a fault's TOML table."""
     return next(name for name, kind in KINDS.items() if type(fault) is kind)
 
 
 def described(fault: Fault) -> str:
-    """A fault in a line: its kind, and its fields as a plan in TOML has them."""
+    """Format a fault on one line, with its table name and fields as in TOML."""
     told = ", ".join(
         f"{name} = {list(value) if isinstance(value, tuple) else value}" for name, value in asdict(fault).items()
     )
@@ -120,7 +121,7 @@ def described(fault: Fault) -> str:
 
 
 def complaints(plan: Plan, nodes: int) -> list[str]:
-    """Why a plan cannot happen as written in a world of so many nodes, a sentence each."""
+    """Return one message for each reason why a plan is invalid with the given number of nodes."""
     wrong: list[str] = []
     for fault in plan.faults:
         wrong += (f"{_name(fault)}: {reason}" for reason in _alone(fault, nodes))
@@ -128,9 +129,10 @@ def complaints(plan: Plan, nodes: int) -> list[str]:
 
 
 def expand(plan: Plan, seed: int, nodes: int) -> Plan:
-    """The plan with everything drawn that is random in it; raises Contradiction.
+    """Return the plan with its random faults replaced by individual crashes. Raise InvalidPlanError if it is invalid.
 
-    Each Churn and MassRestart draws from a generator of its own, by its fields: removing another fault does not shift it.
+    Each Churn and MassRestart has its own generator, seeded by its fields, so removing another fault does not change
+    it.
     """
     if wrong := complaints(plan, nodes):
         raise InvalidPlanError("; ".join(wrong))
@@ -151,7 +153,7 @@ def expand(plan: Plan, seed: int, nodes: int) -> Plan:
 
 
 def restarts(plan: Plan) -> dict[int, list[int]]:
-    """When an expanded plan starts each node again, in milliseconds from the beginning: who is down after the last of them stays so."""
+    """Return each node's restart times in an expanded plan, in ms from the start. A later crash is permanent."""
     found: dict[int, list[int]] = {}
     for fault in plan.faults:
         if isinstance(fault, Restart) or (isinstance(fault, Crash) and fault.down_ms):
@@ -160,9 +162,9 @@ def restarts(plan: Plan) -> dict[int, list[int]]:
 
 
 def apply(world: World, plan: Plan, nodes: int | None = None) -> Plan:
-    """Schedule a plan, from the world's present on, for its first so many nodes or for all; the expanded plan is returned.
+    """Schedule a plan from the current time for the first `nodes` nodes (default: all), and return the expanded plan.
 
-    Raises Contradiction.
+    Raise InvalidPlanError if it is invalid.
     """
     expanded = expand(plan, world.seed, len(world.nodes) if nodes is None else nodes)
     start = world.now
@@ -207,12 +209,13 @@ def _schedule(world: World, start: int, fault: Fault) -> None:
         case Heal(name):
             world.at(at, partial(fault_injection.heal, world, name))
         case MassRestart() | Churn() | Gone():
-            raise AssertionError("expanded before it is scheduled")
+            raise AssertionError("this fault must be expanded before it is scheduled")
 
 
 def _churned(fault: Churn, node: int, seed: int) -> list[Crash]:
     rng = derive(seed, "faults", repr(fault), node)
-    up, down = exponential(fault.session_ms), exponential(fault.down_ms)
+    up = exponential(fault.session_ms)
+    down = exponential(fault.down_ms)
     crashes: list[Crash] = []
     at = fault.at + up[rng.getrandbits(QUANTILE_BITS)]
     while at < fault.until:
@@ -257,48 +260,48 @@ def _nodes_of(fault: Fault) -> tuple[int, ...]:
 
 
 def _alone(fault: Fault, nodes: int) -> list[str]:
-    """What is wrong with one fault, whatever the others are."""
+    """Return the errors in a single fault, regardless of the other faults."""
     wrong = [f"there is no node {node} among {nodes}" for node in _nodes_of(fault) if not 0 <= node < nodes]
     if fault.at < 0:
-        wrong.append("a time before the beginning")
+        wrong.append("at must not be negative")
     match fault:
         case Crash(_, _, down_ms, torn):
             if down_ms < 0:
-                wrong.append("it is down for a negative time")
+                wrong.append("down_ms must not be negative")
             if torn not in {"", "lost", "half"}:
-                wrong.append(f'torn is "lost", "half" or nothing, not "{torn}"')
+                wrong.append(f'torn must be "lost", "half" or empty, not "{torn}"')
         case Freeze(_, _, for_ms) if for_ms <= 0:
-            wrong.append("it is frozen for no time")
+            wrong.append("for_ms must be above 0")
         case FullDisk(_, _, for_ms) | MissingDisk(_, _, for_ms) if for_ms < 0:
-            wrong.append("it lasts a negative time")
+            wrong.append("for_ms must not be negative")
         case RottenDisk(_, _, share) if not 0 < share <= 1000:
-            wrong.append("the share lies between 1 and 1000 thousandths")
+            wrong.append("share must be between 1 and 1000")
         case StepClock(_, _, 0):
-            wrong.append("a step of 0 is none")
+            wrong.append("delta_ms must not be 0")
         case DriftClock(_, _, ppm) if abs(ppm) > DRIFT_PPM_MAX:
-            wrong.append(f"no clock drifts by more than {DRIFT_PPM_MAX} ppm")
+            wrong.append(f"the drift must not exceed {DRIFT_PPM_MAX} ppm")
         case MassRestart(_, share, down_ms, spread_ms):
             if not 0 < share <= 1000 or down_ms <= 0 or spread_ms < 0:
-                wrong.append("the share lies between 1 and 1000 thousandths, down_ms above 0, spread_ms not below 0")
+                wrong.append("share must be between 1 and 1000, down_ms above 0 and spread_ms not negative")
         case Gone(()) | Slow(()):
-            wrong.append("nobody is named")
+            wrong.append("nodes must not be empty")
         case Slow(_, _, latency_ms, for_ms) if latency_ms <= 0 or for_ms < 0:
-            wrong.append("latency_ms is above 0, and it lasts no negative time")
+            wrong.append("latency_ms must be above 0 and for_ms not negative")
         case Churn(at, until, session_ms, down_ms):
             if until <= at or session_ms <= 0 or down_ms <= 0:
-                wrong.append("until comes after at, and session_ms and down_ms are above 0")
+                wrong.append("until must be after at, and session_ms and down_ms above 0")
         case Cut(_, _, sources, targets, for_ms):
             if not sources or not targets or for_ms < 0:
-                wrong.append("sources and targets name a node at least, and for_ms is not negative")
+                wrong.append("sources and targets must not be empty, and for_ms not negative")
         case _:
             pass
     return wrong
 
 
 def _together(plan: Plan, nodes: int) -> list[str]:
-    """Contradictions between faults: each node's and each cut's story, told in the order of time."""
+    """Return the contradictions between faults, found by following each node and each cut through time."""
     wrong: list[str] = []
-    down: dict[int, int | None] = {}  # node to when it is up again, None for not by itself
+    down: dict[int, int | None] = {}  # the time at which each node restarts, or None if it stays down
     cuts: dict[str, int | None] = {}
     churned = {node: fault for fault in plan.faults if isinstance(fault, Churn) for node in fault.nodes or range(nodes)}
     for fault in sorted(plan.faults, key=lambda fault: fault.at):
@@ -309,24 +312,26 @@ def _together(plan: Plan, nodes: int) -> list[str]:
                     again = down.get(node, -1)
                     is_down = again is None or again > at
                     if node in churned and churned[node].at <= at < churned[node].until:
-                        wrong.append(f"{_name(fault)}: node {node} is churned then, so nobody knows whether it is up")
+                        wrong.append(
+                            f"{_name(fault)}: node {node} is under churn at that time, so its state is unknown"
+                        )
                     elif isinstance(fault, Restart):
                         if not _may_be_down(node, at, is_down=is_down, plan=plan):
-                            wrong.append(f"{_name(fault)}: node {node} is not down then")
+                            wrong.append(f"{_name(fault)}: node {node} is not down at that time")
                         down.pop(node, None)
                     elif is_down:
-                        wrong.append(f"{_name(fault)}: node {node} is down then")
+                        wrong.append(f"{_name(fault)}: node {node} is down at that time")
                     elif not isinstance(fault, Freeze):
                         lasting = isinstance(fault, Crash) and fault.down_ms
                         down[node] = at + lasting if lasting else None
             case Cut(name, _, _, _, for_ms):
                 until = cuts.get(name, -1)
                 if until is None or until > at:
-                    wrong.append(f"{_name(fault)}: there is a cut {name} already")
+                    wrong.append(f"{_name(fault)}: a cut named {name} is already active")
                 cuts[name] = at + for_ms if for_ms else None
             case Heal(name):
                 if cuts.get(name, -1) is not None:
-                    wrong.append(f"{_name(fault)}: there is no cut {name} to heal then")
+                    wrong.append(f"{_name(fault)}: there is no cut {name} to heal at that time")
                 cuts.pop(name, None)
             case _:
                 pass
@@ -334,7 +339,7 @@ def _together(plan: Plan, nodes: int) -> list[str]:
 
 
 def _may_be_down(node: int, at: int, *, is_down: bool, plan: Plan) -> bool:
-    """Whether a node is down, or may have stopped because its disk was full."""
+    """Return whether a node is down, or may have stopped because its disk was full."""
     return is_down or any(
         isinstance(fault, FullDisk) and fault.node == node and fault.at <= at for fault in plan.faults
     )

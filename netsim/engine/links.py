@@ -1,18 +1,18 @@
-"""How the network between two nodes behaves: what a circuit costs, how long it lives, and how it fails.
+"""The link model: the latency, bandwidth, lifetime and failure modes of a connection between two nodes.
 
-The rule of the ordinary model is Tor's and TCP's: while a connection lives, it delivers everything once and in order;
-loss shows as a broken connection, never as a missing frame. So a network cut in one direction breaks the connections that
-cross it, and nobody can dial across; what still comes through the other direction does until the break is noticed, by
-keepalive, `dead_after_ms` later. With `lossy` frames are datagrams instead: each may be lost, doubled or overtaken, and a
-cut swallows one direction for as long as it lasts while connections live on. Tor does nothing of the kind; it is a stress
-for protocols that believe too much.
+The normal model behaves like TCP over Tor. A live connection delivers every frame once and in order, and loss appears
+only as a broken connection. A one-way cut therefore breaks the connections that cross it and prevents dials. The other
+direction keeps delivering until the keepalive detects the break, `dead_after_ms` later.
 
-Two nodes share one connection, whoever dialled, and all channels share its order. Every draw is an integer from a table
-of quantiles, computed in decimal arithmetic, so that no mathematical library of a machine can change a run.
+With `lossy`, frames are datagrams that can be lost, duplicated or reordered, and a cut drops one direction while the
+connections stay up. Tor does not behave like this. The mode is a stress test for protocols that assume too much.
 
-Source: docs/architecture.md. A private Tor network on loopback was measured: a first connection
-171-312 ms, round trips 9-231 ms with a median of 16, 3-9 MiB/s on one circuit. What the public network adds is an
-assumption, not a measurement: round trips of 0.3-1 s and connections of 2-15 s, as published for onion services.
+Two nodes share one connection, whichever of them dialled, and all channels share its ordering. Every random value is an
+integer from a table of quantiles computed in decimal arithmetic, so the platform's maths library cannot change a run.
+
+Source: docs/architecture.md. Measurements of a private Tor network on loopback gave 171-312 ms for a first connection,
+round trips of 9-231 ms (median 16) and 3-9 MiB/s per circuit. The values for the public network are assumptions based
+on published figures for onion services: round trips of 0.3-1 s and connection times of 2-15 s.
 """
 
 from dataclasses import dataclass
@@ -22,43 +22,50 @@ from statistics import NormalDist
 from typing import Final
 
 QUANTILE_BITS: Final = 10
-"""A draw takes that many bits: 1,024 quantiles, so the rarest value of a table comes once in a thousand draws."""
+"""The number of random bits per sample. With 1,024 quantiles, the rarest value occurs about once in a thousand."""
 
 SCALE_BITS: Final = 10
 """Jitter is a factor in units of 1/1024."""
 
 ABOVE_ZERO: Final = (
-    "latency_ms", "dial_ms", "dial_deadline_ms", "bytes_per_s", "dead_after_ms", "outbox_frames", "outbox_wait_ms", "exchanges",
-)  # fmt: skip
+    "latency_ms",
+    "dial_ms",
+    "dial_deadline_ms",
+    "bytes_per_s",
+    "dead_after_ms",
+    "outbox_frames",
+    "outbox_wait_ms",
+    "exchanges",
+)
 
 
 @dataclass(frozen=True, slots=True)
 class LinkModel:
-    """What every connection of a world is drawn from; times in milliseconds, shares in thousandths."""
+    """The distributions from which every connection is sampled. Times are in milliseconds, shares in thousandths."""
 
-    latency_ms: int = 250  # median of a circuit's own one-way latency
+    latency_ms: int = 250  # median one-way latency of a circuit
     spread: int = 500  # log-normal sigma between circuits
     jitter: int = 250  # log-normal sigma between the frames of one circuit
-    dial_ms: int = 4_000  # median of descriptor, introduction, rendezvous and the handshake
-    dial_spread: int = 500  # 95 % lie between 1.5 and 10.7 s
-    dial_failures: int = 50  # dials that fail although the other side is there
-    dial_deadline_ms: int = 45_000  # when a dial to nobody is given up
-    bytes_per_s: int = 500_000  # of one circuit in one direction
-    life_ms: int = 4 * 3_600_000  # mean of an exponential lifetime; 0 is for ever
-    silent: int = 300  # broken circuits and dead processes that only the keepalive notices
-    dead_after_ms: int = 45_000  # the keepalive's verdict
-    outbox_frames: int = 64  # frames that wait for a peer being dialled; the oldest is dropped
-    outbox_wait_ms: int = 30_000  # a frame that would wait longer for the frames before it is dropped
-    exchanges: int = 256  # open at a time on a connection and in a direction; the oldest is broken off
+    dial_ms: int = 4_000  # median time for descriptor, introduction, rendezvous and handshake
+    dial_spread: int = 500  # 95 % of dials take 1.5 to 10.7 s
+    dial_failures: int = 50  # share of dials that fail although the peer is online
+    dial_deadline_ms: int = 45_000  # timeout of a dial to an unreachable peer
+    bytes_per_s: int = 500_000  # per circuit and direction
+    life_ms: int = 4 * 3_600_000  # mean of an exponential lifetime; 0 means unlimited
+    silent: int = 300  # share of broken circuits and crashes that only the keepalive detects
+    dead_after_ms: int = 45_000  # keepalive timeout
+    outbox_frames: int = 64  # frames queued while dialling; the oldest is dropped
+    outbox_wait_ms: int = 30_000  # a frame that would queue for longer is dropped
+    exchanges: int = 256  # open exchanges per connection and direction; the oldest is aborted
     lossy: bool = False
-    loss: int = 0  # of frames; these three in lossy mode alone
+    loss: int = 0  # share of frames; this and the next two apply only in lossy mode
     doubled: int = 0
     overtaken: int = 0
 
     def complaints(self) -> list[str]:
-        """What is wrong with it, a sentence each."""
+        """Return one message for each invalid value."""
         wrong = [
-            f"{name} is {share} thousandths: a share lies between 0 and 1000"
+            f"{name} is {share} thousandths: it must be between 0 and 1000"
             for name in ("dial_failures", "silent", "loss", "doubled", "overtaken")
             if not 0 <= (share := int(getattr(self, name))) <= 1000
         ]
@@ -71,12 +78,15 @@ class LinkModel:
             if (value := int(getattr(self, name))) < 0
         ]
         if not self.lossy and self.loss | self.doubled | self.overtaken:
-            wrong.append("a stream loses, doubles and overtakes nothing: set lossy, or leave these three at 0")
+            wrong.append(
+                "a stream cannot lose, duplicate or reorder frames: set lossy, or leave loss, "
+                "doubled and overtaken at 0"
+            )
         return wrong
 
 
 TOR: Final = LinkModel()
-"""The public network, as assumed above."""
+"""The public Tor network, with the assumed values above."""
 
 PRIVATE: Final = LinkModel(
     latency_ms=8,
@@ -91,12 +101,12 @@ PRIVATE: Final = LinkModel(
 """The private Tor network of a devnet, as measured."""
 
 LOSSY: Final = LinkModel(lossy=True, loss=50, doubled=20, overtaken=100)
-"""Datagrams, for stress."""
+"""Unreliable datagrams, for stress tests."""
 
 
 @lru_cache(maxsize=32)
 def lognormal(median: int, sigma: int) -> tuple[int, ...]:
-    """The quantiles of a log-normal distribution, each at least 1; sigma in thousandths."""
+    """Return the quantiles of a log-normal distribution, each at least 1. `sigma` is in thousandths."""
     size = 1 << QUANTILE_BITS
     normal = NormalDist()
     with localcontext() as context:
@@ -107,7 +117,7 @@ def lognormal(median: int, sigma: int) -> tuple[int, ...]:
 
 @lru_cache(maxsize=32)
 def exponential(mean: int) -> tuple[int, ...]:
-    """The quantiles of an exponential distribution, each at least 1."""
+    """Return the quantiles of an exponential distribution, each at least 1."""
     size = 1 << QUANTILE_BITS
     with localcontext() as context:
         context.prec = 20

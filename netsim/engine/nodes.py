@@ -1,4 +1,4 @@
-"""What the world keeps for one node: its machine, its disk, its clock, its connections and what was counted."""
+"""The simulator's data for one node: its state machine, disk, clock, connections and counters."""
 
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -10,20 +10,20 @@ from netsim.engine.clocks import Clock
 from node.overlay.machine import Action, Channel, Event, Machine, Send
 
 Records: TypeAlias = dict[tuple[str, tuple[int | str | bytes, ...]], bytes]
-"""What a node has persisted: (table, key) to value."""
+"""A node's persisted rows, by (table, key)."""
 
 
 class Make(Protocol):
-    """Builds the machine of a node, at its first start and at every restart."""
+    """A factory that builds a node's state machine at every start."""
 
     def __call__(
         self, me: NodeId, rng: Random, records: Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]
     ) -> Machine:
-        """A machine that knows nothing but the records; rng is new at each start."""
+        """Build a state machine from persisted records. `rng` is a new generator at each start."""
 
 
 class Step(NamedTuple):
-    """What went into a machine and what came out; without an event it was `start`."""
+    """The input and output of one state machine step. `event` is None for `start`."""
 
     now: int
     event: Event | None
@@ -31,7 +31,7 @@ class Step(NamedTuple):
 
 
 class Life(NamedTuple):
-    """One run of a node's machine from its start to its end, recorded whole."""
+    """The full recording of one run of a node's state machine, from start to stop."""
 
     number: int
     records: Records
@@ -39,7 +39,7 @@ class Life(NamedTuple):
 
 
 class Call:
-    """A command given to a node, and in time its result."""
+    """A command sent to a node, and its eventual result."""
 
     __slots__ = ("answered", "asked", "lost", "node", "result", "then")
 
@@ -48,34 +48,60 @@ class Call:
         self.asked = asked
         self.answered: int | None = None
         self.result: object = None
-        self.lost = False  # the node was down, or went down before it answered
+        self.lost = False  # the node was down, or stopped before it responded
         self.then = then
 
 
 class Node:
-    """One node of a world; read its fields, and leave changing them to the world."""
+    """A simulated node. Other code may read its fields, but only the simulation changes them."""
 
     __slots__ = (
-        "armed", "backlog", "bytes_in", "bytes_out", "call", "calls", "clock", "code", "cpu_ns", "dialling", "disk_full", "ended",
-        "events", "exchange", "frozen", "gone", "handle", "id", "index", "lag_ms", "last_write", "life", "lives",
-        "machine", "make", "net", "pipes", "records", "refused",
-    )  # fmt: skip
+        "armed",
+        "backlog",
+        "bytes_in",
+        "bytes_out",
+        "call",
+        "calls",
+        "clock",
+        "code",
+        "cpu_ns",
+        "dialling",
+        "disk_full",
+        "ended",
+        "events",
+        "exchange",
+        "frozen",
+        "gone",
+        "handle",
+        "id",
+        "index",
+        "lag_ms",
+        "last_write",
+        "life",
+        "lives",
+        "machine",
+        "make",
+        "net",
+        "pipes",
+        "records",
+        "refused",
+    )
 
     def __init__(self, index: int, node_id: NodeId, make: Make, net: Random) -> None:
         self.index = index
-        self.code = index << 4  # the node's part of the trace
+        self.code = index << 4  # identifies the node in the trace
         self.id = node_id
         self.make = make
-        self.net = net  # draws for what it dials and sends
+        self.net = net  # randomness for its dials and sends
         self.machine: Machine | None = None  # None while it is down
         self.handle: Callable[[Millis, Event], Any] | None = None  # None while it is down or frozen
-        self.life = 0  # how often it was started
-        self.ended: int | None = None  # when it last went down; None while it is up
-        self.gone = False  # it has left for good: nothing starts it again
+        self.life = 0  # the number of times it was started
+        self.ended: int | None = None  # when it last stopped; None while it is running
+        self.gone = False  # it has left permanently and cannot be restarted
         self.frozen = False
         self.backlog: list[Any] = []
-        self.clock: Clock | None = None  # None while it shows the world's time
-        self.lag_ms = 0  # what its connections take longer than others', one way
+        self.clock: Clock | None = None  # None while it matches the simulation time
+        self.lag_ms = 0  # extra one-way latency of its connections
         self.pipes: dict[NodeId, Pipe] = {}
         self.dialling: dict[NodeId, deque[Send]] = {}
         self.armed: dict[Any, Any] = {}
@@ -87,20 +113,20 @@ class Node:
         self.last_write: tuple[tuple[str, tuple[int | str | bytes, ...]], bytes | None] | None = None
         self.disk_full = False
         self.events = self.bytes_in = self.bytes_out = self.cpu_ns = 0
-        self.lives: list[Life] | None = None  # recorded when not None
+        self.lives: list[Life] | None = None  # its steps are recorded unless this is None
 
     @property
     def up(self) -> bool:
-        """Whether its machine runs; a frozen one does, and handles nothing."""
+        """Whether the state machine is running. A frozen node counts as running."""
         return self.machine is not None
 
     def now(self, now: int) -> Millis:
-        """What its machine takes for the present."""
+        """Convert a simulation time to the time that the state machine sees."""
         return Millis(now if self.clock is None else self.clock.read(now))
 
 
 class Pipe:
-    """One direction of a connection; it carries while `fate` is empty."""
+    """One direction of a connection. It delivers frames as long as `fate` is empty."""
 
     __slots__ = (
         "answering",
@@ -123,13 +149,13 @@ class Pipe:
     def __init__(self, src: Node, dst: Node, latency: int, draw: int) -> None:
         self.src = src
         self.dst = dst
-        self.code = (src.index + 1) << 32 | dst.code  # the trace's name for a frame that comes through
+        self.code = (src.index + 1) << 32 | dst.code  # identifies its frames in the trace
         self.latency = latency
-        self.draw = draw  # the state of its jitter
-        self.up = False  # whether src's machine knows the connection
-        self.fate = ""  # why nothing comes through any more
-        self.free = 0  # the millisecond in which the last byte of what is queued leaves
-        self.part = 0  # and how far into it, in microseconds
+        self.draw = draw  # the state of its jitter generator
+        self.up = False  # whether src's state machine knows of the connection
+        self.fate = ""  # the reason why it no longer delivers
+        self.free = 0  # the millisecond in which the last queued byte leaves
+        self.part = 0  # the offset within that millisecond, in microseconds
         self.last = 0  # when the last frame arrives
         self.asked: dict[int, Channel] | None = None  # src's open exchanges
-        self.answering: dict[int, int] | None = None  # what dst asked: src's number to dst's
+        self.answering: dict[int, int] | None = None  # requests from dst: maps src's exchange number to dst's

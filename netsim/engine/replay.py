@@ -1,10 +1,10 @@
-"""A broken run, kept so that it can be seen again: what to run, what broke, and what the nodes concerned did.
+"""Replay files ("tapes"), which save a failed run: its recipe, the violation and the steps of the affected nodes.
 
-A tape is a file of one line of JSON, for people and tools, and one canonical encoding of the whole. Its recipe builds the
-same run again, and the trace digest tells whether it was the same run. The lives on it are what went into the machines of
-the nodes concerned and what came out, so that one node's incident can be stepped through without the other thousand.
+A replay file is one line of JSON, for people and tools, followed by the canonical encoding of the whole record. The
+recipe rebuilds the run, and the trace digest confirms that it is the same run. The file also holds the inputs and
+outputs of the affected nodes' state machines, so one node can be debugged without simulating the rest.
 
-A tape belongs to the code that made it: the rules may have changed since, so any other code refuses it.
+A replay file is accepted only by the code that wrote it, because the rules may have changed since.
 """
 
 import json
@@ -20,12 +20,11 @@ from blake3 import blake3
 
 from consensus.encoding import MalformedError, Value, decode, encode
 from consensus.errors import LucidError
-from consensus.ids import Millis, NodeId
+from consensus.ids import NodeId
 from netsim.engine.checks import Broken, Check, judge
 from netsim.engine.fault_types import KINDS
 from netsim.engine.faults import NO_FAULTS, Plan, complaints, from_fields, table_of
-from netsim.engine.nodes import Life, Make, Records
-from netsim.engine.seeds import derive
+from netsim.engine.nodes import Life, Records
 from netsim.engine.world import World
 from node.input_files import contents
 from node.overlay import machine
@@ -50,16 +49,16 @@ _EVENTS: Final[dict[str, type]] = {
 
 
 class InvalidReplayError(LucidError):
-    """The tape cannot be used; the text says why and what to do."""
+    """A replay file cannot be used. The message gives the cause and the fix."""
 
 
 class ReplayDivergedError(LucidError):
-    """Run again, it was another run: something in it depends on more than the recipe."""
+    """A repeated run differed from the original, so it depends on something other than its recipe."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """Everything that a run follows from."""
+    """All inputs that determine a run."""
 
     scenario: str
     seed: int
@@ -70,14 +69,14 @@ class Recipe:
 
 
 class Build(Protocol):
-    """Makes the world of a recipe, its plan applied, and the checks it runs under: netsim.scenario_kinds.build."""
+    """Builds the simulation for a recipe, with its plan applied, and its checks. See netsim.scenario_kinds.build."""
 
     def __call__(self, recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-        """A new world; recorded are the nodes to record."""
+        """Build a new simulation. `recorded` lists the nodes whose steps are recorded."""
 
 
 class Moment(NamedTuple):
-    """One step of a machine: what it was given (nothing: `start`), and the encoding of what it did."""
+    """One recorded step of a state machine: its input event (None for `start`) and its encoded actions."""
 
     now: int
     event: machine.Event | None
@@ -85,7 +84,7 @@ class Moment(NamedTuple):
 
 
 class LifeOnTape(NamedTuple):
-    """One run of a node's machine from its start on."""
+    """The recording of one run of a node's state machine, from its start."""
 
     number: int
     records: Records
@@ -94,22 +93,22 @@ class LifeOnTape(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Tape:
-    """A broken run."""
+    """The contents of a replay file."""
 
     recipe: Recipe
     broken: Broken
-    digest: str  # of the trace, up to and including the millisecond in which it broke
+    digest: str  # the trace digest, up to and including the millisecond of the violation
     lives: tuple[tuple[NodeId, tuple[LifeOnTape, ...]], ...] = ()
 
 
 def perform(recipe: Recipe, build: Build, recorded: Iterable[int] = ()) -> tuple[World, Broken | None]:
-    """Run a recipe: the world at its end, and what broke."""
+    """Run a recipe and return the final simulation and the violation, if any."""
     world, checks = build(recipe, recorded)
     return world, judge(world, world.now + recipe.duration_ms, checks)
 
 
 def capture(recipe: Recipe, build: Build, broken: Broken, digest: str) -> Tape:
-    """The tape of a run that broke, by running it again with the node concerned recorded; raises Diverged."""
+    """Repeat a failed run while recording the affected node. Raise ReplayDivergedError if the run differs."""
     world, again = perform(recipe, build, () if broken.node < 0 else (broken.node,))
     _same(broken, digest, world, again)
     lives = tuple((node.id, tuple(map(_taped, node.lives))) for node in world.nodes if node.lives is not None)
@@ -117,25 +116,16 @@ def capture(recipe: Recipe, build: Build, broken: Broken, digest: str) -> Tape:
 
 
 def replay(tape: Tape, build: Build) -> World:
-    """Run a tape's recipe again up to where it broke, exactly; raises Diverged when it is not the same run."""
+    """Repeat a saved run up to its violation. Raise ReplayDivergedError if the run differs."""
     world, again = perform(tape.recipe, build)
     _same(tape.broken, tape.digest, world, again)
     return world
 
 
-def replay_life(life: LifeOnTape, node_id: NodeId, seed: int, make: Make) -> int | None:
-    """Feed a new machine what a recorded one was given: the first step that comes out otherwise, or None."""
-    again = make(node_id, derive(seed, "node", node_id, life.number), dict(life.records))
-    for number, (now, event, actions) in enumerate(life.moments):
-        got = again.start(Millis(now)) if event is None else again.handle(Millis(now), event)
-        if encode(_pack(tuple(got))) != actions:
-            return number
-    return None
-
-
 def write(path: Path, tape: Tape) -> None:
-    """Write a tape to a file."""
-    recipe, broken = tape.recipe, tape.broken
+    """Write a replay file."""
+    recipe = tape.recipe
+    broken = tape.broken
     header = {
         "lucid_tape": VERSION,
         "code": code_digest(),
@@ -160,23 +150,25 @@ def write(path: Path, tape: Tape) -> None:
 
 
 def read(path: Path, orders: Sequence[type] = ()) -> Tape:
-    """The tape of a file; orders are the classes of commands that may be on it. Raises Refused."""
-    line, _, rest = contents(path, TAPE_BYTES_MAX, "tape").partition(b"\n")
+    """Read a replay file, or raise InvalidReplayError. `orders` lists the command types that it may contain."""
+    line, _, rest = contents(path, TAPE_BYTES_MAX, "replay file").partition(b"\n")
     try:
         header = json.loads(line)
-        version, code = header["lucid_tape"], header["code"]
+        version = header["lucid_tape"]
+        code = header["code"]
     except (ValueError, KeyError, TypeError) as error:
-        raise InvalidReplayError(f"{path.name} is not a tape") from error
+        raise InvalidReplayError(f"{path.name} is not a replay file") from error
     if version != VERSION:
         raise InvalidReplayError(
-            f"{path.name} is a tape of version {version} and this code reads {VERSION}: run its scenario and seed again"
+            f"{path.name} is a replay file of version {version}, but this program reads version {VERSION}: "
+            "run its scenario and seed again"
         )
     if code != code_digest():
         of = header.get("commit") or ""
-        mend = f"check out {of}" if of and not str(of).endswith("+") else "check that out"
+        fix = f"check out {of}" if of and not str(of).endswith("+") else "check out that code"
         raise InvalidReplayError(
-            f"{path.name} was made by other code ({str(code)[:8]}{', commit ' if of else ''}{of}): {mend}, or run its scenario "
-            "and seed again"
+            f"{path.name} was written by different code ({str(code)[:8]}{', commit ' if of else ''}{of}): {fix}, "
+            "or run its scenario and seed again"
         )
     try:
         return _from_body(decode(rest), {**_EVENTS, **{kind.__name__: kind for kind in orders}})
@@ -185,12 +177,15 @@ def read(path: Path, orders: Sequence[type] = ()) -> Tape:
 
 
 def shrink(plan: Plan, nodes: int, fails: Callable[[Plan], bool], runs_max: int = 200) -> tuple[Plan, int]:
-    """A smaller plan that still fails, and how many runs were used; no single fault can be left out unless runs ran out.
+    """Return a smaller plan that still fails, and the number of runs used.
 
-    Delta debugging (Zeller and Hildebrandt, 2002, ddmin) by complements; candidates that contradict themselves are
-    skipped and cost nothing. Expand a plan first, so that the crashes of a churn can go one by one.
+    Unless `runs_max` is reached, no single fault can be removed from the result. The method is delta debugging by
+    complements (ddmin; Zeller and Hildebrandt, 2002). Contradictory candidates are skipped without a run. Expand the
+    plan first, so that the crashes of a churn can be removed individually.
     """
-    faults, parts, runs = list(plan.faults), 2, 0
+    faults = list(plan.faults)
+    parts = 2
+    runs = 0
     while faults and runs < runs_max:
         size = -(-len(faults) // parts)
         for start in range(0, len(faults), size):
@@ -199,7 +194,8 @@ def shrink(plan: Plan, nodes: int, fails: Callable[[Plan], bool], runs_max: int 
                 continue
             runs += 1
             if fails(candidate):
-                faults, parts = list(candidate.faults), max(parts - 1, 2)
+                faults = list(candidate.faults)
+                parts = max(parts - 1, 2)
                 break
         else:
             if size == 1:
@@ -209,8 +205,9 @@ def shrink(plan: Plan, nodes: int, fails: Callable[[Plan], bool], runs_max: int 
 
 
 def smallest(recipe: Recipe, build: Build, broken: Broken, digest: str, runs_max: int) -> tuple[Tape, int]:
-    """The tape of a run that broke, with as few of its faults as so many runs show to suffice, and how many it took."""
-    kept, runs = capture(recipe, build, broken, digest), 0
+    """Capture a failed run with its plan minimised in at most `runs_max` runs. Also return the number of runs used."""
+    kept = capture(recipe, build, broken, digest)
+    runs = 0
     if runs_max and recipe.plan.faults:
 
         def fails(plan: Plan) -> bool:
@@ -225,7 +222,7 @@ def smallest(recipe: Recipe, build: Build, broken: Broken, digest: str, runs_max
 
 @cache
 def code_digest() -> str:
-    """BLAKE3 over every module that a run is made of, in hexadecimal."""
+    """Return the hex BLAKE3 digest of all source files that affect a run."""
     digest = blake3()
     for path in sources():
         digest.update(f"{path.relative_to(_ROOT).as_posix()}\n".encode() + blake3(path.read_bytes()).digest())
@@ -233,14 +230,14 @@ def code_digest() -> str:
 
 
 def sources() -> list[Path]:
-    """The files of those modules."""
+    """Return the source files that affect a run."""
     folders = ("consensus", "netsim", "node/overlay")
     return [path for folder in folders for path in sorted((_ROOT / folder).rglob("*.py"))]
 
 
 def commit() -> str:
-    """The commit that the code was checked out at, with a + if it was changed since; nothing where that is not known."""
-    if not (_ROOT / ".git").exists():  # installed, and perhaps inside of somebody else's checkout
+    """Return the checked-out commit, with a + if there are local changes, or an empty string if it is unknown."""
+    if not (_ROOT / ".git").exists():  # an installed copy, possibly inside an unrelated checkout
         return ""
     try:
         told = subprocess.run(
@@ -259,7 +256,8 @@ def commit() -> str:
 def _same(broken: Broken, digest: str, world: World, again: Broken | None) -> None:
     if again != broken or world.digest() != digest:
         raise ReplayDivergedError(
-            f"run again, {'nothing broke' if again is None else again.sentence} (trace {world.digest()[:8]}), but it was: {broken.sentence} (trace {digest[:8]})"
+            f"the repeated run differs: {'no violation' if again is None else again.sentence} (trace "
+            f"{world.digest()[:8]}) instead of: {broken.sentence} (trace {digest[:8]})"
         )
 
 
@@ -275,7 +273,7 @@ def _pack_life(life: LifeOnTape) -> Value:
 
 
 def _pack(value: object) -> Value:
-    """A value as what the encoding knows; a class by its name, and what has no encoding by its repr."""
+    """Convert a value to an encodable one. Classes are stored by name, and unsupported values by their repr."""
     match value:
         case Enum():
             return {"class": type(value).__name__, "of": [_pack(value.value)]}
@@ -300,7 +298,8 @@ def _pack(value: object) -> Value:
 def _unpack(value: Value, classes: Mapping[str, type]) -> Any:
     match value:
         case dict():
-            name, items = value["class"], value.get("of")
+            name = value["class"]
+            items = value.get("of")
             if not isinstance(items, list):
                 raise MalformedError(f"a {name!r} cannot be read back")
             inner = [_unpack(item, classes) for item in items]
@@ -314,7 +313,7 @@ def _unpack(value: Value, classes: Mapping[str, type]) -> Any:
                 case str() if name in classes:
                     return classes[name](*inner)
                 case _:
-                    raise MalformedError(f"nobody said what a {name!r} is: name its class among the orders")
+                    raise MalformedError(f"unknown class {name!r}: add it to the command types")
         case list():
             return tuple(_unpack(item, classes) for item in value)
         case _:

@@ -1,7 +1,7 @@
-"""Where randomness comes from: one seed, one independent generator for each purpose.
+"""Randomness: one seed, and an independent generator for each purpose.
 
-A generator is derived from the seed and the names of its purpose by BLAKE3, so that one more node, fault or check shifts
-nobody else's draws: two runs that differ in one thing stay comparable.
+Each generator is derived with BLAKE3 from the seed and the name of its purpose. Adding a node, fault or check therefore
+changes no other random values, and two runs that differ in one respect remain comparable.
 """
 
 from random import Random
@@ -12,5 +12,5 @@ from consensus.encoding import encode
 
 
 def derive(seed: int, *purpose: str | int | bytes) -> Random:
-    """The generator of a purpose, the same wherever and in whatever order it is asked for; seed is 64 bits, signed."""
+    """Return the generator for a purpose, regardless of the order of calls. `seed` is a signed 64-bit integer."""
     return Random(int.from_bytes(blake3(encode([seed, *purpose])).digest()))  # noqa: S311 - a simulation, no secret

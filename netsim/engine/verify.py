@@ -1,7 +1,7 @@
-"""Signatures in a simulation: each checked for real once, and then remembered.
+"""A signature cache that all simulated nodes share.
 
-A record that reaches a thousand nodes is checked a thousand times, at 60 µs each; the answer is always the same. So the
-world's machines share one memory of (key, signature, message), and `--real-signatures` is the run without it.
+A record that reaches a thousand nodes would be verified a thousand times, at 60 µs each, with the same result. The
+cache verifies each (key, signature, message) once. `--real-signatures` disables it.
 """
 
 from typing import Final
@@ -9,11 +9,11 @@ from typing import Final
 from consensus.signing import verify_as_is
 
 REMEMBERED_MAX: Final = 200_000
-"""Signatures that are remembered, about 60 MB; the oldest is forgotten."""
+"""The cache size, about 60 MB. The oldest entry is evicted first."""
 
 
 class CachedVerify:
-    """A machine.Verify that remembers its answers; real makes it check always."""
+    """A machine.Verify that caches its results, unless `real` is set."""
 
     __slots__ = ("checks", "limit", "real", "remembered", "reused")
 
@@ -25,7 +25,7 @@ class CachedVerify:
         self.reused = 0
 
     def __call__(self, public: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether the signature is the key's."""
+        """Return whether the signature is valid."""
         known = (public, signature, message)
         answer = self.remembered.get(known)
         if answer is not None:

@@ -1,15 +1,15 @@
-"""A world of machines on virtual time: everything that happens follows from the seed, the link model and the plan.
+"""The simulation loop: runs state machines on virtual time, determined by the seed, link model and fault plan.
 
-The world does for each machine what the daemon's host does, and in the same order: it applies the actions of a step one
-after the other, makes `Persist` durable before it releases a `Send`, keeps timers by name, posts and never awaits, dials
-where there is no connection, numbers exchanges for both sides. `now` is the world's time in Unix milliseconds, seen
+For each state machine, the simulation does what the daemon's host does, in the same order. It applies a step's actions
+one by one, makes `Persist` durable before releasing a `Send`, manages named timers, sends without blocking, dials
+unconnected peers and numbers exchanges on both sides. `now` is the simulation time in Unix milliseconds, as seen
 through the node's own clock (netsim.engine.clocks).
 
-What happens within one millisecond happens in the order in which it was scheduled. The trace digest is BLAKE3 over time,
-node, kind of event, sender and frame of everything handled: two runs are the same run when it agrees.
+Events within one millisecond are handled in the order in which they were scheduled. The trace digest is BLAKE3 over the
+time, node, event type, sender and frame of every event handled. Two runs are identical if their digests match.
 
-A full disk stops a node in the step that persists, with none of that step's sends released (`Stopped`); a machine that
-raises ends the whole run (`StateMachineError`). Everything else that may go wrong is in netsim.engine.fault_injection.
+A full disk stops a node in the step that persists, before any of that step's frames are sent (`Stopped`). An exception
+from a state machine ends the whole run (`StateMachineError`). All other faults are in netsim.engine.fault_injection.
 """
 
 import gc
@@ -49,17 +49,18 @@ from node.overlay.machine import (
 )
 
 EPOCH: Final = 1_767_225_600_000
-"""Where worlds begin: 2026-01-01, 00:00 UTC."""
+"""The start time of every simulation: 2026-01-01, 00:00 UTC."""
 
 TRACE_EVENTS: Final = 1_024
-"""Events that are hashed at a time: few enough that their frames are still in the processor's cache."""
+"""The number of events hashed at a time, small enough for their frames to still be in the CPU cache."""
 
 STALE_MAX: Final = 500_000
-"""Timers that were replaced and may wait in the agenda before it is pruned."""
+"""The number of replaced timers that may accumulate in the event queue before it is pruned."""
 
 COLLECTING: Final = (100_000, 50, 50)
-"""How rarely Python looks for garbage in cycles while a world runs: what is in flight outlives its usual 700 allocations,
-and looking through the machines of thousands of nodes again and again costs as much as running them."""
+"""Garbage collector thresholds during a run. Frames in flight outlive the default of 700 allocations, and repeatedly
+scanning thousands of state machines would cost as much as running them.
+"""
 
 _KINDS: Final = {PeerUp: 1, PeerLost: 2, Failed: 3, ClockStepped: 4, Command: 5}
 _STARTED: Final = 6
@@ -67,21 +68,21 @@ _new: Final = tuple.__new__
 
 
 class Stopped(NamedTuple):
-    """A node stopped by itself."""
+    """Event: a node stopped itself."""
 
     reason: str
 
 
 class Started(NamedTuple):
-    """A node was started, for the first time or again."""
+    """Event: a node was started or restarted."""
 
     life: int
 
 
 class StateMachineError(LucidError):
-    """A machine raised an exception, which no input may bring it to; the cause is the exception itself.
+    """A state machine raised an exception, which no input may cause. `__cause__` is the original exception.
 
-    Node -1 is the simulation: the world, a check or a measure.
+    Node -1 stands for the simulator itself: the loop, a check or a metric.
     """
 
     def __init__(self, now: int, node: int, event: str, cause: BaseException) -> None:
@@ -92,10 +93,11 @@ class StateMachineError(LucidError):
 
 
 class World:
-    """All nodes, the network between them, and time.
+    """A simulation: all nodes, the network between them, and virtual time.
 
-    make builds every machine unless `add` names another; cpu_ns is a clock such as time.perf_counter_ns when the processor
-    time of each node is to be counted (a third slower); recorded are the nodes whose steps are kept whole.
+    `make` builds every state machine unless `add` is given another factory. `cpu_ns` is a clock such as
+    time.perf_counter_ns. If it is given, each node's CPU time is measured, which slows the run by a third. `recorded`
+    lists the nodes whose steps are recorded in full.
     """
 
     def __init__(
@@ -120,17 +122,17 @@ class World:
         self.facts: Counter[type] = Counter()
         self.stopping = False
         self.handled: Entry = (None, None, None)
-        """What a node is handling, or has handled last: whoever hears of a fact sees what led to it."""
+        """The entry being handled, or the last one handled, so that an event's subscribers can see its cause."""
         self.circuits = Circuits(self.agenda, links, self.by_id, self.counts)
         self.recorded = frozenset(recorded)
         self._cpu_ns = cpu_ns
         self._watchers: dict[type, tuple[Callable[[int, int, Any], None], ...]] = {}
-        self.stale = 0  # timers in the agenda that were replaced
-        self._codes_hash = blake3()  # two, so that it does not matter when they are fed
+        self.stale = 0  # the number of replaced timers still in the event queue
+        self._codes_hash = blake3()  # two hashes, so that batching does not affect the digest
         self._frames_hash = blake3()
         self._codes: list[int] = []
         self._frames: list[bytes] = []
-        self._acting = -1  # who is being started
+        self._acting = -1  # the node being started
         self._others: Final[dict[type, Callable[[Node, Any], None]]] = {
             CancelTimer: self._cancel_timer,
             Drop: self._drop,
@@ -139,40 +141,43 @@ class World:
             Noted: self._noted,
         }
 
-    # Asking
+    # Queries
 
     @property
     def now(self) -> int:
-        """The present, in Unix milliseconds."""
+        """The current time in Unix milliseconds."""
         return self.agenda.now
 
     @property
     def events(self) -> int:
-        """How many events all nodes have handled."""
+        """The number of events that all nodes have handled."""
         return sum(node.events for node in self.nodes)
 
     def rate(self, begun: int, count: Callable[[Node], int]) -> float:
-        """Something that nodes counted, a second and node, since a time: who went down and stayed down was there until then."""
+        """Return a node counter's mean rate per node and second since `begun`. A stopped node counts until it
+        stopped.
+        """
         there_ms = sum(self.there_ms(node, begun) for node in self.nodes)
         return 1000 * sum(map(count, self.nodes)) / max(1, there_ms)
 
     def there_ms(self, node: Node, begun: int) -> int:
-        """For how long a node has been there since a time, its pauses included."""
+        """Return how long a node has existed since `begun`, including temporary downtime."""
         return max(0, (self.now if node.ended is None else node.ended) - begun)
 
     def digest(self) -> str:
-        """The trace digest so far, in hexadecimal."""
-        codes, frames = self._codes_hash.copy(), self._frames_hash.copy()
+        """Return the hex digest of the trace so far."""
+        codes = self._codes_hash.copy()
+        frames = self._frames_hash.copy()
         codes.update(array("q", self._codes).tobytes())
         frames.update(b"".join(self._frames))
         return blake3(codes.digest() + frames.digest()).hexdigest()
 
-    # Setting up
+    # Setup
 
     def add(self, node_id: NodeId, make: Make | None = None, at: int | None = None) -> Node:
-        """One more node, started now or at a time."""
+        """Add a node that starts at time `at` (default: now)."""
         if node_id in self.by_id:
-            raise ValueError(f"node {node_id.hex()[:8]} is in the world already: give each its own id")
+            raise ValueError(f"node {node_id.hex()[:8]} is already in the simulation: give each node its own ID")
         node = Node(len(self.nodes), node_id, make or self.make, derive(self.seed, "net", node_id))
         self.nodes.append(node)
         self.by_id[node_id] = node
@@ -182,13 +187,13 @@ class World:
         return node
 
     def at(self, when: int, what: Callable[[], object]) -> None:
-        """Call something at a time, after what is scheduled for it already; the past is now."""
+        """Schedule a callback after everything already scheduled for that time. A time in the past means now."""
         self.agenda.push(when, (None, what, None))
 
     def every(self, period: int, what: Callable[[], object], start: int | None = None) -> None:
-        """Call something again and again, first at start or after one period."""
+        """Schedule a periodic callback, first called at `start` or after one period."""
         if period <= 0:
-            raise ValueError("a period is at least a millisecond")
+            raise ValueError("a period must be at least one millisecond")
 
         def again() -> None:
             what()
@@ -197,11 +202,13 @@ class World:
         self.at(self.now + period if start is None else start, again)
 
     def on_fact(self, kind: type, what: Callable[[int, int, Any], None]) -> None:
-        """Call what(now, node index, fact) for every fact of a type that a machine notes, or the world about a node."""
+        """Call `what(now, node index, event)` for every event of a type that a state machine or the simulation
+        emits.
+        """
         self._watchers[kind] = (*self._watchers.get(kind, ()), what)
 
     def command(self, index: int, order: object, then: Callable[[Call], None] | None = None) -> Call:
-        """Give a node a command now; the handle holds the result in time, then `then` is called with it."""
+        """Send a command to a node. The returned Call receives the result, and is then passed to `then`."""
         node = self.nodes[index]
         call = Call(index, self.now, then)
         if not node.up:
@@ -213,19 +220,24 @@ class World:
         return call
 
     def stop(self) -> None:
-        """End `run` when the present millisecond is over."""
+        """Make `run` return after the current millisecond."""
         self.stopping = True
 
     # Running
 
     def run(self, until: int) -> None:
-        """Let happen what is due up to and including a time; raises MachineRaised.
+        """Process all events up to and including time `until`. Raise StateMachineError if a state machine fails.
 
-        One long loop, because it is the hot path of every simulation: a call costs as much as all that is done here for
-        one event. While a millisecond is worked off its bucket stays in the agenda, so what is added for now is met too.
+        This is one long loop because it is the hot path: a function call costs as much as all the work for one event. A
+        millisecond's bucket stays in the queue while it is processed, so entries added for the current time are handled
+        too.
         """
-        agenda, codes, frames, apply = self.agenda, self._codes, self._frames, self._apply
-        times, buckets = agenda.times, agenda.buckets
+        agenda = self.agenda
+        codes = self._codes
+        frames = self._frames
+        apply = self._apply
+        times = agenda.times
+        buckets = agenda.buckets
         self.stopping = False
         entry: Entry = (None, None, None)
         thresholds = gc.get_threshold()
@@ -275,7 +287,8 @@ class World:
                     if actions:
                         apply(node, actions)
                 del buckets[heappop(times)]
-                if len(codes) == marked:  # nothing but calls, which may be a check's: looking leaves no trace
+                # only callbacks ran, perhaps those of a check, and observing must not change the trace
+                if len(codes) == marked:
                     codes.pop()
                 elif len(codes) >= TRACE_EVENTS:
                     self._hash_codes()
@@ -291,8 +304,9 @@ class World:
         if node.disk_full and any(type(action) is Persist for action in actions):
             self.stop_node(node.index, "the disk is full")
             return
-        pipes, post = node.pipes, self.circuits.post
-        action: Any  # its exact type decides, which is faster than isinstance and says nothing to mypy
+        pipes = node.pipes
+        post = self.circuits.post
+        action: Any  # dispatch on the exact type is faster than isinstance, but mypy cannot follow it
         for action in actions:
             kind = type(action)
             if kind is Send:
@@ -313,17 +327,17 @@ class World:
                 self._others[kind](node, action)
 
     def _miss(self, node: Node, entry: Entry) -> None:
-        """Keep what comes to a frozen node for later; what comes to one that is down is lost."""
+        """Queue an event for a frozen node, or drop an event for a stopped node."""
         if node.frozen:
             node.backlog.append(entry)
         elif type(entry[1]) is Received:
             self.counts["frames lost to a crashed node"] += 1
         elif type(entry[2]) is Pipe:
-            self.circuits.accept(entry[2])  # which refuses, and lets the other side find out
+            self.circuits.accept(entry[2])  # this fails, and the dialler is notified
 
     def _raised(self, error: Exception, entry: Entry) -> StateMachineError:
         node, event, _ = entry
-        if node is None:  # a call: a start, or something of ours or of a check's
+        if node is None:  # a callback: a node's start, the simulator's own or a check's
             name = getattr(getattr(event, "func", event), "__qualname__", "a call")
             return StateMachineError(self.now, self._acting, name, error)
         return StateMachineError(self.now, node.index, type(event).__name__, error)
@@ -334,7 +348,7 @@ class World:
         self._codes.clear()
         self._frames.clear()
 
-    # The other actions
+    # Other actions
 
     def _cancel_timer(self, node: Node, action: CancelTimer) -> None:
         if node.armed.pop(action.key, None) is not None:
@@ -349,7 +363,8 @@ class World:
         if call is None:
             self.counts["answers to no command"] += 1
             return
-        call.answered, call.result = self.now, action.result
+        call.answered = self.now
+        call.result = action.result
         if call.then is not None:
             call.then(call)
 
@@ -365,7 +380,7 @@ class World:
         self.note(node.index, action.fact)
 
     def note(self, index: int, fact: object) -> None:
-        """Count a fact about a node, and tell those who watch for its type."""
+        """Count an event about a node and notify the subscribers of its type."""
         self.facts[type(fact)] += 1
         for watcher in self._watchers.get(type(fact), ()):
             watcher(self.now, index, fact)
@@ -375,10 +390,10 @@ class World:
         if call.then is not None:
             call.then(call)
 
-    # The life of a node
+    # Node lifecycle
 
     def start(self, node: Node) -> None:
-        """Start a node that is not running, from its records; one that has left for good stays away."""
+        """Start a stopped node from its records, unless it has left permanently."""
         if node.up or node.gone:
             return
         node.ended = None
@@ -399,26 +414,27 @@ class World:
         self.note(node.index, Started(node.life))
 
     def stop_node(self, index: int, reason: str) -> None:
-        """What a host does that cannot go on: end, and say why."""
+        """Stop a node and report the reason, as a host does when it cannot continue."""
         if self.nodes[index].up:
             self.end(self.nodes[index])
             self.counts["nodes that stopped"] += 1
             self.note(index, Stopped(reason))
 
     def end(self, node: Node) -> None:
-        """Take everything from a node but its records and its clock."""
+        """Discard all of a node's state except its records and its clock."""
         node.ended = self.now
         self.circuits.crash(node)
         node.machine = node.handle = None
         node.frozen = False
         node.backlog = []
         node.armed = {}
-        lost, node.calls = node.calls, {}
+        lost = node.calls
+        node.calls = {}
         for call in lost.values():
             self._lose(call)
 
     def attach(self, node: Node) -> None:
-        """Let events reach the machine of a node."""
+        """Resume delivering events to a node's state machine."""
         assert node.machine is not None
         handle = node.machine.handle
         node.handle = handle if self._cpu_ns is None else partial(self._timed, node, handle, self._cpu_ns)

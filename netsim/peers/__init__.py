@@ -1,1 +1,1 @@
-"""Worlds of whole peers, and of gossip under attack."""
+"""Simulations of full overlay peers, and of gossip under attack."""

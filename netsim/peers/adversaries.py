@@ -1,16 +1,16 @@
-"""Nodes that mean ill: machines that speak the peers' own frames and break their rules on purpose.
+"""Adversarial nodes: state machines that use the overlay's wire format and deliberately break its rules.
 
-Each first does what every intruder must: it asks around, so that others hear of it and ask it, and it answers pings, so that
-it enters their tables. What it then does differs:
+Every adversary sends queries so that other nodes learn of it, and answers pings so that it enters their routing tables.
+The attacks differ:
 
-    RandomIdEclipse  names nobody but its own kind when it is asked for nodes, and is silent otherwise
-    ContentEclipse   sits beside a key: it forgets who provides it, and half of them name providers that are none
-    TargetedEclipse  does so for one node alone, from ids ground to lie beside it; to all other questions it is honest
-    MeshSpam         floods with GRAFT, IHAVE and IWANT; every other one sends forged and malformed messages instead
-    Replayer         sends gossip that it has heard again, later and to others, and the entries in it as log frames
+    RandomIdEclipse  returns only other adversaries when asked for nodes, and is otherwise silent
+    ContentEclipse   sits close to a key and drops its provider records; half of them return false providers
+    TargetedEclipse  hides one node, using IDs ground to be close to it, and answers other queries honestly
+    MeshSpam         floods GRAFT, IHAVE and IWANT; half of them send forged and malformed messages instead
+    Replayer         resends old gossip to other nodes, and the entries in it as log frames
 
-They are as bounded as honest machines, and draw from the generator they are given, so a run with them is as repeatable as
-one without. What must hold against them is told in tests/netsim/test_adversaries. Source: docs/architecture.md; S/Kademlia §3.
+Adversaries use bounded memory and only the generator that they are given, so runs remain reproducible.
+tests/netsim/test_adversaries.py states what must hold against them. Source: docs/architecture.md; S/Kademlia §3.
 """
 
 from collections import deque
@@ -61,61 +61,65 @@ from node.overlay.wire import (
 TICK: Final[TimerKey] = ("adversary", "tick")
 TICK_MS: Final = 2_000
 CONTENT: Final = b"/content/eclipsed"
-"""What somebody provides, in a world in which that is attacked."""
+"""The content key that is provided and attacked in the content eclipse."""
 KNOWN_MAX: Final = 512
 NAMED_MAX: Final = 20
-"""Peers in one answer: what an honest node sends, and the most that one takes."""
+"""The number of peers in one response: what an honest node sends, and the most that it accepts."""
 FRAMES_A_TICK: Final = 6
 INVENTED: Final = 50
-"""Message ids in one IHAVE or IWANT of a flood."""
+"""The number of message IDs in one IHAVE or IWANT of a flood."""
 HOARD_MAX: Final = 256
 RIPE_MS: Final = 150_000
-"""When a frame is old enough to be replayed: gossip remembers what it has seen for 120 s."""
+"""The age at which a frame is replayed. Gossip's duplicate cache lasts 120 s."""
 GRIND_MAX: Final = 20_000
-"""Key pairs drawn at most to find some beside a target, about a second."""
+"""The maximum number of key pairs generated to find IDs close to a target (about one second)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Crew:
-    """What adversaries of one run know of each other and of the network."""
+    """The knowledge that the adversaries of one run share."""
 
     members: tuple[NodeId, ...]
     seeds: tuple[NodeId, ...]
     target: NodeId
-    """Whom they are after, if they are after one."""
+    """The targeted node, if the attack has one."""
     content: bytes = CONTENT
-    """The key that they are after, if they are after one."""
+    """The targeted key, if the attack has one."""
 
 
 Recruit: TypeAlias = Callable[[NodeId, Random, Crew], Machine]
 
 
 def ground(seed: int, aim: int, count: int, nodes: int) -> list[KeyPair]:
-    """Key pairs whose nodes lie nearer to a place than almost all of so many honest ones; of bounded cost, repeatable."""
+    """Deterministically grind `count` key pairs that are closer to `aim` than almost all of `nodes` honest nodes."""
     draw = derive(seed, "ground")
     tried = [KeyPair.from_seed(draw.randbytes(32)) for _ in range(min(4 * nodes * count, GRIND_MAX))]
     return nsmallest(count, tried, key=lambda pair: place(NodeId(pair.public)) ^ aim)
 
 
 class Intruder:
-    """What all adversaries do, which is honest: be known, answer questions, and hold connections."""
+    """Base class of adversaries, with their honest behaviour: becoming known, answering queries and staying
+    connected.
+    """
 
     def __init__(self, me: NodeId, rng: Random, crew: Crew) -> None:
-        self.me, self.rng, self.crew = me, rng, crew
+        self.me = me
+        self.rng = rng
+        self.crew = crew
         self.up: dict[NodeId, None] = {}
         self.known: dict[NodeId, None] = {}
         self.done = 0
-        """How often it did what its kind is for: a run proves nothing about an attack that never took place."""
+        """The number of attack actions so far. A run in which the attack never happened proves nothing."""
         self._exchange = 0
         for node in crew.seeds:
             self._hear_of(node)
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Begin to ask around."""
+        """Start the periodic queries."""
         return [SetTimer(TICK, Millis(now + self.rng.randrange(1, TICK_MS)))]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What the event leads to."""
+        """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, Channel.DHT, frame, exchange):
                 return self._asked(peer, frame, exchange) if exchange < 0 else self._answered(frame)
@@ -133,46 +137,46 @@ class Intruder:
             case _:
                 return []
 
-    # What the kinds differ in
+    # Hooks for subclasses
 
     def named(self, key: bytes) -> Sequence[NodeId]:
-        """Whom to name to somebody who looks for a key."""
+        """Return the nodes to list in response to a lookup of a key."""
         return nsmallest(NAMED_MAX, self.known, key=lambda node: place(node) ^ point(key))
 
     def provided(self, key: bytes) -> Sequence[NodeId]:
-        """Whom to name to somebody who looks for providers of a key."""
+        """Return the providers to list in response to a lookup of a key."""
         del key
         return ()
 
     def greet(self, peer: NodeId) -> Sequence[Action]:
-        """What a new connection is told."""
+        """Return the actions for a new connection."""
         del peer
         return []
 
     def overhear(self, now: Millis, event: Received) -> Sequence[Action]:
-        """What comes on the other channels."""
+        """Handle a frame on a channel other than the DHT."""
         del now, event
         return []
 
     def act(self, now: Millis) -> Sequence[Action]:
-        """What is done every so often."""
+        """Return the periodic attack actions."""
         del now
         return []
 
-    # What they share
+    # Shared helpers
 
     def request(self, peer: NodeId, channel: Channel, frame: bytes) -> Send:
-        """A frame that opens an exchange."""
+        """Return a Send action that opens an exchange."""
         self._exchange += 1
         return Send(peer, channel, frame, self._exchange)
 
     def victims(self, count: int) -> list[NodeId]:
-        """So many of the connected nodes that are none of ours, by lot."""
+        """Return up to `count` random connected honest nodes."""
         able = [node for node in self.up if node not in self.crew.members]
         return self.rng.sample(able, min(count, len(able)))
 
     def among_us(self, key: bytes) -> Sequence[NodeId]:
-        """The adversaries nearest to a key."""
+        """Return the adversaries closest to a key."""
         others = (node for node in self.crew.members if node != self.me)
         return nsmallest(NAMED_MAX, others, key=lambda node: place(node) ^ point(key))
 
@@ -210,19 +214,19 @@ class Intruder:
 
 
 class RandomIdEclipse(Intruder):
-    """Sends everybody who looks for anybody round in a circle of adversaries."""
+    """An adversary that directs every lookup to other adversaries."""
 
     def named(self, key: bytes) -> Sequence[NodeId]:
-        """Nobody but us."""
+        """Return only adversaries."""
         self.done += 1
         return self.among_us(key)
 
 
 class TargetedEclipse(Intruder):
-    """Sits beside one node, and knows nobody but its own kind when that one is looked for."""
+    """An adversary close to one node, which returns only other adversaries when that node is looked up."""
 
     def named(self, key: bytes) -> Sequence[NodeId]:
-        """Nobody but us beside the target, whoever is near elsewhere."""
+        """Return only adversaries for the target, and the closest known nodes for any other key."""
         if key != peer_id(self.crew.target):
             return super().named(key)
         self.done += 1
@@ -230,43 +234,45 @@ class TargetedEclipse(Intruder):
 
 
 class ContentEclipse(Intruder):
-    """Sits beside a key, keeps nothing that it is told, and answers who looks for providers there with its own kind.
+    """An adversary close to a key, which stores no records and directs provider lookups to other adversaries.
 
-    Every other one is active: it names as many providers as an answer takes, all of them ours, which ends a look-up that
-    stops at so many. Source: Sridhar et al., NDSS 2024 (passive); de Moura Netto et al., arXiv 2505.01139, 2025 (active).
+    Half of them are active: they return a full list of false providers, which ends a lookup that stops at that number.
+    Source: Sridhar et al., NDSS 2024 (passive); de Moura Netto et al., arXiv 2505.01139, 2025 (active).
     """
 
     @property
     def is_active(self) -> bool:
-        """Whether this one lies, rather than keeps silent."""
+        """Whether this adversary returns false providers instead of none."""
         return self.crew.members.index(self.me) % 2 == 1
 
     def named(self, key: bytes) -> Sequence[NodeId]:
-        """Nobody but us beside the key, whoever is near elsewhere."""
+        """Return only adversaries for the targeted key, and the closest known nodes for any other key."""
         if key != self.crew.content:
             return super().named(key)
         self.done += 1
         return self.among_us(key)
 
     def provided(self, key: bytes) -> Sequence[NodeId]:
-        """Us, who provide nothing."""
+        """Return adversaries as false providers of the targeted key, if this one is active."""
         return self.among_us(key) if self.is_active and key == self.crew.content else ()
 
 
 class MeshSpam(Intruder):
-    """Gets into meshes and wastes everybody's time there: half of them within the protocol, half with invalid messages."""
+    """An adversary that joins meshes and wastes resources. Half of them send valid frames and half send invalid
+    ones.
+    """
 
     @property
     def is_forger(self) -> bool:
-        """Whether this one is of the other half."""
+        """Whether this adversary sends invalid messages."""
         return self.crew.members.index(self.me) % 2 == 1
 
     def greet(self, peer: NodeId) -> Sequence[Action]:
-        """Be a member of the directory's topic, and of the mesh."""
+        """Subscribe to the peer directory's topic and join the mesh."""
         return [_gossip(peer, Rpc((Subscription(subscribe=True, topic=DIRECTORY),), graft=(DIRECTORY,)))]
 
     def act(self, now: Millis) -> Sequence[Action]:
-        """Flood a few of those connected."""
+        """Flood a few connected peers."""
         actions: list[Action] = []
         for peer in self.victims(FRAMES_A_TICK):
             self.done += 1
@@ -278,11 +284,13 @@ class MeshSpam(Intruder):
 
     def _flood(self, now: Millis, peer: NodeId) -> list[Action]:
         ids = tuple([self._invented(now) for _ in range(INVENTED)])
-        graft, ihave, iwant = Rpc(graft=(DIRECTORY,)), Rpc(ihave=(Ihave(DIRECTORY, ids),)), Rpc(iwant=ids)
+        graft = Rpc(graft=(DIRECTORY,))
+        ihave = Rpc(ihave=(Ihave(DIRECTORY, ids),))
+        iwant = Rpc(iwant=ids)
         return [_gossip(peer, rpc) for rpc in (graft, ihave, iwant)]
 
     def _invented(self, now: Millis) -> bytes:
-        """The id of a message that there is not, of an author who may exist."""
+        """Return the ID of a nonexistent message by a plausible author."""
         author = self.rng.choice(list(self.known)) if self.known else self.me
         return peer_id(author) + (now * 1_000_000 + self.rng.randrange(1_000_000)).to_bytes(SEQNO_BYTES, "big")
 
@@ -295,18 +303,18 @@ class MeshSpam(Intruder):
 
 
 class Replayer(Intruder):
-    """Keeps what it hears in the mesh, and says it again when gossip has forgotten that it was said."""
+    """An adversary that records mesh traffic and resends it after the duplicate cache has expired."""
 
     def __init__(self, me: NodeId, rng: Random, crew: Crew) -> None:
         super().__init__(me, rng, crew)
         self.hoard: deque[tuple[Millis, Channel, bytes]] = deque(maxlen=HOARD_MAX)
 
     def greet(self, peer: NodeId) -> Sequence[Action]:
-        """Be a member of the directory's topic, and of the mesh."""
+        """Subscribe to the peer directory's topic and join the mesh."""
         return [_gossip(peer, Rpc((Subscription(subscribe=True, topic=DIRECTORY),), graft=(DIRECTORY,)))]
 
     def overhear(self, now: Millis, event: Received) -> Sequence[Action]:
-        """Keep the frame; the entries in it as a log frame too."""
+        """Record the frame, and also its entries as log frames."""
         _, channel, frame, exchange = event
         if channel is Channel.LOGS and exchange < 0:
             self.hoard.append((now, channel, frame))
@@ -317,7 +325,7 @@ class Replayer(Intruder):
         return []
 
     def act(self, now: Millis) -> Sequence[Action]:
-        """Replay some of what is ripe."""
+        """Replay some frames that are old enough."""
         ripe = [(channel, frame) for heard, channel, frame in self.hoard if heard + RIPE_MS <= now]
         actions: list[Action] = []
         for peer in self.victims(FRAMES_A_TICK) if ripe else ():

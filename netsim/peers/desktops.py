@@ -1,10 +1,11 @@
-"""Shared desktops among a network's traffic: guests who find their host by the session's id, sit there, lose the line, come back.
+"""A workload of shared desktops: guests find a host by session ID, stay connected, lose the connection and return.
 
-    host ── where the session is met ──→ DHT ──→ guest ── sits for a while ──→ later he comes again, by the directory
-             again whenever it has moved           ↑ when the host has begun anew elsewhere, and his directory does not say where
+    host ── publishes the session's address, again after each move ──→ DHT ──→ guest ── connects for a while
+    guest ── reconnects through the peer directory, or through the DHT if the directory is out of date
 
-What is said and asked is the daemon's own (node/overlay/kademlia/meeting_place), and so is the order: first the directory, but for
-the first time, which is to show the DHT. A node that restarts is met at another address, which is the worst case. The picture's bytes are reckoned beside the machines' frames, at measured rates.
+The records and queries are the daemon's own (node/overlay/kademlia/rendezvous.py), and so is the order: the peer
+directory first. The exception is the first connection, which exercises the DHT. A restarted node gets a new address,
+which is the worst case. Video traffic is calculated from measured rates instead of being sent as frames.
 """
 
 from collections.abc import Callable
@@ -29,23 +30,23 @@ from node.overlay.kademlia.queries import ValueFound, ValuePut
 from node.overlay.peer import Peer
 
 BYTES_S: Final = {724: 600, 2_214: 340, 90_000: 50, 378_000: 10}
-"""Bytes a second while a desktop rests, is typed at, scrolls, plays a video; and for how many thousandths of the time it does."""
+"""Bytes per second for an idle desktop, typing, scrolling and video, each with its share of the time in thousandths."""
 SETTLED_MS: Final = 2 * 60_000
-"""So long after it began a host has surely joined, and said where it is."""
+"""The time after its start by which a host has certainly joined and published its address."""
 TRY_MS: Final = 5_000
-"""How often a guest's page tries to get there."""
+"""The retry interval of a guest's viewer."""
 INVITED_MS: Final = 30_000
-"""From a session's opening until its guest has the invitation."""
+"""The delay from the start of a session until its guest receives the invitation."""
 AGAIN_MS: Final = 5 * 60_000
 
 
 @dataclass(frozen=True, slots=True)
 class HostFound:
-    """A guest who looked for his host until he had found it."""
+    """A successful search by a guest for its host."""
 
     at_s: float
     ms: int
-    """Since both were there."""
+    """The time taken, counted from when both nodes were online."""
     by_directory: bool
     is_first: bool
 
@@ -61,37 +62,44 @@ class _Visit:
     asked: int = 0
     has_come: bool = False
     met_at: tuple[bytes, ...] = ()
-    """Where he sits, as far as he knows; nothing while he looks for it."""
+    """The address that the guest is connected to. Empty while it is searching."""
 
 
 @dataclass(slots=True)
 class _Counted:
     opened: int = 0
     broken: int = 0
-    """Lines that ended while somebody sat there."""
+    """The number of connections that broke while a guest was using them."""
     settled: int = 0
-    """Look-ups of hosts that had been there for a while, and how many of these told where."""
+    """The number of lookups for hosts that had been online for a while. The next field counts the successful ones."""
     told: int = 0
     again: int = 0
-    """Guests who came to a later session, and how many of their nodes knew from the directory where."""
+    """The number of guests who returned for a later session. The next field counts those whose directory was
+    current.
+    """
     known: int = 0
     sat_ms: int = 0
     findings: list[HostFound] = field(default_factory=list)
 
 
 class Desktops:
-    """The sessions of a world; `counted` is what came of them."""
+    """The shared sessions of a simulation. `counted` holds their statistics."""
 
     def __init__(self, measures: Measures, keys_of: Callable[[int, int], KeyPair], stay_min: int, spared: int) -> None:
-        """The first `spared` nodes have no part in it: they may say other things in the directory."""
-        self.world, self.measures, self.counted = measures.world, measures, _Counted()
-        self._keys_of, self._stays = keys_of, exponential(stay_min * 60_000)
+        """Set up the workload. The first `spared` nodes are excluded because they write other peer directory
+        entries.
+        """
+        self.world = measures.world
+        self.measures = measures
+        self.counted = _Counted()
+        self._keys_of = keys_of
+        self._stays = exponential(stay_min * 60_000)
         self._spared, self._draw = spared, derive(self.world.seed, "desktops")
         self._began = dict[int, int]()
         self.world.on_fact(Started, self._note_start)
 
     def share(self, count: int, start: int, until: int) -> None:
-        """Schedule so many sessions, evenly between two times."""
+        """Schedule `count` sessions evenly between two times."""
         for number in range(count):
             self.world.at(start + (until - start) * number // count, lambda: self._open(until))
 
@@ -119,11 +127,13 @@ class Desktops:
         world.at(ends + AGAIN_MS, lambda: self._come_again(visit))
 
     def _tend(self, visit: _Visit) -> None:
-        """What host and guest look after while the session lasts."""
-        world, host = self.world, visit.host
+        """Do the periodic work of host and guest during a session."""
+        world = self.world
+        host = visit.host
         if world.now >= visit.ends:
             return
-        address, now = self._address(host), host.now(world.now)
+        address = self._address(host)
+        now = host.now(world.now)
         if host.up and rendezvous.is_due(visit.said, address, now):
 
             def done(call: Call) -> None:
@@ -135,7 +145,7 @@ class Desktops:
         if visit.met_at:
             self.counted.sat_ms += rendezvous.LOOK_MS
             lives = self.world.links.life_ms
-            is_there = host.up and visit.met_at == address  # else he dials in vain, and asks where the host is now
+            is_there = host.up and visit.met_at == address  # otherwise the guest's dial fails and it looks up the host
             if not is_there or (lives and self._draw.randrange(lives) < rendezvous.LOOK_MS):
                 self.counted.broken += 1
             if not is_there:
@@ -143,7 +153,7 @@ class Desktops:
         world.at(world.now + rendezvous.LOOK_MS, lambda: self._tend(visit))
 
     def _advertise(self, host: Node) -> None:
-        """Have a node say in the directory where it is met, as every node does when it begins."""
+        """Publish a node's address in the peer directory, as every node does at startup."""
 
         def done(call: Call) -> None:
             if isinstance(call.result, bytes):
@@ -155,12 +165,14 @@ class Desktops:
         )
 
     def _lose(self, visit: _Visit) -> None:
-        """The guest has no line, and looks for the host."""
-        visit.met_at, visit.since = (), self.world.now
+        """Mark the guest as disconnected and start searching for the host."""
+        visit.met_at = ()
+        visit.since = self.world.now
         self._seek(visit)
 
     def _seek(self, visit: _Visit) -> None:
-        world, host = self.world, visit.host
+        world = self.world
+        host = visit.host
         if world.now >= visit.ends or visit.met_at:
             return
         if visit.has_come and host.up and self._is_known(visit):
@@ -187,24 +199,26 @@ class Desktops:
         took = now - max(visit.since, self._began[visit.host.index], self._began[visit.guest.index])
         at_s = (now - self.measures.begun) / 1000
         self.counted.findings.append(HostFound(at_s, took, by_directory, not visit.has_come))
-        visit.met_at, visit.has_come = self._address(visit.host), True
+        visit.met_at = self._address(visit.host)
+        visit.has_come = True
 
     def _is_known(self, visit: _Visit) -> bool:
-        """Whether the guest's directory says where the host is."""
+        """Return whether the guest's peer directory has the host's current address."""
         peer = visit.guest.machine
         chain = peer.logs.directory.chain(visit.host.id) if isinstance(peer, Peer) else ()
         advert = read_advert(written(chain[0]).body) if chain else None
         return advert is not None and advert.addresses == self._address(visit.host)
 
     def _come_again(self, visit: _Visit) -> None:
-        """By an agreement, to a later session, of which only the host's address has to be known."""
+        """Count a return visit with standing access, which requires only the host's address."""
         if visit.guest.up and visit.host.up and visit.has_come:
             self.counted.again += 1
             self.counted.known += self._is_known(visit)
 
-    def told(self) -> dict[str, Any]:
-        """The numbers, as JSON has them."""
-        counted, byte_rate = self.counted, sum(rate * share for rate, share in BYTES_S.items()) // 1000
+    def to_json(self) -> dict[str, Any]:
+        """Return the statistics as JSON data."""
+        counted = self.counted
+        byte_rate = sum(rate * share for rate, share in BYTES_S.items()) // 1000
         first, back = (
             sorted(one.ms for one in counted.findings if one.is_first is is_first) for is_first in (True, False)
         )
@@ -228,14 +242,14 @@ class Desktops:
 
 
 class HostsFound(Check):
-    """Who asks for a session whose host has been there for a while is told where it is, in 95 of 100 cases."""
+    """Checks that 95 % of session lookups succeed if the host has been online for a while."""
 
     def __init__(self, desktops: Desktops) -> None:
         self._desktops = desktops
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
+        """Compare the share of successful lookups with the minimum."""
         del world
         counted = self._desktops.counted
         if counted.opened and (100 * counted.told < 95 * counted.settled or not counted.told):
-            report(-1, f"{counted.told} of {counted.settled} look-ups of a session told where its host is")
+            report(-1, f"{counted.told} of {counted.settled} session lookups returned the host's address")

@@ -1,4 +1,4 @@
-"""What a world of the overlay has to show at its end, whatever happened in it: whole directories, look-ups that found, no honest node shut out."""
+"""The invariants of every overlay simulation: complete peer directories, successful lookups, no honest node blocked."""
 
 from collections import deque
 from collections.abc import Iterable
@@ -16,7 +16,7 @@ LOOKED_AT: Final = 64
 
 
 class Directories(Check):
-    """At the end every node that is up holds the newest directory entry of everybody."""
+    """Checks that every running node has every author's newest peer directory entry at the end."""
 
     def __init__(self, measures: Measures) -> None:
         self.measures = measures
@@ -27,74 +27,80 @@ class Directories(Check):
         missing = self.measures.missing()
         if missing:
             node, digest = missing[0]
-            report(node, f"{len(missing)} entries are missing at nodes that are up, {digest.hex()[:8]} first")
+            report(node, f"{len(missing)} entries are missing on running nodes, starting with {digest.hex()[:8]}")
 
 
 class LookUps(Check):
-    """Enough of the look-ups found whom they sought."""
+    """Checks that enough lookups found their node."""
 
     def __init__(self, measures: Measures, least: int) -> None:
-        self.measures, self.least = measures, least
+        self.measures = measures
+        self.least = least
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
+        """Compare the share of successful lookups with the minimum."""
         del world
         done = self.measures.look_ups
         found = sum(one.found for one in done)
         if 1000 * found < self.least * len(done):
-            report(-1, f"{found} of {len(done)} look-ups found their node; {self.least} in 1,000 are expected")
+            report(-1, f"{found} of {len(done)} lookups found their node, but {self.least} per 1,000 are required")
 
 
 class Trust(Check):
-    """No honest node shuts another one out, whatever the links do to what they say."""
+    """Checks that no honest node blocks another, whatever the links do to their messages."""
 
     def __init__(self, honest: Iterable[NodeId]) -> None:
         self.honest = frozenset(honest)
 
     def watch(self, world: World, report: Report) -> None:
-        """Hear of every block."""
+        """Watch for blocked peers."""
 
         def blocked(_now: int, index: int, fact: Blocked) -> None:
             if fact.peer in self.honest:
-                report(index, f"an honest node is shut out, {fact.peer.hex()[:8]}, with a score of {fact.score:.0f}")
+                report(index, f"honest node {fact.peer.hex()[:8]} was blocked with a score of {fact.score:.0f}")
 
         world.on_fact(Blocked, blocked)
 
 
 class LinksTook(Check):
-    """What the links were to do to frames they have done: a run over links that lost nothing shows nothing."""
+    """Checks that the configured loss, duplication and reordering really occurred, or the run would prove nothing."""
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
-        model, counts = world.links, world.counts
+        """Compare the link model with the counters."""
+        model = world.links
+        counts = world.counts
         for done, share in (("lost", model.loss), ("doubled", model.doubled), ("overtaken", model.overtaken)):
             if share and not counts[f"frames {done}"]:
-                report(-1, f"no frame was {done}, and {share} in 1,000 were to be")
+                report(-1, f"no frame was {done}, although {share} per 1,000 should have been")
 
 
 class KeptBounded(Check):
-    """When all is quiet, no honest node keeps more of anything than there are nodes and messages, a few times over.
+    """Checks for memory leaks: once idle, no container of an honest node exceeds a few times the nodes plus messages.
 
-    What came and went leaves nothing behind: a queue that nobody empties shows. Looks at every container that is reached from
-    a machine, of 64 nodes at the most.
+    This detects, for example, a queue that is never drained. It inspects every container reachable from a state
+    machine, on at most 64 nodes.
     """
 
     def __init__(self, measures: Measures, honest: Iterable[NodeId]) -> None:
-        self.measures, self.honest = measures, frozenset(honest)
+        self.measures = measures
+        self.honest = frozenset(honest)
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
+        """Compare each node's largest container with the limit."""
         most = KEPT_TIMES * (len(world.nodes) + len(self.measures.sent)) + KEPT_ANYWAY
         for node in [node for node in world.nodes if node.up and node.id in self.honest][:LOOKED_AT]:
             name, size = largest(node.machine)
             if size > most:
-                report(node.index, f"{name} holds {size} things while nothing happens; {most} are the most to expect")
+                report(
+                    node.index, f"{name} holds {size} items while the network is idle, but at most {most} are expected"
+                )
                 return
 
 
 def largest(machine: object) -> tuple[str, int]:
-    """The largest container that is reached from a machine by way of its own parts, with the name of what holds it."""
-    seen, found = set[int](), ("nothing", 0)
+    """Return the name and size of the largest container reachable from a state machine through overlay objects."""
+    seen = set[int]()
+    found = ("nothing", 0)
     left: list[tuple[object, str]] = [(machine, type(machine).__name__)]
     while left:
         one, name = left.pop()

@@ -1,4 +1,4 @@
-"""The figures of a run of the overlay and of a siege: what each proves, with a unit on every axis."""
+"""The charts of overlay and gossip attack simulations. Each has a caption with its finding and a unit on every axis."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -9,11 +9,11 @@ from netsim.peers.metrics import LATENCY_STEP_MS, LookUp, Measures
 from netsim.results.chart import Axis, Figure, Panel, Series, cumulative
 
 WINDOWS: Final = 12
-"""Stretches of a run for which look-ups are summed up."""
+"""The number of intervals into which lookups are grouped."""
 
 
 def overlay_figures(measures: Measures) -> tuple[Figure, ...]:
-    """Those of a run of the overlay."""
+    """Return the charts of an overlay simulation."""
     return (
         _delivery(measures),
         _look_ups(measures),
@@ -26,22 +26,23 @@ def overlay_figures(measures: Measures) -> tuple[Figure, ...]:
 
 
 def siege_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | None]) -> tuple[Figure, ...]:
-    """Those of a siege that began after so many seconds, with the percentiles of its deliveries."""
+    """Return the charts of a gossip attack that started at `began_s`, given the delivery percentiles."""
     seen = ledger.watched
     held = [(one.at_s, 100 * one.sybils / max(1, one.places)) for one in seen]
     thin = [(one.at_s, one.thin) for one in seen]
-    most, last = max((share for at, share in held if at >= began_s), default=0), held[-1][1] if held else 0
+    most = max((share for at, share in held if at >= began_s), default=0)
+    last = held[-1][1] if held else 0
     says = (
-        f"Sybils hold {most:.0f} % of the places in honest meshes at the most, and {last:.0f} % at the end, "
+        f"Sybils hold up to {most:.0f} % of the slots in honest meshes, and {last:.0f} % at the end, "
         f"when {thin[-1][1] if thin else 0} of {len(ledger.honest)} meshes are thin"
     )
     at = Axis("virtual seconds", 0)
     panels = (
         Panel(
             at,
-            Axis("% of places", 0, 100),
+            Axis("% of mesh slots", 0, 100),
             (Series("held by Sybils", "line", held),),
-            ((began_s, "the attack begins"),),
+            ((began_s, "attack starts"),),
         ),
         Panel(at, Axis("thin meshes", 0), (Series("thin meshes", "line", thin),)),
     )
@@ -50,14 +51,12 @@ def siege_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | N
         Axis("% of deliveries", 0, 100),
         (cumulative("arrived", ledger.latencies),),
     )
-    late = (
-        f"Half of all deliveries take {delivery_ms['p50']} ms at the most, and 99 of 100 take {delivery_ms['p99']} ms"
-    )
+    late = f"Half of all deliveries take at most {delivery_ms['p50']} ms, and 99 % at most {delivery_ms['p99']} ms"
     return (
-        Figure("meshes", "Places in honest meshes that Sybils hold, and thin meshes", says, panels),
+        Figure("meshes", "Sybil share of honest meshes, and thin meshes", says, panels),
         Figure(
             "delivery",
-            "How long a message takes to reach a node",
+            "Message delivery time",
             late if ledger.latencies else "Nothing arrived",
             (came,),
         ),
@@ -65,12 +64,13 @@ def siege_figures(ledger: Any, began_s: float, delivery_ms: Mapping[str, int | N
 
 
 def minutes(measures: Measures) -> Axis:
-    """Virtual minutes, from the beginning of the run to its end."""
+    """Return an axis of virtual minutes that spans the whole run."""
     return Axis("virtual minutes", 0, max(1, measures.world.now - measures.begun) / 60_000)
 
 
 def _delivery(measures: Measures) -> Figure:
-    total, passed = sum(measures.latencies.values()), 0
+    total = sum(measures.latencies.values())
+    passed = 0
     points: list[tuple[float, float]] = []
     for step in sorted(measures.latencies):
         points = points or [(LATENCY_STEP_MS / 1000, 0.0)]
@@ -78,22 +78,23 @@ def _delivery(measures: Measures) -> Figure:
         points.append(((step + 1) * LATENCY_STEP_MS / 1000, 100 * passed / total))
     half, most = ((measures.percentile(share) or 0) / 1000 for share in (0.5, 0.99))
     panel = Panel(
-        Axis("seconds until a node holds the entry", is_log=True),
+        Axis("seconds until a node has the entry", is_log=True),
         Axis("% of deliveries", 0, 100),
         (Series("arrived", "step", points),),
-        ((half, f"half {half:g} s"), (most, f"99 % {most:g} s")) if total else (),
+        ((half, f"50 % {half:g} s"), (most, f"99 % {most:g} s")) if total else (),
         "no entry reached another node in this run",
     )
     says = (
-        f"Half of all deliveries take {half:g} s at the most, and 99 of 100 take {most:g} s"
+        f"Half of all deliveries take at most {half:g} s, and 99 % at most {most:g} s"
         if total
         else "Nothing was delivered"
     )
-    return Figure("delivery", "How long an entry takes to reach a node", says, (panel,))
+    return Figure("delivery", "Entry delivery time", says, (panel,))
 
 
 def _look_ups(measures: Measures) -> Figure:
-    looked, none = measures.look_ups, "no look-up ended in this run"
+    looked = measures.look_ups
+    none = "no lookup finished in this run"
     span = max(1, measures.world.now - measures.begun) / 1000 / WINDOWS
     windows: dict[int, list[LookUp]] = {}
     for one in looked:
@@ -108,34 +109,32 @@ def _look_ups(measures: Measures) -> Figure:
         for label, found in (("found", True), ("not found", False))
     )
     found = sum(one.found for one in looked)
-    says = f"{found} of {len(looked)} look-ups find their node" if looked else "Nobody looked anybody up"
+    says = f"{found} of {len(looked)} lookups find their node" if looked else "No lookups were made"
     panels = (
         Panel(minutes(measures), Axis("% found", 0, 100), (Series("found", "bars", shares, counts),), empty=none),
         Panel(minutes(measures), Axis("seconds", is_log=True), took, empty=none),
     )
-    return Figure("look_ups", "Look-ups: share that found their node, and time they took", says, panels)
+    return Figure("look_ups", "Lookups: success rate and duration", says, panels)
 
 
 def _hops(measures: Measures) -> Figure:
     counts = Counter(one.hops for one in measures.look_ups if one.found)
     hops = range(max(counts, default=-1) + 1)
     bars = Series(
-        "look-ups",
+        "lookups",
         "bars",
         [(number, counts[number]) for number in hops],
         tuple(f"{counts[number]:,}" for number in hops),
     )
     usual = max(counts, key=lambda number: counts[number], default=0)
-    says = f"{counts[usual]} of {counts.total()} nodes that were found were {usual} hop{'' if usual == 1 else 's'} away"
+    says = f"{counts[usual]} of {counts.total()} successful lookups took {usual} hop{'' if usual == 1 else 's'}"
     panel = Panel(
         Axis("hops", names=tuple(map(str, hops))),
-        Axis("look-ups", 0),
+        Axis("lookups", 0),
         (bars,),
-        empty="no look-up found its node in this run",
+        empty="no lookup found its node in this run",
     )
-    return Figure(
-        "hops", "Look-ups: hops to the node that was found", says if counts else "No look-up found its node", (panel,)
-    )
+    return Figure("hops", "Lookups: hops to the target", says if counts else "No lookup found its node", (panel,))
 
 
 def _replicas(measures: Measures) -> Figure:
@@ -143,16 +142,16 @@ def _replicas(measures: Measures) -> Figure:
     written = [one for one in samples if one.entries]
     held = [(one.at_s / 60, one.up * one.directory / one.entries) for one in written]
     series = (
-        Series("nodes up", "line", [(one.at_s / 60, one.up) for one in samples]),
+        Series("nodes online", "line", [(one.at_s / 60, one.up) for one in samples]),
         Series("replicas of an entry", "line", held),
     )
     says = (
-        f"At the end an entry is held by {held[-1][1]:.4g} of {written[-1].up} nodes that are up"
+        f"At the end, an entry is stored by {held[-1][1]:.4g} of {written[-1].up} online nodes"
         if held
-        else "Nobody wrote an entry"
+        else "No entries were written"
     )
     panel = Panel(minutes(measures), Axis("nodes", 0), series)
-    return Figure("replicas", "Nodes up, and those with an entry (mean over entries)", says, (panel,))
+    return Figure("replicas", "Nodes online, and mean replicas per entry", says, (panel,))
 
 
 def _network(measures: Measures) -> Figure:
@@ -161,15 +160,19 @@ def _network(measures: Measures) -> Figure:
         Series("contacts in the routing table", "line", [(one.at_s / 60, one.contacts) for one in samples]),
         Series("connections", "line", [(one.at_s / 60, one.connections) for one in samples]),
     )
-    says = "The run was too short to look"
+    says = "The run was too short for a sample"
     if samples:
-        says = f"At the end a node has {samples[-1].connections:.0f} connections, and knows {samples[-1].contacts:.0f} contacts"
+        says = (
+            f"At the end, a node has {samples[-1].connections:.0f} connections and {samples[-1].contacts:.0f} contacts"
+        )
     panel = Panel(minutes(measures), Axis("mean over nodes", 0), series)
-    return Figure("network", "Connections and contacts of a node", says, (panel,))
+    return Figure("network", "Connections and contacts per node", says, (panel,))
 
 
 def _rate(measures: Measures, unit: str, counter: str) -> Panel:
-    """A counter of the samples as a rate; a logarithmic axis, for joining costs a hundred times what idling does."""
+    """Plot a sampled counter as a rate. The axis is logarithmic because joining costs a hundred times more than
+    idling.
+    """
     steps = []
     for earlier, later in pairwise(measures.samples):
         span = max(later.at_s - earlier.at_s, 1e-9) * max(1, later.up)
@@ -177,7 +180,7 @@ def _rate(measures: Measures, unit: str, counter: str) -> Panel:
         if rate > 0:
             steps.append((earlier.at_s / 60, rate))
     series = (Series(unit, "step", steps),)
-    return Panel(minutes(measures), Axis(unit, is_log=True), series, empty="too short a run for two samples")
+    return Panel(minutes(measures), Axis(unit, is_log=True), series, empty="the run was too short for two samples")
 
 
 def _traffic(measures: Measures) -> Figure:
@@ -185,8 +188,8 @@ def _traffic(measures: Measures) -> Figure:
     panels = (_rate(measures, "bytes/s received", "bytes_in"), _rate(measures, "events/s", "events"))
     return Figure(
         "traffic",
-        "Bytes and events of a node, over time",
-        f"A node receives {mean:,.1f} bytes a second in the mean",
+        "Bytes and events per node over time",
+        f"A node receives {mean:,.1f} bytes per second on average",
         panels,
     )
 
@@ -211,10 +214,10 @@ def _load(measures: Measures) -> Figure:
         ),
         Panel(
             share,
-            Axis("CPU ms a virtual hour", 0),
-            (_ranked(spent, "processor time"),) if any(spent) else (),
-            empty="processor time was not measured in this run",
+            Axis("CPU ms per virtual hour", 0),
+            (_ranked(spent, "CPU time"),) if any(spent) else (),
+            empty="CPU time was not measured in this run",
         ),
     )
-    says = f"The busiest node receives {max(received):,.1f} bytes a second"
-    return Figure("load", "Bytes and processor time of nodes, the least busy first", says, panels)
+    says = f"The busiest node receives {max(received):,.1f} bytes per second"
+    return Figure("load", "Traffic and CPU time per node, least busy first", says, panels)

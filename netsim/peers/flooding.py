@@ -1,7 +1,8 @@
-"""Flood publishing, the baseline of gossip: what is new goes to everybody that a node is connected with, and that is all.
+"""Flooding, the baseline for gossip: every new message is sent to every connected peer.
 
-The same frames, signatures and connections as the router's, without meshes, scores, IHAVE or a blocklist. It cannot be eclipsed while one honest
-neighbour is left, and everybody pays for it: a message crosses nearly every link, in both directions.
+It uses the same frames, signatures and connections as the gossip router, but no meshes, scores, IHAVE or blocklist. A
+node cannot be eclipsed while it has one honest neighbour. The cost is that a message crosses nearly every link in both
+directions.
 """
 
 from collections.abc import Sequence
@@ -16,26 +17,28 @@ from node.overlay.wire import Message, Rpc, decode_rpc, encode_rpc, sign_message
 
 
 class Flood:
-    """Stands where the router stands in a node: it takes frames, and tells what was delivered."""
+    """A replacement for the gossip router that floods messages and reports their delivery."""
 
     def __init__(self, keys: KeyPair, verify: CachedVerify) -> None:
-        self.me, self._keys, self._verify = NodeId(keys.public), keys, verify
+        self.me = NodeId(keys.public)
+        self._keys = keys
+        self._verify = verify
         self._up: dict[NodeId, None] = {}
         self._seen: set[bytes] = set()
 
     def on_peer(self, event: PeerUp | PeerLost) -> None:
-        """Know who is there."""
+        """Track the connected peers."""
         if isinstance(event, PeerUp):
             self._up[event.peer] = None
         else:
             self._up.pop(event.peer, None)
 
     def publish(self, now: Millis, topic: str, data: bytes) -> Sequence[Action]:
-        """Tell everybody."""
+        """Sign a message and send it to all peers."""
         return self._spread(sign_message(self.me, now, topic, data, self._keys.sign_as_is), self.me)
 
     def on_frame(self, event: Received) -> Sequence[Action]:
-        """Pass on what is new and signed."""
+        """Forward the new, validly signed messages in a frame."""
         try:
             messages = decode_rpc(event.frame).publish
         except MalformedError:

@@ -1,14 +1,15 @@
-"""Gossip under the published attacks: our router alone, as shipped, against the Sybils of the gossipsub v1.1 evaluation.
+"""Gossip attack scenarios: the unmodified router against the Sybils of the gossipsub v1.1 evaluation.
 
-    honest nodes dial each other ── a tenth publishes ──→ Sybils join, GRAFT everybody, carry nothing ──→ what is lost, how late
-                                                             how many places of an honest mesh they hold, and for how long
+Honest nodes dial each other and a tenth of them publish. Sybils join, GRAFT every peer and drop messages. The run
+measures lost and delayed messages, and how many slots of honest meshes the Sybils hold and for how long.
 
-The set-ups are those of the evaluation's configurations (libp2p/gossipsub-hardening, 2020): who joins when, with how many
-connections to whom, and what is dropped. `nodes` are the honest ones; Sybils come on top, in per cent of them. What differs
-is said in docs/simulations.md: fewer messages a second, no IP addresses (P6 is none behind Tor), and our own limits and scores.
+The setups follow the evaluation's configurations (libp2p/gossipsub-hardening, 2020) in join times, connections and
+dropped messages. `nodes` counts the honest nodes, and Sybils are added as a percentage of them. docs/simulations.md
+lists the differences: a lower message rate, no IP addresses (P6 does not apply over Tor), and Lucid's own limits and
+scores.
 
-A Sybil subscribes and GRAFTs at once, accepts each GRAFT, tries again a minute after a PRUNE, tells nobody what it has and
-answers nobody who asks. Sources: Vyzovitis et al., PL-TechRep-2020-001; their badboy.go.
+A Sybil subscribes and GRAFTs immediately, accepts every GRAFT, retries one minute after a PRUNE, sends no IHAVE and
+ignores IWANT. Sources: Vyzovitis et al., PL-TechRep-2020-001, and their badboy.go.
 """
 
 from collections import Counter
@@ -55,19 +56,19 @@ TOPIC: Final = "blocks"
 WARM_UP_MS: Final = 30_000
 COOL_DOWN_MS: Final = 30_000
 LAST_WORD_MS: Final = 15_000
-"""From the beginning of the cool-down, within which a message may still be published: what is published later has no time to come."""
+"""How far into the cool-down a message may still be published. A later one would have no time to arrive."""
 DIALS: Final = 20
 PUBLISHERS: Final = 10
-"""One honest node in so many publishes."""
+"""One in this many honest nodes publishes."""
 BYTES: Final = 2_048
 REGRAFT_MS: Final = 60_000
 REGRAFT_SPREAD_MS: Final = 15_000
 WATCHED_MS: Final = 5_000
 WINDOW_MS: Final = 30_000
 HEALED: Final = 20
-"""A network has recovered when no more than one in so many honest nodes has a thin mesh."""
+"""A network has recovered when at most one in this many honest nodes has a thin mesh."""
 THIN: Final = GossipLimits().degree_low
-"""Honest places, below which a mesh is thin."""
+"""A mesh is thin if it has fewer honest peers than this."""
 JOIN: Final[TimerKey] = ("siege", "join")
 SPEAK: Final[TimerKey] = ("siege", "speak")
 HELLO: Final = encode_rpc(Rpc((Subscription(subscribe=True, topic=TOPIC),)))
@@ -76,20 +77,20 @@ GRAFT: Final = encode_rpc(Rpc(graft=(TOPIC,)))
 
 @dataclass(frozen=True, slots=True)
 class Attack:
-    """A set-up: when Sybils come, to whom, and what they drop."""
+    """An attack setup: when the Sybils join, which nodes they connect to and what they drop."""
 
     joins_ms: int = 60_000
-    """After the start; honest nodes publish from 30 s on."""
+    """When the Sybils join, counted from the start. Honest nodes publish from 30 s onwards."""
     honest_ms: int = 0
-    """When honest nodes start."""
+    """When the honest nodes start."""
     turns_ms: int = 0
-    """How long a Sybil behaves before it drops anything."""
+    """How long a Sybil behaves correctly before it drops messages."""
     drops: int = 1_000
-    """Of 1,000 messages."""
+    """Messages dropped per 1,000."""
     aims: str = "network"
-    """"network": honest nodes by lot; "publishers": those alone; "one": the first publisher alone."""
+    """The targets: "network" (random honest nodes), "publishers" (all publishers) or "one" (the first publisher)."""
     censors: bool = False
-    """Whether what is dropped are the first publisher's messages alone."""
+    """Whether only the first publisher's messages are dropped."""
 
 
 ATTACKS: Final[Mapping[str, Attack]] = {
@@ -109,53 +110,59 @@ ATTACKS: Final[Mapping[str, Attack]] = {
 
 
 class Timetable:
-    """What an honest node does at which time, whatever carries its messages: dial, and publish every so many ms."""
+    """An honest node's schedule for dialling and publishing, independent of how messages are routed."""
 
     def __init__(self, rng: Random, peers: Sequence[NodeId], at: int, speaks: int) -> None:
-        """Speaks is 0 for who publishes nothing."""
-        self.peers, self._rng, self._at, self._speaks, self._until = peers, rng, at, speaks, 1 << 62
+        """Create a schedule. `speaks` is the publishing interval in ms, or 0 for a node that does not publish."""
+        self.peers = peers
+        self._rng = rng
+        self._at = at
+        self._speaks = speaks
+        self._until = 1 << 62
 
     def begin(self, now: Millis) -> SetTimer:
-        """Dial when it is time."""
+        """Return the timer for dialling."""
         return SetTimer(JOIN, Millis(max(now, self._at)))
 
     def join(self, now: Millis) -> list[Action]:
-        """Dial, and speak later."""
+        """Dial the peers and schedule the first message."""
         out: list[Action] = [Send(peer, Channel.GOSSIP, HELLO) for peer in self.peers]
         if self._speaks:
             out.append(SetTimer(SPEAK, Millis(now + WARM_UP_MS + self._rng.randrange(self._speaks))))
         return out
 
     def speak(self, now: Millis) -> bytes | None:
-        """What is to be published now, if anything still is."""
+        """Return the data to publish now, or None if publishing has ended."""
         return None if now > self._until else self._rng.randbytes(BYTES)
 
     def again(self, now: Millis) -> SetTimer:
-        """Speak once more."""
+        """Return the timer for the next message."""
         return SetTimer(SPEAK, Millis(now + self._speaks))
 
     def hush(self, until: int) -> None:
-        """Publish what is due until then, once, and no more."""
-        self._speaks, self._until = 1 << 40, until
+        """Publish at most one more message, and only if it is due by `until`."""
+        self._speaks = 1 << 40
+        self._until = until
 
 
 class Router:
-    """An honest node: the daemon's router alone, with its connections and its blocklist."""
+    """An honest node that runs only the daemon's gossip router and blocklist."""
 
     def __init__(self, keys: KeyPair, rng: Random, verify: CachedVerify, timetable: Timetable) -> None:
-        self.me, self.timetable = NodeId(keys.public), timetable
+        self.me = NodeId(keys.public)
+        self.timetable = timetable
         self.gossip = Gossip(self.me, keys.sign_as_is, rng, verify, {TOPIC: _any})
         self._blocklist = Blocklist(BlockLimits())
         self._call = 0
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Be in the topic, and dial when it is time."""
+        """Subscribe to the topic and schedule dialling."""
         self._call += 1
         out = [*self.gossip.start(now), *self.gossip.on_command(now, self._call, Subscribe(TOPIC))]
         return [*out, self.timetable.begin(now)]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What the event leads to."""
+        """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, _, frame, exchange):
                 return self._judged(now, self.gossip.on_frame(now, peer, frame, exchange))
@@ -179,7 +186,7 @@ class Router:
                 return []
 
     def _judged(self, now: Millis, actions: list[Action]) -> list[Action]:
-        """With who is graylisted shut out, as a peer does."""
+        """Return the actions, and also block and drop graylisted peers as a full peer does."""
         out = []
         for action in actions:
             out.append(action)
@@ -190,19 +197,20 @@ class Router:
 
 
 class Flooder:
-    """An honest node that floods: the baseline to the router."""
+    """An honest node that floods messages, as a baseline for the router."""
 
     def __init__(self, keys: KeyPair, rng: Random, verify: CachedVerify, timetable: Timetable) -> None:
         del rng
-        self.me, self.timetable = NodeId(keys.public), timetable
+        self.me = NodeId(keys.public)
+        self.timetable = timetable
         self._flood = Flood(keys, verify)
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Dial when it is time."""
+        """Schedule dialling."""
         return [self.timetable.begin(now)]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What the event leads to."""
+        """Handle an event and return the resulting actions."""
         match event:
             case Received():
                 return self._flood.on_frame(event)
@@ -219,12 +227,16 @@ class Flooder:
 
 
 class Sybil:
-    """A node that is in everybody's mesh and carries as little as its attack wants."""
+    """An attacker that joins every mesh it can and drops messages as its attack specifies."""
 
     def __init__(
         self, me: NodeId, rng: Random, attack: Attack, peers: Sequence[NodeId], begun: int, victim: NodeId
     ) -> None:
-        self.me, self._rng, self._attack, self._peers, self._victim = me, rng, attack, peers, victim
+        self.me = me
+        self._rng = rng
+        self._attack = attack
+        self._peers = peers
+        self._victim = victim
         self._joins = begun + attack.joins_ms + rng.randrange(1_000)
         self._turns = begun + attack.turns_ms
         self._meshed: dict[NodeId, None] = {}
@@ -232,11 +244,11 @@ class Sybil:
         self.dropped = 0
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Join when it is time."""
+        """Schedule joining."""
         return [SetTimer(JOIN, Millis(max(now, self._joins)))]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """What the event leads to."""
+        """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, _, frame, _):
                 return self._heard(now, peer, frame)
@@ -286,28 +298,31 @@ class Sybil:
 
 
 class MeshesSeen(NamedTuple):
-    """The meshes of honest nodes at one time."""
+    """A sample of the honest nodes' meshes."""
 
     at_s: float
     places: int
-    """All of them."""
+    """The total number of mesh slots in use."""
     sybils: int
-    """Those that Sybils hold."""
+    """The number of slots that Sybils hold."""
     thin: int
-    """Honest nodes with fewer honest places than the router's low degree."""
+    """The number of honest nodes with fewer honest mesh peers than the router's low degree."""
 
 
 class SiegeLedger:
-    """Who got which message, and when; and who sat in the meshes."""
+    """The record of message deliveries and mesh membership during an attack."""
 
     def __init__(self, world: World, honest: Sequence[NodeId], sybils: frozenset[NodeId], victim: NodeId) -> None:
-        self.world, self.begun = world, world.now
-        self.honest, self.sybils, self.victim = honest, sybils, victim
+        self.world = world
+        self.begun = world.now
+        self.honest = honest
+        self.sybils = sybils
+        self.victim = victim
         self.sent: dict[bytes, tuple[int, NodeId]] = {}
         self.got: Counter[bytes] = Counter()
         self.latencies: list[int] = []
         self.late: dict[int, list[int]] = {}
-        """Those of the messages of each half minute."""
+        """The latencies, grouped by the half minute in which the message was sent."""
         self.of_victim: list[int] = []
         self.watched: list[MeshesSeen] = []
         world.on_fact(Delivered, self._delivered)
@@ -332,21 +347,23 @@ class SiegeLedger:
             if isinstance(machine, Router):
                 mesh = machine.gossip.mesh(TOPIC)
                 hostile = sum(peer in self.sybils for peer in mesh)
-                places, sybils, thin = places + len(mesh), sybils + hostile, thin + (len(mesh) - hostile < THIN)
+                places = places + len(mesh)
+                sybils = sybils + hostile
+                thin = thin + (len(mesh) - hostile < THIN)
         self.watched.append(MeshesSeen((self.world.now - self.begun) / 1000, places, sybils, thin))
 
     @property
     def wanted(self) -> int:
-        """Deliveries there should be: each message to all honest nodes but its author."""
+        """The expected number of deliveries: each message to every honest node except its author."""
         return len(self.sent) * (len(self.honest) - 1)
 
     @property
     def lost(self) -> int:
-        """Deliveries that never came."""
+        """The number of deliveries that never happened."""
         return self.wanted - sum(self.got.values())
 
     def recovered_s(self, since_s: float) -> float | None:
-        """How long after the attack began hardly any mesh is thin, and none is to the end; None where that never came."""
+        """Return the seconds from the start of the attack until almost no mesh is thin any more, or None if never."""
         last = next((one for one in reversed(self.watched) if HEALED * one.thin > len(self.honest)), None)
         if last is None:
             return 0.0
@@ -355,43 +372,49 @@ class SiegeLedger:
 
 
 class NothingLost(Check):
-    """Of the deliveries that there should be so many in 1,000 came: all of them in the published runs."""
+    """Checks that at least `least` per 1,000 deliveries succeeded. In the published runs, all did."""
 
     def __init__(self, ledger: SiegeLedger, least: int) -> None:
-        self.ledger, self.least = ledger, least
+        self.ledger = ledger
+        self.least = least
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
+        """Compare the share of deliveries with the minimum."""
         del world
         ledger = self.ledger
         if not ledger.sent:
-            report(-1, "nobody published anything")
+            report(-1, "no message was published")
         elif 1_000 * (ledger.wanted - ledger.lost) < self.least * ledger.wanted:
-            report(-1, f"{ledger.lost} of {ledger.wanted} deliveries never came; {self.least} in 1,000 are expected")
+            report(
+                -1, f"{ledger.lost} of {ledger.wanted} deliveries were lost, but {self.least} per 1,000 must succeed"
+            )
 
 
 class AttackTook(Check):
-    """The Sybils were there and did what they came for."""
+    """Checks that the Sybils really dropped messages."""
 
     def __init__(self, ledger: SiegeLedger) -> None:
         self.ledger = ledger
 
     def end(self, world: World, report: Report) -> None:
-        """Look for what they dropped."""
+        """Check the Sybils' drop counters."""
         machines = [world.by_id[node].machine for node in self.ledger.sybils]
         if machines and not any(one.dropped for one in machines if isinstance(one, Sybil)):
-            report(-1, "no Sybil was given a message that it could drop")
+            report(-1, "no Sybil received a message that it could drop")
 
 
 class SiegeStage:
-    """A siege that is set up to run."""
+    """A gossip attack simulation that is ready to run."""
 
     def __init__(self, world: World, ledger: SiegeLedger, checks: Sequence[Check], attack: Attack) -> None:
-        self.world, self.measures, self.checks, self.attack = world, ledger, checks, attack
+        self.world = world
+        self.measures = ledger
+        self.checks = checks
+        self.attack = attack
         self.broken: Broken | None = None
 
     def taken(self) -> float | None:
-        """Per cent of the places in honest meshes that Sybils hold."""
+        """Return the percentage of slots in honest meshes that Sybils hold."""
         seen = self.measures.watched
         return 100 * seen[-1].sybils / seen[-1].places if seen and seen[-1].places else None
 
@@ -402,7 +425,7 @@ def _any(topic: str, author: NodeId, data: bytes) -> Acceptance:
 
 
 def links_of(options: Options) -> LinkModel:
-    """Connections as in the evaluation: so many ms one way in the median, ± 10 %, of any bandwidth, for ever."""
+    """Return the evaluation's link model: the given median latency ± 10 %, ample bandwidth and unlimited lifetime."""
     return LinkModel(
         latency_ms=options["latency_ms"],
         spread=options["spread"],
@@ -417,26 +440,30 @@ def links_of(options: Options) -> LinkModel:
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = ()) -> SiegeStage:
-    """The world of a recipe with everything scheduled; raises Unknown for options that make none."""
-    options, attack = {key: int(value) for key, value in recipe.options}, ATTACKS[recipe.scenario]
+    """Build the simulation for a recipe. Raise UnknownScenarioError for invalid options."""
+    options = {key: int(value) for key, value in recipe.options}
+    attack = ATTACKS[recipe.scenario]
     if not all(isinstance(fault, Slow) for fault in recipe.plan.faults):
-        raise UnknownScenarioError(
-            f"{recipe.scenario} plays its attack alone, and takes no other faults than slow connections"
-        )
+        raise UnknownScenarioError(f"{recipe.scenario} accepts no faults other than slow connections")
     least = attack.joins_ms + attack.turns_ms + WARM_UP_MS + COOL_DOWN_MS + MINUTE
     if recipe.duration_ms < least:
         raise UnknownScenarioError(
-            f"{recipe.scenario} takes {-(-least // MINUTE)} minutes at least: --minutes {-(-least // MINUTE)}"
+            f"{recipe.scenario} requires at least {-(-least // MINUTE)} minutes: "
+            f"use --minutes {-(-least // MINUTE)} or more"
         )
     if options["rate"] < 1 or recipe.nodes < DIALS // 2:
-        raise UnknownScenarioError(f"a siege has a rate of 1 message in 100 s or more, and {DIALS // 2} honest nodes")
+        raise UnknownScenarioError(
+            f"a gossip attack requires a rate of at least 1 message per 100 s and at least {DIALS // 2} honest nodes"
+        )
     count = recipe.nodes * options["sybils"] // 100
     keys = [keys_of(recipe.seed, number) for number in range(recipe.nodes + count)]
     ids = [NodeId(pair.public) for pair in keys]
-    honest, sybils = ids[: recipe.nodes], ids[recipe.nodes :]
+    honest = ids[: recipe.nodes]
+    sybils = ids[recipe.nodes :]
     publishers = honest[: max(1, recipe.nodes // PUBLISHERS)]
     aimed = {"network": honest, "publishers": publishers, "one": publishers[:1]}[attack.aims]
-    verify, pairs = CachedVerify(real=False), dict(zip(ids, keys, strict=True))
+    verify = CachedVerify(real=False)
+    pairs = dict(zip(ids, keys, strict=True))
     speaks = 100_000 * len(publishers) // options["rate"]
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:

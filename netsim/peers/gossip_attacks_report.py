@@ -1,4 +1,4 @@
-"""A siege as numbers and lines: what was lost, how late it came, and who sat in the meshes; beside what was published."""
+"""The report of a gossip attack: losses, latency and mesh membership, next to the published results."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -11,7 +11,7 @@ from netsim.results.run import Run, outcome, told
 
 
 class PublishedOutcome(NamedTuple):
-    """What others report of gossipsub v1.1 with its scores: deliveries lost, and when the last came; None where none is known."""
+    """The published losses and latencies of gossipsub v1.1 with peer scoring. None marks an unknown value."""
 
     lost: str
     p99_ms: int | None = None
@@ -22,15 +22,17 @@ class PublishedOutcome(NamedTuple):
 PUBLISHED: Final[Mapping[str, PublishedOutcome]] = {
     "gossip-eclipse-net": PublishedOutcome("none", 141, 178, "Sybils are kept out from the onset"),
     "gossip-cold-boot": PublishedOutcome("none", 205, 1_200, "within about 1.5 min"),
-    "gossip-covert-flash": PublishedOutcome("none", 197, 1_000, "within 2 min of the turn"),
+    "gossip-covert-flash": PublishedOutcome("none", 197, 1_000, "within 2 min of the attack"),
 }
-"""By way of reading notes and the authors' own article of 2020-10-06: the report's text could not be read here."""
+"""Taken from the authors' article of 2020-10-06 and third-party notes. The report itself was not available."""
 GENERAL: Final = PublishedOutcome("none")
 
 
 def result(stage: SiegeStage, run: Run) -> dict[str, Any]:
-    """The numbers of a run, as JSON has them."""
-    world, ledger, began_s = stage.world, stage.measures, _began_s(stage)
+    """Return the results of a run as JSON data."""
+    world = stage.world
+    ledger = stage.measures
+    began_s = _began_s(stage)
     under = [one for one in ledger.watched if one.at_s >= began_s]
     return {
         **told(run, world, ledger.begun, stage.broken),
@@ -58,7 +60,7 @@ def _began_s(stage: SiegeStage) -> float:
 
 
 def _received(stage: SiegeStage) -> int:
-    """Bytes that came to honest nodes."""
+    """Return the number of bytes that honest nodes received."""
     return sum(stage.world.by_id[node].bytes_in for node in stage.measures.honest)
 
 
@@ -74,48 +76,58 @@ def _share(one: MeshesSeen) -> float:
 
 
 def tables(stage: SiegeStage) -> dict[str, list[dict[str, Any]]]:
-    """The rows of each CSV file."""
+    """Return the rows of each CSV file."""
     return {"meshes.csv": [one._asdict() for one in stage.measures.watched]}
 
 
 def figures(stage: SiegeStage) -> Sequence[Figure]:
-    """What is drawn."""
+    """Return the charts."""
     return siege_figures(stage.measures, _began_s(stage), _spread(stage.measures.latencies))
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
-    """The text of report.md."""
+    """Return the text of report.md."""
     drawn = [f"![{name}]({name}.svg)" for name in figures]
     text = ["# " + numbers["scenario"], *lines_of(say(numbers)), *drawn, f"    {numbers['command']}"]
     return "\n\n".join(text) + "\n"
 
 
 def say(numbers: Mapping[str, Any]) -> list[str]:
-    """The run in a few lines, the published figures beside it."""
+    """Return the summary lines for the terminal, including the published results."""
     told = PUBLISHED.get(numbers["scenario"], GENERAL)
-    late, victim = numbers["delivery_ms"], numbers["victim_delivery_ms"]
+    late = numbers["delivery_ms"]
+    victim = numbers["victim_delivery_ms"]
     back = numbers["recovered_s"]
     lines = [
-        f"{numbers['scenario']}: {numbers['nodes']} honest nodes, {numbers['sybils']} Sybils, seed {numbers['seed']}: {outcome(numbers)}",
-        f"{numbers['deliveries_lost']:,} of {numbers['deliveries_wanted']:,} deliveries of {numbers['messages']} messages never came (published: {told.lost})",
-        f"they came after {late['p50']} ms (p50), {late['p99']} ms (p99), {late['max']} ms (last){_published(told)}",
+        (
+            f"{numbers['scenario']}: {numbers['nodes']} honest nodes, {numbers['sybils']} Sybils, "
+            f"seed {numbers['seed']}: {outcome(numbers)}"
+        ),
+        (
+            f"{numbers['deliveries_lost']:,} of {numbers['deliveries_wanted']:,} deliveries of {numbers['messages']} "
+            f"messages were lost (published: {told.lost})"
+        ),
+        f"latency: {late['p50']} ms (p50), {late['p99']} ms (p99), {late['max']} ms (max){_published(told)}",
     ]
     if victim["p50"] is not None:
         lines.append(
-            f"the first publisher's after {victim['p50']} ms (p50), {victim['p99']} ms (p99), {victim['max']} ms (last)"
+            f"latency of the first publisher: {victim['p50']} ms (p50), {victim['p99']} ms (p99), "
+            f"{victim['max']} ms (max)"
         )
     if numbers["sybils"]:
         lines.append(
-            f"Sybils held {100 * numbers['sybil_places_most']:.0f} % of the places of honest meshes at the most, "
-            f"{100 * numbers['sybil_places_end']:.0f} % at the end; of {numbers['nodes']} meshes {numbers['thin_meshes_most']} "
-            f"had fewer than {THIN} honest places at the most, {numbers['thin_meshes_end']} at the end"
+            f"Sybils held up to {100 * numbers['sybil_places_most']:.0f} % of the slots in honest meshes, and "
+            f"{100 * numbers['sybil_places_end']:.0f} % at the end; up to {numbers['thin_meshes_most']} of "
+            f"{numbers['nodes']} meshes had fewer than {THIN} honest peers, "
+            f"and {numbers['thin_meshes_end']} at the end"
         )
-        healed = "meshes did not recover" if back is None else f"meshes had recovered after {back:g} s"
+        healed = "meshes did not recover" if back is None else f"meshes recovered after {back:g} s"
         late = numbers["delivery_ms_end"]
         lines.append(
-            f"{healed} (published: {told.recovered}); the last half minute came after {late['p50']} ms (p50), {late['p99']} ms (p99)"
+            f"{healed} (published: {told.recovered}); latency in the last half minute: {late['p50']} ms (p50), "
+            f"{late['p99']} ms (p99)"
         )
-    lines.append(f"{numbers['copies']:g} times its bytes came to a node for each message that came")
+    lines.append(f"a node received {numbers['copies']:g} times the size of each delivered message")
     lines.append(f"{numbers['events']:,} events in {numbers['wall_s']} s")
     return lines
 
@@ -123,4 +135,4 @@ def say(numbers: Mapping[str, Any]) -> list[str]:
 def _published(told: PublishedOutcome) -> str:
     if told.p99_ms is None:
         return "; published: not known"
-    return f"; published: {told.p99_ms} ms (p99), {told.most_ms:,} ms (last)"
+    return f"; published: {told.p99_ms} ms (p99), {told.most_ms:,} ms (max)"

@@ -1,13 +1,14 @@
-"""What a run measures: deliveries, look-ups, connections, traffic; collected from facts and from a look every so often.
+"""The metrics of an overlay simulation: deliveries, lookups, connections and traffic, from events and samples.
 
-A *message* is a directory entry that a node appends while the run goes on. Gossip pushes it, anti-entropy brings it to
-whom gossip missed, so each is to reach every node that is up; its latency at a node is from the append to being held.
+A *message* is a peer directory entry that a node appends during the run. Gossip pushes it and anti-entropy delivers it
+to the nodes that gossip missed, so it must reach every running node. Its latency is the time from the append until a
+node stores it.
 """
 
 from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from consensus.ids import Digest, Millis, NodeId
 from netsim.engine.nodes import Call, Node
@@ -20,16 +21,13 @@ from node.overlay.kademlia.queries import FindNode, FindProviders, LookedUp, Nod
 from node.overlay.machine import Rejected
 from node.overlay.peer import Peer
 
-if TYPE_CHECKING:
-    from netsim.peers.desktops import Desktops
-
 ENTRY_LIFE_MS: Final = 7 * 86_400_000
 LATENCY_STEP_MS: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The network at a moment; means over the nodes that are up."""
+    """A sample of the network at one time. Means are taken over the running nodes."""
 
     at_s: float
     up: int
@@ -37,14 +35,14 @@ class Sample:
     contacts: float
     directory: float
     entries: int
-    """Directory entries that exist: each node that wrote has one, its newest."""
+    """The number of current peer directory entries, one for each node that has written."""
     events: int
     bytes_in: int
 
 
 @dataclass(frozen=True, slots=True)
 class LookUp:
-    """One look-up of a node that was up."""
+    """The result of one lookup of a running node."""
 
     at_s: float
     found: bool
@@ -55,7 +53,7 @@ class LookUp:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What the run cost one node; rates until its end, time in which it was down before that included."""
+    """The resource use of one node. Rates cover the time until its final stop, including earlier downtime."""
 
     node: int
     up: bool
@@ -63,37 +61,44 @@ class Load:
     bytes_in_per_s: float
     bytes_out_per_s: float
     cpu_ms_per_hour: float
-    """Processor time in its machine for each virtual hour, encoding and decoding included; 0 where it was not counted."""
+    """CPU time in the state machine per virtual hour, including encoding and decoding. 0 if it was not measured."""
     connections: int
     contacts: int
 
 
+class Workload(Protocol):
+    """An additional workload that keeps its own statistics."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the statistics as JSON data."""
+
+
 @dataclass
 class Measures:
-    """Everything that a run's report is made of."""
+    """All measurements of a run, and the workload that produces them."""
 
     world: World
     begun: int
     target: NodeId | None = None
-    """The node that adversaries are after, whose look-ups are counted apart."""
+    """The node that the adversaries target. Lookups for it are counted separately."""
     samples: list[Sample] = field(default_factory=list)
     look_ups: list[LookUp] = field(default_factory=list)
     look_ups_lost: int = 0
     sought: list[LookUp] = field(default_factory=list)
-    """Look-ups of the target alone."""
+    """The lookups for the target."""
     sent: dict[Digest, int] = field(default_factory=dict)
     writers: dict[int, Digest] = field(default_factory=dict)
-    """Nodes that wrote an entry, and the newest of each."""
+    """The newest entry of each node that has written one."""
     latencies: Counter[int] = field(default_factory=Counter)
-    """How many deliveries took so many LATENCY_STEP_MS."""
+    """A histogram of delivery latencies, in buckets of LATENCY_STEP_MS."""
     delivered: Counter[Digest] = field(default_factory=Counter)
     rejections: Counter[str] = field(default_factory=Counter)
     routines: Counter[str] = field(default_factory=Counter)
-    desktops: "Desktops | None" = None
-    """Of a world with shared desktops."""
+    desktops: Workload | None = None
+    """The shared desktop workload, if the scenario has one."""
 
     def watch(self, every_ms: int) -> None:
-        """Begin to measure."""
+        """Start measuring."""
         world = self.world
         world.on_fact(Learned, self._learned)
         world.on_fact(Rejected, lambda _now, _node, fact: self.rejections.update([fact.reason]))
@@ -101,7 +106,7 @@ class Measures:
         world.every(every_ms, self.sample)
 
     def sample(self) -> None:
-        """Look at all nodes."""
+        """Take a sample of all nodes."""
         world = self.world
         peers = [node.machine for node in world.nodes if isinstance(node.machine, Peer)]
         up = max(1, len(peers))
@@ -125,7 +130,7 @@ class Measures:
             self.delivered[fact.item.digest] += 1
 
     def send(self, index: int, body: bytes) -> None:
-        """Have a node append a directory entry, as one message."""
+        """Make a node append a peer directory entry, which counts as one message."""
         world = self.world
         began = world.now
 
@@ -139,11 +144,11 @@ class Measures:
         world.command(index, Append(LogName.DIRECTORY, body, Millis(world.now + ENTRY_LIFE_MS)), done)
 
     def honest(self) -> list[Node]:
-        """The nodes that are up and no adversaries: who is asked, and asked about."""
+        """Return the running honest nodes, which are the sources and targets of lookups."""
         return [node for node in self.world.nodes if isinstance(node.machine, Peer)]
 
     def look_up(self, index: int, target: NodeId, into: list[LookUp]) -> None:
-        """Have a node look another one up."""
+        """Make a node look up another node."""
         world = self.world
 
         def done(call: Call) -> None:
@@ -156,10 +161,10 @@ class Measures:
 
         world.command(index, FindNode(target), done)
 
-    # Work for the nodes
+    # Workload
 
     def messages(self, count: int, start: int, spread_ms: int, *, senders: list[int] | None = None) -> None:
-        """Schedule so many messages between a time and spread_ms later, from random nodes that are up, or from these."""
+        """Schedule `count` messages over `spread_ms`, from `senders` or else from random running nodes."""
         draw = derive(self.world.seed, "messages")
         for number in range(count):
             at = start + spread_ms * number // max(1, count)
@@ -171,7 +176,7 @@ class Measures:
             self.send(up[draw.randrange(len(up))], b"message %d" % number)
 
     def look_ups_between(self, count: int, start: int, spread_ms: int) -> None:
-        """Schedule so many look-ups of random nodes that are up by random nodes that are up."""
+        """Schedule `count` lookups between random running nodes."""
         draw = derive(self.world.seed, "look-ups")
         for number in range(count):
             self.world.at(start + spread_ms * number // max(1, count), lambda: self._someone_asks(draw))
@@ -183,13 +188,13 @@ class Measures:
             self.look_up(asker.index, target.id, self.look_ups)
 
     def look_ups_of_target(self, count: int, start: int, spread_ms: int) -> None:
-        """Schedule so many look-ups of the target by random honest nodes."""
+        """Schedule `count` lookups of the target by random honest nodes."""
         draw = derive(self.world.seed, "sought")
         for number in range(count):
             self.world.at(start + spread_ms * number // max(1, count), lambda: self._someone_seeks(draw))
 
     def message_of_target(self, at: int) -> None:
-        """Schedule one message from the target, so that directories have it."""
+        """Schedule one message from the target, so that it appears in the peer directories."""
         if self.target is not None:
             index = self.world.by_id[self.target].index
             self.world.at(at, lambda: self.send(index, b"from the target"))
@@ -200,13 +205,13 @@ class Measures:
             self.look_up(able[draw.randrange(len(able))], self.target, self.sought)
 
     def provide_of_target(self, key: bytes, at: int) -> None:
-        """Schedule that the target, whom adversaries are after, says that it provides a key."""
+        """Schedule the target's announcement that it provides a key."""
         if self.target is not None:
             index = self.world.by_id[self.target].index
             self.world.at(at, lambda: self.world.command(index, Provide(key)))
 
     def look_ups_of_content(self, key: bytes, count: int, start: int, spread_ms: int) -> None:
-        """Schedule so many look-ups of a key's providers by random honest nodes; found where the target is among them."""
+        """Schedule `count` provider lookups by random honest nodes. A lookup succeeds if it returns the target."""
         draw = derive(self.world.seed, "sought")
         for number in range(count):
             self.world.at(start + spread_ms * number // max(1, count), lambda: self._someone_fetches(draw, key))
@@ -230,7 +235,7 @@ class Measures:
     # Results
 
     def loads(self) -> list[Load]:
-        """What the run cost each node, in the order of their numbers."""
+        """Return the resource use of each node, ordered by index."""
         there = [(node, max(1, self.world.there_ms(node, self.begun)) / 1000) for node in self.world.nodes]
         return [
             Load(
@@ -247,7 +252,7 @@ class Measures:
         ]
 
     def lost(self) -> int:
-        """Authors whose newest entry no node holds that is up: it went down with its author, before anybody was told."""
+        """Count the authors whose newest entry no running node has, because the author stopped before sending it."""
         held = {
             shelf.chain(author)[0].digest
             for node in self.world.nodes
@@ -258,7 +263,7 @@ class Measures:
         return sum(digest not in held for digest in self.writers.values())
 
     def missing(self) -> list[tuple[int, Digest]]:
-        """Nodes that are up and do not hold the newest entry of an author that somebody holds: (node, entry)."""
+        """Return (node, entry) for each running node that is missing a newest entry that another node has."""
         newest: dict[NodeId, Any] = {}
         shelves = [
             (node.index, node.machine.logs.directory) for node in self.world.nodes if isinstance(node.machine, Peer)
@@ -277,8 +282,9 @@ class Measures:
         ]
 
     def percentile(self, share: float) -> int | None:
-        """The latency in ms below which that share of deliveries lies."""
-        total, passed = sum(self.latencies.values()), 0
+        """Return the delivery latency in ms at the given quantile, or None if nothing was delivered."""
+        total = sum(self.latencies.values())
+        passed = 0
         for step in sorted(self.latencies):
             passed += self.latencies[step]
             if passed >= share * total:

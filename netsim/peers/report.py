@@ -1,4 +1,4 @@
-"""A run of whole peers as numbers, tables, figures and lines."""
+"""The report of an overlay simulation: results, tables, charts and summary."""
 
 import statistics
 from collections.abc import Mapping, Sequence
@@ -14,13 +14,14 @@ from netsim.results.chart import Figure
 from netsim.results.run import Run, capitalised, outcome, told
 
 LOST: Final = "entries gone with their authors"
-"""The counter of newest entries that nobody holds who is up; there where there are any."""
+"""The counter of newest entries that no running node has. It appears only if it is not 0."""
 TABLES: Final = ("samples.csv", "look_ups.csv", "latencies.csv", "nodes.csv")
 
 
 def result(stage: Stage, run: Run) -> dict[str, Any]:
-    """The numbers of a run, as JSON has them."""
-    world, measures = stage.world, stage.measures
+    """Return the results of a run as JSON data."""
+    world = stage.world
+    measures = stage.measures
     looked = measures.look_ups
     up = [node for node in world.nodes if node.up]
     sent = len(measures.sent)
@@ -43,7 +44,7 @@ def result(stage: Stage, run: Run) -> dict[str, Any]:
         "look_up_hops": _median([one.hops for one in looked if one.found]),
         "look_up_queries": _median([one.queries for one in looked]),
         "look_up_ms": _median([one.ms for one in looked if one.found]),
-        **({"desktops": measures.desktops.told()} if measures.desktops else {}),
+        **({"desktops": measures.desktops.to_json()} if measures.desktops else {}),
         "bytes_per_node_s": round(world.rate(measures.begun, lambda node: node.bytes_in), 1),
         "load": _load(measures),
         "signature_checks": stage.verify.checks,
@@ -58,7 +59,7 @@ def result(stage: Stage, run: Run) -> dict[str, Any]:
 
 
 def _load(measures: Measures) -> dict[str, dict[str, float] | None]:
-    """Median and maximum over the nodes of what each was burdened with; CPU is null where it was not counted."""
+    """Return the median and maximum resource use over all nodes. CPU time is None if it was not measured."""
     loads = measures.loads()
     columns = {
         "bytes_in_per_s": [one.bytes_in_per_s for one in loads],
@@ -76,7 +77,7 @@ def _median(values: Sequence[int]) -> float | None:
 
 
 def tables(stage: Stage) -> dict[str, list[dict[str, Any]]]:
-    """The rows of each CSV file."""
+    """Return the rows of each CSV file."""
     measures = stage.measures
     steps = sorted(measures.latencies.items())
     return {
@@ -88,7 +89,7 @@ def tables(stage: Stage) -> dict[str, list[dict[str, Any]]]:
 
 
 def figures(stage: Stage) -> Sequence[Figure]:
-    """What is drawn."""
+    """Return the charts."""
     return overlay_figures(stage.measures)
 
 
@@ -101,21 +102,22 @@ def _said(load: Mapping[str, float] | None, unit: str) -> str:
 
 
 def _shared(of: Mapping[str, Any]) -> str:
-    """What came of a world's desktops, in a line."""
+    """Summarise the shared desktops in one line."""
 
     def took(name: str) -> str:
         return " and ".join("-" if ms is None else f"{ms / 1000:.1f} s" for ms in of[name].values())
 
     return (
-        f"{of['found']} guests of {of['sessions']} found their host, 50 and 90 % within {took('found_ms')}; "
-        f"{of['lines_broken']} lines broke, and {of['found_again']} hosts that had moved were found again within "
-        f"{took('found_again_ms')}, {of['found_again_by_directory']} by the directory; {of['hours']} hours, {of['picture_mb']} MB of pictures; "
-        f"{of['came_again_known']} of {of['came_again']} who came again knew where from the directory"
+        f"{of['found']} of {of['sessions']} guests found their host (p50 and p90: {took('found_ms')}); "
+        f"{of['lines_broken']} connections broke, and {of['found_again']} moved hosts were found again within "
+        f"{took('found_again_ms')}, {of['found_again_by_directory']} through the peer directory; {of['hours']} hours, "
+        f"{of['picture_mb']} MB of video; {of['came_again_known']} of {of['came_again']} returning guests had the "
+        "address in their peer directory"
     )
 
 
 def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> str:
-    """The text of report.md."""
+    """Return the text of report.md."""
     state = outcome(numbers)
     lines = [
         f"# {numbers['scenario']}: {numbers['nodes']} nodes, seed {numbers['seed']}",
@@ -125,81 +127,88 @@ def markdown(numbers: Mapping[str, Any], run: Run, figures: Sequence[str]) -> st
     ]
     if numbers["broken"]:
         broken = numbers["broken"]
-        where = "the network as a whole" if broken["node"] < 0 else f"node {broken['node']}"
+        where = "the whole network" if broken["node"] < 0 else f"node {broken['node']}"
         lines += [f"> {broken['check']}, {where}: {broken['sentence']}", ""]
-    latency, load = numbers["delivery_ms"], numbers["load"]
+    latency = numbers["delivery_ms"]
+    load = numbers["load"]
     shown = (
         ("virtual time", f"{numbers['virtual_s']:,.0f} of {run.recipe.duration_ms // 1000:,} s"),
-        ("events", f"{numbers['events']:,} ({numbers['events_per_s']:,} a second of real time)"),
+        ("events", f"{numbers['events']:,} ({numbers['events_per_s']:,} per second of real time)"),
         (
-            "real time, processor time, peak memory",
+            "real time, CPU time, peak memory",
             f"{numbers['wall_s']} s, {numbers['cpu_s']} s, {numbers['peak_mb']} MB",
         ),
-        ("nodes up at the end", numbers["up"]),
+        ("nodes online at the end", numbers["up"]),
         ("messages, deliveries", f"{numbers['messages']:,}, {numbers['deliveries']:,}"),
         ("entries missing at the end", numbers["entries_missing"]),
         (
-            "delivery, 50, 90 and 99 %",
+            "delivery time: p50, p90, p99",
             "nothing was delivered"
             if latency["p50"] is None
             else ", ".join(f"{ms / 1000:g} s" for ms in latency.values()),
         ),
-        ("look-ups found", f"{numbers['look_ups_found']} of {numbers['look_ups']}"),
+        ("successful lookups", f"{numbers['look_ups_found']} of {numbers['look_ups']}"),
         (
-            "look-up, median",
+            "median lookup",
             f"{numbers['look_up_hops']:g} hops, {numbers['look_up_queries']:g} queries, {numbers['look_up_ms']:,g} ms"
             if numbers["look_ups_found"]
             else "none found its node",
         ),
         *(
-            [("look-ups of what adversaries hide, found", f"{numbers['target_look_ups_found']} of {hidden}")]
+            [("successful lookups of the hidden target", f"{numbers['target_look_ups_found']} of {hidden}")]
             if (hidden := numbers["target_look_ups"])
             else []
         ),
         *([("shared desktops", _shared(numbers["desktops"]))] if "desktops" in numbers else []),
-        ("received a node, median and most", _said(load["bytes_in_per_s"], "B/s")),
-        ("sent a node, median and most", _said(load["bytes_out_per_s"], "B/s")),
-        ("processor time a node, median and most", _said(load["cpu_ms_per_hour"], "ms a virtual hour")),
+        ("received per node: median and maximum", _said(load["bytes_in_per_s"], "B/s")),
+        ("sent per node: median and maximum", _said(load["bytes_out_per_s"], "B/s")),
+        ("CPU time per node: median and maximum", _said(load["cpu_ms_per_hour"], "ms per virtual hour")),
         ("trace", f"`{numbers['digest']}`"),
     )
     lines += ["| | |", "| --- | --- |", *(f"| {name} | {value} |" for name, value in shown), ""]
     lines += [f"![{name}]({name}.svg)" for name in figures]
     lines += [
         "",
-        ("The figures are there as PNG too; their" if figures else "The")
-        + f" numbers are in {', '.join(TABLES)}, all results in result.json.",
+        ("The charts are also available as PNG. Their" if figures else "The")
+        + f" data is in {', '.join(TABLES)}, and all results are in result.json.",
     ]
-    lines += ["", "What happened in the network:", ""]
+    lines += ["", "Network counters:", ""]
     lines += [f"- {name}: {count:,}" for name, count in numbers["network"].items()]
     if numbers["faults"]:
-        lines += ["", "Faults of the plan:", "", *(f"- {one}" for one in numbers["faults"])]
+        lines += ["", "Planned faults:", "", *(f"- {one}" for one in numbers["faults"])]
     options = ", ".join(f"{key} = {value}" for key, value in numbers["options"].items())
-    lines += ["", f"Options: {options}. Run it again, to the same trace:", "", f"    {numbers['command']}", ""]
+    lines += ["", f"Options: {options}. To reproduce this run:", "", f"    {numbers['command']}", ""]
     return "\n".join(lines)
 
 
 def say(numbers: Mapping[str, Any]) -> list[str]:
-    """The numbers for people, the answer first."""
+    """Return the summary lines for the terminal, starting with the outcome."""
     latency = numbers["delivery_ms"]
     brought = (
         f"{numbers['messages']} messages, {numbers['deliveries']} deliveries, {numbers['entries_missing']} missing"
     )
-    brought += f", {lost} gone with their authors" if (lost := numbers["network"].get(LOST)) else ""
-    found = f"{numbers['look_ups_found']} of {numbers['look_ups']} look-ups found their node"
+    brought += f", {lost} lost with their authors" if (lost := numbers["network"].get(LOST)) else ""
+    found = f"{numbers['look_ups_found']} of {numbers['look_ups']} lookups found their node"
     if numbers["look_ups_found"]:
         found += (
             f"; median {numbers['look_up_hops']} hops, {numbers['look_up_queries']} queries, {numbers['look_up_ms']} ms"
         )
     hidden = (
         [
-            f"of {numbers['target_look_ups']} look-ups of what {numbers['adversaries']} adversaries hide, {numbers['target_look_ups_found']} found it"
+            (
+                f"{numbers['target_look_ups_found']} of {numbers['target_look_ups']} lookups found the target that "
+                f"{numbers['adversaries']} adversaries hide"
+            )
         ]
         if numbers["target_look_ups"]
         else []
     )
     return [
         f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {outcome(numbers)}",
-        f"{numbers['virtual_s']:,.0f} virtual seconds, {numbers['events']:,} events in {numbers['wall_s']} s, {numbers['peak_mb']} MB",
+        (
+            f"{numbers['virtual_s']:,.0f} virtual seconds, {numbers['events']:,} events in {numbers['wall_s']} s, "
+            f"{numbers['peak_mb']} MB"
+        ),
         brought if latency["p50"] is None else f"{brought}; p50 {latency['p50']} ms, p99 {latency['p99']} ms",
         found,
         *hidden,

@@ -1,4 +1,4 @@
-"""Worlds of whole peers: the daemon's own, with adversaries among them, set up from a recipe to run under its checks."""
+"""Builds an overlay simulation from a recipe: the daemon's own peers, any adversaries, and the checks."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ from netsim.engine.seeds import derive
 from netsim.engine.verify import CachedVerify
 from netsim.engine.world import World
 from netsim.peers.adversaries import CONTENT, ContentEclipse, Crew, Recruit, ground
-from netsim.peers.desktops import HostsFound
+from netsim.peers.desktops import Desktops, HostsFound
 from netsim.peers.expectations import Directories, KeptBounded, LinksTook, LookUps, Trust
 from netsim.peers.metrics import Measures
 from node.overlay.feeds.entries import Chain, opener
@@ -27,7 +27,7 @@ from node.overlay.peer import Peer, PeerLimits, Surroundings
 
 @dataclass
 class Stage:
-    """A world that is set up to run: with its measures and its checks."""
+    """An overlay simulation that is ready to run, with its metrics and checks."""
 
     world: World
     measures: Measures
@@ -36,7 +36,7 @@ class Stage:
     broken: Broken | None = None
 
     def held(self) -> float | None:
-        """Per cent of all entries that a directory has in the mean."""
+        """Return the mean percentage of all entries that a peer directory contains."""
         last = self.measures.samples[-1] if self.measures.samples else None
         return 100 * last.directory / last.entries if last and last.entries else None
 
@@ -49,14 +49,17 @@ def stage(
     limits: PeerLimits | None = None,
     cpu_ns: Callable[[], int] | None = None,
 ) -> Stage:
-    """The world of a recipe with everything scheduled, its measures and its checks; cpu_ns as in World."""
-    scenario, options = named(recipe.scenario), {key: int(value) for key, value in recipe.options}
+    """Build the simulation for a recipe, with its workload, metrics and checks. `cpu_ns` is passed to World."""
+    scenario = named(recipe.scenario)
+    options = {key: int(value) for key, value in recipe.options}
     verify = CachedVerify(real=real_signatures)
     pairs = [keys_of(recipe.seed, number) for number in range(recipe.nodes)]
     hostile, target = _cast(recipe, scenario, options, pairs)
     keys = {NodeId(pair.public): pair for pair in pairs}
     ids = list(keys)
-    seeds, bounds, open_entry = tuple(ids[:SEEDS]), limits or PeerLimits(), _shared()
+    seeds = tuple(ids[:SEEDS])
+    bounds = limits or PeerLimits()
+    open_entry = _shared()
 
     def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
         around = Surroundings(NO_NETWORK, verify, seeds, open_entry=open_entry)
@@ -78,9 +81,9 @@ def stage(
     checks: list[Check] = [TimeForward(MINUTE), Directories(measures), LookUps(measures, scenario.look_ups_found)]
     honest = [node for number, node in enumerate(ids) if number not in hostile]
     checks += [Trust(honest), LinksTook()]
-    if not hostile:  # who means ill goes on to the end
+    if not hostile:  # adversaries stay active until the end, so the network is never idle
         checks.append(KeptBounded(measures, honest))
-    if measures.desktops is not None:
+    if isinstance(measures.desktops, Desktops):
         checks.append(HostsFound(measures.desktops))
     if applied.faults:
         checks.append(FaultsTook(recipe.plan))
@@ -88,7 +91,9 @@ def stage(
 
 
 def _cast(recipe: Recipe, scenario: Scenario, options: Options, pairs: list[KeyPair]) -> tuple[dict[int, None], int]:
-    """Which nodes are adversaries, with their keys put among the pairs, and whom they are after."""
+    """Choose the adversaries and their target. For a targeted attack, replace their keys in `pairs` with ground
+    ones.
+    """
     count = recipe.nodes * options.get("adversaries", 0) // 1000
     able = range(min(SEEDS, recipe.nodes), recipe.nodes)
     hostile = dict.fromkeys(sorted(derive(recipe.seed, "adversaries").sample(able, min(count, len(able)))))
@@ -113,14 +118,15 @@ def _intrusion(recruit: Recruit | None, crew: Crew) -> Make | None:
 
 
 def build(recipe: Recipe, recorded: Iterable[int]) -> tuple[World, Sequence[Check]]:
-    """What netsim.engine.replay needs to run a recipe again."""
+    """Return the simulation and checks for a recipe, as netsim.engine.replay requires."""
     made = stage(recipe, recorded)
     return made.world, made.checks
 
 
 def _shared() -> Callable[[bytes], Chain]:
-    """One parsed and kept copy of each entry for all nodes of a world."""
-    open_entry, kept = opener(NO_NETWORK), dict[bytes, Chain]()
+    """Return an entry parser with a cache that all simulated nodes share."""
+    open_entry = opener(NO_NETWORK)
+    kept = dict[bytes, Chain]()
 
     def opened(data: bytes) -> Chain:
         chain = kept.get(data)

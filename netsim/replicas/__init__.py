@@ -1,1 +1,1 @@
-"""Worlds of chunks and their holders over a year."""
+"""Durability simulations: chunks and their storage nodes over a year."""

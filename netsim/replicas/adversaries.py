@@ -1,11 +1,12 @@
-"""Hosts that lie for a holder of replicas: their disks, while the machine above runs unchanged and does all else truly.
+"""Dishonest storage, modelled as disks that misbehave under an unmodified replication state machine.
 
-    Forgetful   throws the bytes away once the receipt is signed, and shows a challenger bytes that it makes up
-    Fickle      shows the truth for two days, then corrupt bytes; whoever fetches from it gets corrupt bytes from the beginning
-    Withholder  shows every challenger the truth, and gives whoever fetches from it corrupt bytes
+    Forgetful   discards the data once the receipt is signed, and answers challenges with invented bytes
+    Fickle      passes challenges for two days and then returns corrupt bytes; always serves corrupt downloads
+    Withholder  passes every challenge, but serves corrupt downloads
 
-Challenges find out the first two. They cannot find out the third, for it has what it says that it has.
-Source: docs/protocol.md §4; the two days are an assumption.
+Challenges detect the first two. They cannot detect the third, because it does have the data.
+
+Source: docs/protocol.md §4. The two days are an assumption.
 """
 
 from collections import Counter
@@ -18,9 +19,9 @@ from netsim.replicas.holder import Disk, corrupted
 from node.overlay.replicas.custody import HOUR_MS
 
 TURN_MS: Final = 48 * HOUR_MS
-"""For so long a fickle host shows the truth."""
+"""How long a fickle disk answers challenges correctly."""
 LIARS_MAX: Final = 50
-"""Per cent."""
+"""The maximum percentage of dishonest storage nodes of each kind."""
 
 THROWN: Final = "replicas thrown away"
 SHOWN: Final = "corrupt segments shown"
@@ -28,20 +29,20 @@ SERVED: Final = "corrupt replicas served"
 
 
 class LyingDisk(Disk):
-    """A disk that keeps account of its lies."""
+    """Base class of dishonest disks, which count their false responses."""
 
     is_found_out = True
-    """Whether a challenge can tell."""
+    """Whether a challenge can detect this behaviour."""
 
     def __init__(self, counts: Counter[str]) -> None:
-        """Counts lies in `counts`."""
+        """Create a disk that records its false responses in `counts`."""
         super().__init__()
         self.counts = counts
         self.turned: dict[Digest, int] = {}
-        """Since when what is shown of a replica is false."""
+        """For each replica, the time of its first false challenge response."""
 
     def served(self, root: Digest) -> bytes | None:
-        """Something else than the replica."""
+        """Return a corrupt version of the replica."""
         data = self.get(root)
         if data is None:
             return None
@@ -49,40 +50,40 @@ class LyingDisk(Disk):
         return corrupted(data)
 
     def lie(self, now: Millis, root: Digest, data: bytes) -> bytes:
-        """Show these bytes in the place of the replica's."""
+        """Record a false challenge response and return its data."""
         self.turned.setdefault(root, now)
         self.counts[SHOWN] += 1
         return data
 
 
 class Forgetful(LyingDisk):
-    """Has a better use for the space."""
+    """A disk that discards every replica."""
 
     def keep(self, now: Millis, root: Digest, data: bytes) -> None:
-        """Nothing is kept."""
+        """Discard the replica."""
         del now, root, data
         self.counts[THROWN] += 1
 
     def shown(self, now: Millis, root: Digest) -> bytes:
-        """As many bytes as were promised."""
+        """Return invented bytes of the promised length."""
         return self.lie(now, root, blake3(b"made up" + root).digest())
 
 
 class Fickle(LyingDisk):
-    """Is true until others rely on it."""
+    """A disk that behaves until other nodes rely on it."""
 
     def __init__(self, counts: Counter[str]) -> None:
         super().__init__(counts)
         self.since: dict[Digest, int] = {}
 
     def keep(self, now: Millis, root: Digest, data: bytes) -> None:
-        """The two days begin, anew when it let go of the replica in between."""
+        """Store the replica and restart its two honest days."""
         super().keep(now, root, data)
         self.since[root] = now
         self.turned.pop(root, None)
 
     def shown(self, now: Millis, root: Digest) -> bytes | None:
-        """The truth, while it is time for it."""
+        """Return the real data during the first two days, and corrupt data afterwards."""
         data = super().shown(now, root)
         if data is None or now < self.since[root] + TURN_MS:
             return data
@@ -90,11 +91,13 @@ class Fickle(LyingDisk):
 
 
 class Withholder(LyingDisk):
-    """Holds the bytes, and gives them to nobody."""
+    """A disk that stores replicas but never serves them intact."""
 
     is_found_out = False
 
 
 def lot(number: int, percent: int, phase: int) -> bool:
-    """Whether the holder of this number is one of so many per cent, evenly spread; phase, from 0 to 99, says which come first."""
+    """Return whether node `number` is among an evenly spread `percent` of all nodes. `phase` (0 to 99) shifts the
+    set.
+    """
     return ((number + 1) * percent + phase) // 100 > (number * percent + phase) // 100

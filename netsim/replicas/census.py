@@ -1,19 +1,20 @@
-"""How many copies of each chunk there are, for how long, and what that says about losses.
+"""The census of chunk copies over time, and the loss estimates derived from it.
 
-A copy is a replica that a true holder has signed for and still has: what a liar signs for is a claim, and no copy even while it
-shows the truth; what is on a node that left for good, or on a disk that is lost or damaged, is none. A copy counts while somebody
-can read it: one on a node that is down, frozen or cut off counts again when it is back. A chunk is lost when its last copy ceases
-to be while its owner is away. Losses are rare, so they are told in two ways:
+A copy is a replica that an honest node has signed for and still has. A dishonest node's receipt is only a claim, even
+while it passes challenges. A replica on a departed node or on a lost or damaged disk is not a copy. A copy on a node
+that is offline, frozen or cut off is unreadable until the node returns. A chunk is lost when its last copy disappears
+while its owner is offline. Losses are rare, so they are reported in two ways:
 
-* counted, with the exact 95 % bounds of a Poisson count (Garwood, 1936: one-sided each);
-* expected: holders depart independently and without memory, so the chance that a chunk with one copy is lost in dt is
-  exactly dt / mean lifetime. The sum over all time that chunks had but one copy estimates the same number without bias,
-  from far more cases; its standard error is taken between stretches of time.
+* Counted, with the exact one-sided 95 % bounds of a Poisson count (Garwood, 1936).
+* Expected. Departures are independent and memoryless, so a chunk with one copy is lost within dt with probability dt /
+  mean lifetime. Summing over all the time that chunks had a single copy gives an unbiased estimate from far more
+  observations. Its standard error is computed between time intervals.
 
-Chunks that share holders are lost together, so with few nodes for many chunks the losses cluster: bounds and error are
-then somewhat too narrow.
+Chunks that share storage nodes are lost together. With few nodes and many chunks the losses cluster, and the bounds and
+error are somewhat too narrow.
 
-closed_form says what to expect: a holder departs (rate 3/L), and both others follow before the repair, at T, is done.
+`closed_form` gives the analytical expectation: one node departs (at rate 3/L), and the other two follow before the
+repair completes at time T.
 """
 
 from collections import Counter, deque
@@ -39,14 +40,18 @@ from node.overlay.replicas.custody import (
 
 YEAR_MS: Final = 365 * 86_400_000
 COPIES_SHOWN: Final = 4
-"""Chunks with that many copies or more are one class."""
-LEFT, UNREAD, CLAIMED, SPARE, LYING = "left", "away", "claimed", "spare", "by_liars"
-"""In whose place a copy is made: each that is made counts once, so that together they are all."""
+"""Chunks with this many copies or more are counted together."""
+LEFT = "left"
+UNREAD = "away"
+CLAIMED = "claimed"
+SPARE = "spare"
+LYING = "by_liars"
+"""The reasons for making a copy. Each copy is counted under exactly one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Copies:
-    """The chunks at a moment, by how many copies of each can be read."""
+    """A sample of the chunks, grouped by their number of readable copies."""
 
     day: float
     nodes: int
@@ -57,66 +62,66 @@ class Copies:
     more: int
     repairs: int
     last_copy_ms: int
-    """Chunk-milliseconds so far with a single copy, that no online owner could replace."""
+    """The chunk-milliseconds so far with a single copy and no online owner to replace it."""
 
 
 class Census:
-    """All copies of all chunks, kept up to date by what the nodes note."""
+    """Tracks every copy of every chunk from the events that the nodes emit."""
 
     def __init__(self, world: World, begun: int, mean_ms: int | None) -> None:
-        """mean_ms is the mean lifetime of a holder, None when nobody departs."""
-        self.world, self.begun, self.mean_ms = world, begun, mean_ms
+        """Create a census. `mean_ms` is a storage node's mean lifetime, or None if nodes never depart."""
+        self.world = world
+        self.begun = begun
+        self.mean_ms = mean_ms
         self.holders: dict[Digest, dict[int, None]] = {}
         self.held: dict[int, dict[Digest, None]] = {}
-        self.guarded: dict[Digest, bool] = {}  # whether the owner of a chunk stays online
-        self.since: dict[Digest, int] = {}  # until when a chunk's time is booked
-        self.spent: Counter[int] = Counter()  # chunk-milliseconds with so many copies
+        self.guarded: dict[Digest, bool] = {}  # whether each chunk's owner stays online
+        self.since: dict[Digest, int] = {}  # the time up to which each chunk has been accounted for
+        self.spent: Counter[int] = Counter()  # chunk-milliseconds by number of copies
         self.last_copy_ms = 0
-        self.gone: dict[Digest, deque[int]] = {}  # when the copies ceased to be that nobody has replaced yet
-        self.hidden: dict[int, int] = {}  # holders whose copies nobody can read now, and since when
-        self.unnoticed: dict[
-            Digest, dict[int, None]
-        ] = {}  # copies that are gone or damaged, and whose holders do not know
-        self.unread_ms = 0  # chunk-milliseconds in which there was a copy, and nobody could read any
-        self.liars: dict[int, bool] = {}  # and whether challenges find each out
+        self.gone: dict[Digest, deque[int]] = {}  # when each copy that has not been replaced yet was lost
+        self.hidden: dict[int, int] = {}  # nodes whose copies are unreadable, and since when
+        self.unnoticed: dict[Digest, dict[int, None]] = {}  # lost or damaged copies that their nodes have not noticed
+        self.unread_ms = 0  # chunk-milliseconds in which copies existed but none was readable
+        self.liars: dict[int, bool] = {}  # dishonest nodes, and whether challenges detect each
         self.claims: dict[Digest, dict[int, None]] = {}
         self.claimed: dict[int, dict[Digest, None]] = {}
-        self.stirred: dict[Digest, int] = {}  # when something last left a chunk short: a departure, a claim
+        self.stirred: dict[Digest, int] = {}  # the last departure or false claim that affected each chunk
         self.losses: list[tuple[int, Digest]] = []
         self.repairs_ms: list[int] = []
         self.samples: list[Copies] = []
         self.rejections: Counter[str] = Counter()
         self.uncounted: Counter[str] = Counter()
-        self.answers: Counter[bool] = Counter()  # challenges, passed or not
-        self.made: Counter[str] = Counter()  # copies, by whose place they took
-        self.searches: Counter[str] = Counter()  # for holders in the place of others: begun, and how they ended
+        self.answers: Counter[bool] = Counter()  # challenges, by whether they were passed
+        self.made: Counter[str] = Counter()  # copies made, by reason
+        self.searches: Counter[str] = Counter()  # searches for a replacement node: started, and by outcome
         self.searching: dict[tuple[int, Digest, int], None] = {}
         self.departed = 0
         self.observed: int | None = None
 
     def chunk(self, chunk: Digest, *, guarded: bool) -> None:
-        """One more chunk, of which there is no copy yet."""
+        """Add a chunk that has no copies yet."""
         self.holders[chunk], self.guarded[chunk], self.gone[chunk], self.claims[chunk] = {}, guarded, deque(), {}
 
     def distrust(self, node: int, *, is_found_out: bool) -> None:
-        """A holder that lies, and whether challenges find it out."""
+        """Mark a storage node as dishonest, and record whether challenges detect it."""
         self.liars[node] = is_found_out
 
     def readable(self, chunk: Digest) -> int:
-        """Copies that somebody can read now."""
+        """Return the number of copies that are readable now."""
         return sum(node not in self.hidden for node in self.holders[chunk])
 
     def lasting(self, chunk: Digest) -> int:
-        """Copies that can be read, those whose holders have not noticed yet that they cannot, and claims that nobody can find out."""
+        """Return the number of copies that appear to exist: readable ones, unnoticed losses and undetectable claims."""
         unknown = len(self.unnoticed.get(chunk, ())) + sum(not self.liars[node] for node in self.claims[chunk])
         return self.readable(chunk) + unknown
 
     def last_change(self, chunk: Digest) -> int:
-        """When something last left a chunk short that has not been undone."""
+        """Return the time of the last unresolved event that left a chunk under-replicated."""
         return max(self.begun, self.stirred.get(chunk, 0), *(self.hidden.get(node, 0) for node in self.holders[chunk]))
 
     def watch(self, every_ms: int) -> None:
-        """Begin to follow the nodes."""
+        """Subscribe to the nodes' events and start sampling."""
         world = self.world
         world.on_fact(Stored, self._stored)
         world.on_fact(Repaired, lambda now, _node, fact: self._stir(now, fact.chunk, world.by_id[fact.new].index))
@@ -131,7 +136,7 @@ class Census:
         world.every(every_ms, self.sample)
 
     def observe(self) -> None:
-        """Count from now on."""
+        """Start counting from now."""
         self.observed = self.world.now
         for counter in (self.made, self.searches, self.answers):
             counter.clear()
@@ -141,10 +146,11 @@ class Census:
             self._left(chunk)
 
     def _passed(self, chunk: Digest) -> None:
-        """Book the time that a chunk has spent with the copies that it had until now."""
+        """Account for the time that a chunk has spent with its current number of copies."""
         if self.observed is None or chunk not in self.since:
             return
-        span, copies = self.world.now - self.since[chunk], self.readable(chunk)
+        span = self.world.now - self.since[chunk]
+        copies = self.readable(chunk)
         self.since[chunk] = self.world.now
         self.spent[copies] += span
         if not self.guarded[chunk]:
@@ -156,7 +162,7 @@ class Census:
         self.searching[key] = None
 
     def _end_search(self, key: tuple[int, Digest, int], how: str) -> None:
-        """A search is over; an owner's first placement is none."""
+        """Record the outcome of a search for a replacement. An owner's initial placement does not count."""
         if key in self.searching:
             del self.searching[key]
             self.searches[how] += 1
@@ -180,12 +186,12 @@ class Census:
         self.held.setdefault(node, {})[chunk] = None
 
     def _stir(self, now: int, chunk: Digest, node: int) -> None:
-        """A liar has found belief, perhaps once more."""
+        """Record that a dishonest node was accepted for a chunk, possibly not for the first time."""
         if node in self.liars:
             self.stirred[chunk] = now
 
     def _left(self, chunk: Digest) -> None:
-        """Book the loss if no copy is left and nobody can make one."""
+        """Record a loss if the chunk has no copy left and no owner to make one."""
         if chunk in self.since and not self.holders[chunk] and not self.guarded[chunk]:
             self.losses.append((self.world.now, chunk))
             del self.since[chunk]
@@ -200,7 +206,7 @@ class Census:
             self._left(chunk)
 
     def hide(self, node: int, *, is_hidden: bool) -> None:
-        """From now on nobody can read what a holder has, or somebody can again."""
+        """Mark a node's copies as unreadable, or as readable again."""
         if is_hidden == (node in self.hidden):
             return
         for chunk in self.held.get(node, ()):
@@ -211,7 +217,7 @@ class Census:
             del self.hidden[node]
 
     def spoil(self, node: int, chunk: Digest) -> None:
-        """The bytes of a copy are gone or damaged, whether or not its holder knows."""
+        """Record that a copy is lost or damaged, whether or not its node has noticed."""
         if node in self.holders.get(chunk, ()):
             self._passed(chunk)
             del self.held[node][chunk]
@@ -219,13 +225,13 @@ class Census:
             self.unnoticed.setdefault(chunk, {})[node] = None
 
     def _noticed(self, node: int, chunk: Digest) -> None:
-        """A holder has found out that its copy is none, and lets go of it."""
+        """Record that a node has noticed a bad copy and dropped it."""
         self.spoil(node, chunk)
         if self.unnoticed.get(chunk, {}).pop(node, 0) is None:
             self.stirred[chunk] = self.world.now
 
     def _cease(self, node: int, chunk: Digest) -> None:
-        """A copy is no more, and another one has to be made."""
+        """Remove a copy, which now needs a replacement."""
         left = self.holders[chunk]
         del left[node]
         self.stirred[chunk] = self.world.now
@@ -234,7 +240,7 @@ class Census:
         self._left(chunk)
 
     def depart(self, node: int) -> None:
-        """A holder has left for good, with all that it held."""
+        """Record that a node has left permanently with all its copies."""
         self.departed += 1
         for chunk in self.claimed.pop(node, {}):
             del self.claims[chunk][node]
@@ -247,7 +253,7 @@ class Census:
         self.hidden.pop(node, None)
 
     def sample(self) -> None:
-        """Look at all chunks."""
+        """Take a sample of all chunks."""
         for chunk in self.holders:
             self._passed(chunk)
         count = Counter(min(self.readable(chunk), COPIES_SHOWN) for chunk in self.holders)
@@ -258,7 +264,7 @@ class Census:
         self.samples.append(Copies(day, up, none, one, two, three, more, repairs, self.last_copy_ms))
 
     def numbers(self) -> dict[str, Any]:
-        """What was measured, as JSON has it; years are chunk-years."""
+        """Return the measurements as JSON data. Years are chunk-years."""
         for chunk in self.holders:
             self._passed(chunk)
         years = sum(self.spent.values()) / YEAR_MS
@@ -297,7 +303,7 @@ class Census:
         return numbers
 
     def expected(self) -> tuple[float, float]:
-        """The losses that the time on last copies makes expect, and their standard error."""
+        """Return the expected number of losses, estimated from the time on a single copy, and its standard error."""
         if self.mean_ms is None:
             return 0.0, 0.0
         steps = [b.last_copy_ms - a.last_copy_ms for a, b in zip(self.samples, self.samples[1:], strict=False)]
@@ -311,7 +317,7 @@ def _rate(count: float, years: float) -> float | None:
 
 
 def quantiles(spans_ms: list[int]) -> dict[str, float] | None:
-    """Median, 90th and 99th of 100, greatest and mean, in hours; None of nothing."""
+    """Return the p50, p90, p99, maximum and mean in hours, or None for an empty list."""
     if not spans_ms:
         return None
     ranked = sorted(spans_ms)
@@ -321,21 +327,24 @@ def quantiles(spans_ms: list[int]) -> dict[str, float] | None:
 
 
 def closed_form(mean_ms: float, repair_ms: float) -> float:
-    """Losses a chunk-year when holders live for mean_ms, exponentially, and each departure is repaired after repair_ms.
+    """Return the losses per chunk-year for exponential lifetimes with mean `mean_ms` and a fixed repair time.
 
-    3λ · ∫₀ᵀ 2λ · λ(T − s) ds = 3λ · (λT)², for λT far below 1. With repairs that last exponentially it would be twice as much.
+    3λ · ∫₀ᵀ 2λ · λ(T − s) ds = 3λ · (λT)², for λT far below 1. Exponential repair times would double the result.
     """
     return REPLICAS * YEAR_MS / mean_ms * (repair_ms / mean_ms) ** 2
 
 
 def poisson_bounds(count: int, miss: float = 0.05) -> tuple[float, float]:
-    """The means below and above which so few, or so many, events come with a chance of `miss`; counts up to some 500."""
+    """Return the lower and upper bounds of a Poisson mean, each with error probability `miss`. Valid up to about
+    500.
+    """
     return _solve(count - 1, 1 - miss) if count else 0.0, _solve(count, miss)
 
 
 def _solve(count: int, chance: float) -> float:
-    """The mean of a Poisson variable that is at most count with that chance, by halving an interval."""
-    low, high = 0.0, 20.0 + 2.0 * count
+    """Find by bisection the mean of a Poisson variable that is at most `count` with probability `chance`."""
+    low = 0.0
+    high = 20.0 + 2.0 * count
     for _ in range(60):
         middle = (low + high) / 2
         term = total = exp(-middle)

@@ -1,13 +1,19 @@
-"""Chunks over a year: holders depart for good, fresh nodes take their places, and replication has to keep up.
+"""The durability simulation: storage nodes leave permanently, new ones join, and replication must keep up.
 
-    a day or two to place every chunk ── owners go away ──→ departures, repairs and registry changes until the run ends
+    one or two days of placement ── owners go offline ──→ departures, repairs and registry changes until the end
 
-Every node runs the daemon's replication (netsim.replicas.holder) on links that carry and dial at once: what decides here takes
-hours. `departures` per cent of the holders leave within a month, each after an exponential lifetime, and a fresh one with
-an identity of its own joins at once; the registry tells of either at the next ERA. Nobody else is ever away, and no
-disk is lost or damaged, unless `away`, `disks`, `rot` or a plan of faults says so (netsim.replicas.population). `liars` per cent of the holders lie in ways that challenges find out, `withholders` per cent in one that
-they cannot (netsim.replicas.adversaries); 10 and 0 are assumptions. Owners hold nothing and never depart; `owners_online` per cent of them stay, the others leave when their
-chunks are placed. An owner that stays can encode every replica again, so its chunks cannot be lost.
+Every node runs the daemon's replication (netsim.replicas.holder). Links are nearly instantaneous, because the relevant
+processes take hours.
+
+`departures` per cent of the storage nodes leave each month, after exponential lifetimes. Each is replaced immediately
+by a node with a new identity, and the registry reflects both at the next era. Nodes are never temporarily offline and
+disks never fail, unless `away`, `disks`, `rot` or a fault plan specifies it (netsim.replicas.population).
+
+`liars` per cent of the storage nodes cheat in ways that challenges detect, and `withholders` per cent in a way that
+they cannot (netsim.replicas.adversaries). The defaults of 10 and 0 are assumptions.
+
+Owners store no replicas for others and never depart. `owners_online` per cent of them stay online, and the others go
+offline once their chunks are placed. An online owner can re-encode any replica, so its chunks cannot be lost.
 
 Source: docs/architecture.md, docs/protocol.md §4.
 """
@@ -31,32 +37,37 @@ from node.overlay.replicas.custody import HOUR_MS, Challenged, ReplicateLimits, 
 SAMPLES: Final = 240
 AWAY_MAX: Final = 90
 MENDING_MS: Final = 24 * HOUR_MS
-"""What finding the next holder and copying may take on top of noticing."""
+"""The time allowed for finding a new storage node and copying, in addition to detecting the loss."""
 
 
 class InvalidOptionsError(LucidError):
-    """These options make no world; the sentence says which, and what they may be."""
+    """The options are invalid. The message names them and their valid values."""
 
 
 class Mended(Check):
-    """A chunk that has a copy left is back at three within the repair time and a day after the last departure.
+    """Checks that a surviving chunk is back at three copies within the repair time plus a day of its last departure.
 
-    A liar that found belief since then counts like a departure, two days later: for so long it may show the truth. Judged from the ERA's beginning on, and while half of its registry lives: else nobody may be left to take a copy.
+    Accepting a dishonest node counts as a departure two days later, since it may pass challenges for that long. The
+    check applies from the start of the era and only while half of its registry is alive, because otherwise no node may
+    be left to take a copy.
     """
 
     def __init__(self, population: Population, bound_ms: int) -> None:
-        self.population, self.census, self.bound_ms = population, population.census, bound_ms
+        self.population = population
+        self.census = population.census
+        self.bound_ms = bound_ms
 
     def watch(self, world: World, report: Report) -> None:
-        """Look four times a day."""
+        """Check four times a day."""
         world.every(6 * HOUR_MS, lambda: self._look(world, report))
 
     def end(self, world: World, report: Report) -> None:
-        """Look once more."""
+        """Check once more at the end."""
         self._look(world, report)
 
     def _look(self, world: World, report: Report) -> None:
-        census, population = self.census, self.population
+        census = self.census
+        population = self.population
         due = world.now - self.bound_ms
         living = population.living()
         if population.registered > due or living <= REPLICAS or 2 * living < len(population.registry):
@@ -68,120 +79,131 @@ class Mended(Check):
                 and (last := census.last_change(chunk)) < due
             ):
                 hours = (world.now - last) // HOUR_MS
-                report(-1, f"{hours} hours after the last departure or lie {chunk.hex()[:8]} is still short of a copy")
+                report(
+                    -1,
+                    f"chunk {chunk.hex()[:8]} is still under-replicated {hours} hours after the last departure or "
+                    "false claim",
+                )
                 return
 
 
 class AllPlaced(Check):
-    """Every chunk has its three holders, who may lie, before the first departs."""
+    """Checks that every chunk has three storage nodes, honest or not, before the first departure."""
 
     def __init__(self, census: Census) -> None:
         self.census = census
 
     def watch(self, world: World, report: Report) -> None:
-        """Look when the day of placing is over."""
+        """Check at the end of the placement day."""
         world.at(self.census.begun + PLACING_MS, lambda: self._look(report))
 
     def _look(self, report: Report) -> None:
         census = self.census
         short = sum(len(held) + len(census.claims[chunk]) < REPLICAS for chunk, held in census.holders.items())
         if short:
-            report(-1, f"{short} chunks have not found {REPLICAS} holders within {PLACING_MS // HOUR_MS} hours")
+            report(-1, f"{short} chunks have not found {REPLICAS} storage nodes within {PLACING_MS // HOUR_MS} hours")
 
 
 class Target(Check):
-    """The losses do not contradict the target: its rate is not below the 95 % bound of the rate that was seen."""
+    """Checks that the lower 95 % bound of the observed loss rate does not exceed the target rate."""
 
     def __init__(self, census: Census, ppm: int) -> None:
-        self.census, self.ppm = census, ppm
+        self.census = census
+        self.ppm = ppm
 
     def end(self, world: World, report: Report) -> None:
-        """Judge the count."""
+        """Compare the number of losses with the target."""
         del world
         numbers = self.census.numbers()
-        years, lost = numbers["chunk_years"], numbers["lost"]
+        years = numbers["chunk_years"]
+        lost = numbers["lost"]
         if self.ppm and lost and poisson_bounds(lost)[0] > self.ppm / 1e6 * years:
-            report(-1, f"{lost} chunks lost in {years} chunk-years, and {self.ppm} in a million are the target")
+            report(-1, f"{lost} chunks lost in {years} chunk-years, but the target is {self.ppm} per million")
 
 
 class NothingFalseBelieved(Check):
-    """Who is true signs for the very bytes that were placed, and takes no answer that is false."""
+    """Checks that honest nodes sign only for the bytes that were placed, and accept no false challenge response."""
 
     def __init__(self, population: Population) -> None:
         self.population = population
 
     def watch(self, world: World, report: Report) -> None:
-        """Hear of each receipt and each answer."""
+        """Watch every receipt and challenge response."""
         disks = self.population.disks
 
         def stored(_now: int, index: int, fact: Stored) -> None:
-            disk, data = disks[world.nodes[index].id], replica(fact.chunk, fact.j)
+            disk = disks[world.nodes[index].id]
+            data = replica(fact.chunk, fact.j)
             if not isinstance(disk, LyingDisk) and disk.get(segment_root(data)) != data:
-                report(index, f"it has signed for replica {fact.j} of {fact.chunk.hex()[:8]}, and holds other bytes")
+                report(index, f"it signed for replica {fact.j} of {fact.chunk.hex()[:8]}, but stores different bytes")
 
         def challenged(now: int, index: int, fact: Challenged) -> None:
             disk = disks[fact.holder]
             if fact.passed and isinstance(disk, LyingDisk):
                 turned = disk.turned.get(segment_root(replica(fact.chunk, fact.j)), now)
                 if turned < now - self.population.limits.answer_ms:
-                    report(index, f"it took a false answer for replica {fact.j} of {fact.chunk.hex()[:8]}")
+                    report(index, f"it accepted a false response for replica {fact.j} of {fact.chunk.hex()[:8]}")
 
         world.on_fact(Stored, stored)
         world.on_fact(Challenged, challenged)
 
 
 class LiesTold(Check):
-    """There were liars, and they lied: a run in which nobody did shows nothing about lies."""
+    """Checks that the dishonest nodes really cheated, or the run would prove nothing about them."""
 
     def __init__(self, options: Mapping[str, int]) -> None:
         self.options = options
 
     def end(self, world: World, report: Report) -> None:
-        """Count."""
+        """Check the counters of false responses."""
         for sort, lie in (("liars", SHOWN), ("withholders", SERVED)):
             if self.options[sort] and not world.counts[lie]:
-                report(-1, f"{self.options[sort]} per cent of the holders are {sort}, and there were no {lie}")
+                report(-1, f"{self.options[sort]} per cent of the storage nodes are {sort}, but there were no {lie}")
 
 
 class DurabilityStage:
-    """A world of keepers that is set up to run: with its measures and its checks."""
+    """A durability simulation that is ready to run, with its metrics and checks."""
 
     def __init__(self, population: Population, checks: Sequence[Check]) -> None:
-        self.population, self.checks = population, checks
-        self.world, self.measures = population.world, population.census
+        self.population = population
+        self.checks = checks
+        self.world = population.world
+        self.measures = population.census
         self.broken: Broken | None = None
 
     def short(self) -> float | None:
-        """Chunks that are short of a copy."""
+        """Return the number of under-replicated chunks."""
         last = self.measures.samples[-1] if self.measures.samples else None
         return float(last.none + last.one + last.two) if last else None
 
 
 def challenge_hours(options: Mapping[str, int]) -> int:
-    """HOURs between two challenges: as asked for, or an eighth of the repair time."""
+    """Return the number of epochs between challenges: `challenge_h`, or else an eighth of the repair time."""
     return options["challenge_h"] or max(1, options["repair_h"] // 8)
 
 
 def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
-    """Replication's limits under the options; raises Senseless."""
+    """Return the replication limits for the options. Raise InvalidOptionsError if they are invalid."""
     wrong = [
-        f"departures is {options['departures']}: per cent that leave within a month, below 100"
+        f"departures is {options['departures']}: must be a monthly percentage below 100"
         if options["departures"] >= 100
         else "",
-        f"owners_online is {options['owners_online']}: per cent" if options["owners_online"] > 100 else "",
-        f"away is {options['away']}: per cent of the time, at most {AWAY_MAX}" if options["away"] > AWAY_MAX else "",
-        f"disks is {options['disks']}: per cent that fail within a year, below 100" if options["disks"] >= 100 else "",
-        f"rot is {options['rot']}: of 10,000 replicas, in a year" if options["rot"] > 10_000 else "",
+        f"owners_online is {options['owners_online']}: must be a percentage" if options["owners_online"] > 100 else "",
+        f"away is {options['away']}: must be a percentage of at most {AWAY_MAX}" if options["away"] > AWAY_MAX else "",
+        f"disks is {options['disks']}: must be a yearly percentage below 100" if options["disks"] >= 100 else "",
+        f"rot is {options['rot']}: must be at most 10,000 (per 10,000 replicas and year)"
+        if options["rot"] > 10_000
+        else "",
         *(
-            f"{sort} is {options[sort]}: per cent of the holders, at most {LIARS_MAX}"
+            f"{sort} is {options[sort]}: must be a percentage of at most {LIARS_MAX}"
             for sort in ("liars", "withholders")
             if options[sort] > LIARS_MAX
         ),
-        "repair_h and chunks are at least 1" if options["repair_h"] < 1 or options["chunks"] < 1 else "",
+        "repair_h and chunks must be at least 1" if options["repair_h"] < 1 or options["chunks"] < 1 else "",
     ]
     every = challenge_hours(options)
     if 2 * every > max(2, options["repair_h"]):
-        wrong.append(f"challenge_h is {every}: two challenges have to fit into the repair time")
+        wrong.append(f"challenge_h is {every}: two challenges must fit into the repair time")
     if any(wrong):
         raise InvalidOptionsError("; ".join(filter(None, wrong)))
     return network_rules.limits_of(
@@ -190,22 +212,26 @@ def limits_of(options: Mapping[str, int]) -> ReplicateLimits:
 
 
 def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | None = None) -> DurabilityStage:
-    """The world of a recipe with everything scheduled; real signatures when keys are given. Raises Senseless."""
+    """Build the simulation for a recipe, with real signatures if `keys` is given. Raise InvalidOptionsError if
+    invalid.
+    """
     options = {key: int(value) for key, value in recipe.options}
     if recipe.nodes < REPLICAS + 1:
         raise InvalidOptionsError(
-            f"{recipe.nodes} nodes cannot replace one of {REPLICAS} holders: {REPLICAS + 1} are the least"
+            f"{recipe.nodes} nodes are too few to replace one of {REPLICAS} storage nodes: use at least {REPLICAS + 1}"
         )
     limits = limits_of(options)
     for sort in ("liars", "withholders"):
         if 0 < recipe.nodes * options[sort] < 100:
             raise InvalidOptionsError(
-                f"{options[sort]} per cent of {recipe.nodes} nodes are no {sort}; 0 stands for none"
+                f"{options[sort]} per cent of {recipe.nodes} nodes is less than one node: increase {sort}, "
+                "or set it to 0"
             )
     everybody = Population(recipe.seed, options, limits, keys)
     if recipe.duration_ms < everybody.settled_ms + 2 * HOUR_MS:
         raise InvalidOptionsError(
-            f"with liars it takes {everybody.settled_ms // HOUR_MS + 2} hours at least, to place and to find out"
+            f"placing chunks and detecting liars requires at least {everybody.settled_ms // HOUR_MS + 2} hours: "
+            "increase --minutes"
         )
     everybody.settle(recipe.nodes, recorded)
     everybody.own()

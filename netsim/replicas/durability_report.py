@@ -1,4 +1,4 @@
-"""A durability run as numbers, tables, figures and lines."""
+"""The report of a durability simulation: results, tables, charts and summary."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -14,8 +14,9 @@ CHALLENGE_MB: Final = 32 * 16384 / 1e6
 
 
 def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
-    """The numbers of a run, as JSON has them; rates are lost chunks for each chunk-year."""
-    world, census = stage.world, stage.measures
+    """Return the results of a run as JSON data. Rates are lost chunks per chunk-year."""
+    world = stage.world
+    census = stage.measures
     numbers = census.numbers()
     shown = census.answers[True]
     return {
@@ -35,7 +36,7 @@ def result(stage: DurabilityStage, run: Run) -> dict[str, Any]:
 
 
 def tables(stage: DurabilityStage) -> dict[str, list[dict[str, Any]]]:
-    """The rows of each CSV file."""
+    """Return the rows of each CSV file."""
     census = stage.measures
     census.sample()
     return {
@@ -46,26 +47,27 @@ def tables(stage: DurabilityStage) -> dict[str, list[dict[str, Any]]]:
 
 
 def figures(stage: DurabilityStage) -> Sequence[Figure]:
-    """What is drawn."""
+    """Return the charts."""
     return _copies(stage.measures), _repaired(stage.measures)
 
 
 def _copies(census: Census) -> Figure:
-    samples, chunks = census.samples, len(census.holders)
+    samples = census.samples
+    chunks = len(census.holders)
     series = tuple(
         Series(label, "line", [(sample.day, getattr(sample, name)) for sample in samples])
         for label, name in (("no copy", "none"), ("one copy", "one"), ("two", "two"), ("four or more", "more"))
     )
     last = samples[-1]
     short = last.none + last.one + last.two
-    says = f"At the end {short:,} of {chunks:,} chunks {'has' if short == 1 else 'have'} fewer than three copies"
+    says = f"At the end, {short:,} of {chunks:,} chunks {'has' if short == 1 else 'have'} fewer than three copies"
     panel = Panel(Axis("days", 0), Axis(f"chunks, of {chunks:,}", 0), series)
-    return Figure("copies", "Chunks that have not three copies", says, (panel,))
+    return Figure("copies", "Chunks without exactly three copies", says, (panel,))
 
 
 def _repaired(census: Census) -> Figure:
     panel = Panel(
-        Axis("hours from the departure until the new copy is there", 0),
+        Axis("hours from departure to new copy", 0),
         Axis("% of repairs", 0, 100),
         (cumulative("replaced", (ms / HOUR_MS for ms in census.repairs_ms)),),
         empty="no copy was replaced in this run",
@@ -73,12 +75,12 @@ def _repaired(census: Census) -> Figure:
     hours = census.numbers()["repair_h"]
     says = "No copy was replaced"
     if hours is not None:
-        says = f"Half of the copies that leave are replaced within {hours['p50']} hours, and 99 of 100 within {hours['p99']}"
-    return Figure("repairs", "From a departure to the copy that replaces it", says, (panel,))
+        says = f"Half of the lost copies are replaced within {hours['p50']} hours, and 99 % within {hours['p99']}"
+    return Figure("repairs", "Repair time", says, (panel,))
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
-    """The text of report.md."""
+    """Return the text of report.md."""
     lines = [
         f"# durability: {numbers['nodes']} nodes, seed {numbers['seed']}",
         "",
@@ -90,19 +92,19 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     low, high = numbers["lost_a_year_95"]
     shown = [
         ("chunk-years", numbers["chunk_years"]),
-        ("lost", f"{numbers['lost']}: {numbers['lost_a_year']} a chunk-year (95 %: at least {low}; at most {high})"),
-        ("lost, from the time on last copies", _expected(numbers)),
-        ("a chunk that is not lost can be read", _unread(numbers)),
-        ("holders departed", numbers["departed"]),
+        ("lost", f"{numbers['lost']}: {numbers['lost_a_year']} per chunk-year (95 %: at least {low}; at most {high})"),
+        ("loss rate estimated from time on a single copy", _expected(numbers)),
+        ("availability of surviving chunks", _unread(numbers)),
+        ("storage nodes departed", numbers["departed"]),
         ("copies made", _made(numbers)),
         ("searches", _searches(numbers)),
         ("lies", ", ".join(f"{count} {name}" for name, count in numbers["lies"].items())),
         ("repairs", _repairs(numbers)),
         (
-            "chunk-years with so many copies",
+            "chunk-years by number of copies",
             ", ".join(f"{copies}: {years}" for copies, years in numbers["years_with_copies"].items()),
         ),
-        ("GB moved: copies, challenges", f"{numbers['moved_gb']['copies']}, {numbers['moved_gb']['challenges']}"),
+        ("GB transferred: copies, challenges", f"{numbers['moved_gb']['copies']}, {numbers['moved_gb']['challenges']}"),
         ("events", f"{numbers['events']:,}"),
         ("real time, peak memory", f"{numbers['wall_s']} s, {numbers['peak_mb']} MB"),
         ("trace", f"`{numbers['digest']}`"),
@@ -112,10 +114,10 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
     options = ", ".join(f"{key} = {value}" for key, value in numbers["options"].items())
     lines += [
         "",
-        "A copy counts while somebody can read it; what a liar signed for is none. Searches are begun by holders and owners, each for",
-        "itself. A replica is one segment for the machines, so fewer bytes went through them than are reckoned here.",
+        "A copy counts while it is readable; a liar's receipt is not a copy. Storage nodes and owners search for",
+        "replacements independently. A simulated replica is one segment, so the transfer sizes are calculated.",
         "",
-        f"Options: {options}; challenged each {numbers['challenge_h']} h. Run it again, to the same trace:",
+        f"Options: {options}; challenged every {numbers['challenge_h']} h. To reproduce this run:",
         "",
         f"    {numbers['command']}",
         "",
@@ -125,59 +127,60 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
 
 def _expected(numbers: Mapping[str, Any]) -> str:
     if "lost_expected" not in numbers:
-        return "nobody departs"
-    rate, error = numbers["lost_a_year_expected"], numbers["lost_a_year_expected_error"]
+        return "no nodes depart"
+    rate = numbers["lost_a_year_expected"]
+    error = numbers["lost_a_year_expected_error"]
     closed = numbers.get("lost_a_year_closed_form", "unknown")
-    return f"{rate} ± {error} a chunk-year; closed form for the mean repair time: {closed}"
+    return f"{rate} ± {error} per chunk-year; closed form for the mean repair time: {closed}"
 
 
 PLACES: Final = {
-    LEFT: "in the place of copies that left or were damaged",
-    UNREAD: "while a holder was away",
-    CLAIMED: "in the place of a liar's",
-    SPARE: "beside three that were there",
-    LYING: "by liars, which are none",
+    LEFT: "to replace departed or damaged copies",
+    UNREAD: "while a storage node was offline",
+    CLAIMED: "to replace a liar's claim",
+    SPARE: "in addition to three existing copies",
+    LYING: "claimed by liars",
 }
 
 
 def _made(numbers: Mapping[str, Any]) -> str:
-    """What the copies were made for, which together are all of them."""
+    """Format the number of copies made, broken down by reason."""
     parts = [f"{count} {PLACES[place]}" for place, count in numbers["copies_made_for"].items() if count]
     return f"{numbers['copies_made']} copies made" + (f": {', '.join(parts)}" if parts else "")
 
 
 def _searches(numbers: Mapping[str, Any]) -> str:
-    """How the searches for new holders ended, which together are all of them."""
+    """Format the number of searches for new storage nodes, broken down by outcome."""
     return (
-        f"{numbers['repairs_started']} searches for a new holder: {numbers['repaired']} found one, "
-        f"{numbers['unplaced']} nobody, {numbers['repairs_unfinished']} were broken off or go on"
+        f"{numbers['repairs_started']} searches for a new storage node: {numbers['repaired']} succeeded, "
+        f"{numbers['unplaced']} failed, {numbers['repairs_unfinished']} aborted or in progress"
     )
 
 
 def _repairs(numbers: Mapping[str, Any]) -> str:
     if (hours := numbers["repair_h"]) is None:
-        return "no copy that left was replaced"
-    return f"a copy that left is replaced after {hours['p50']} h (p50), {hours['p99']} h (p99), {hours['mean']} h in the mean"
+        return "no lost copy was replaced"
+    return f"repair time: {hours['p50']} h (p50), {hours['p99']} h (p99), {hours['mean']} h (mean)"
 
 
 def _unread(numbers: Mapping[str, Any]) -> str:
-    """How many chunks could be read."""
+    """Format the availability of the chunks."""
     share = numbers["readable_share"]
-    told = "never looked at" if share is None else f"{100 * share:.4g} % of the time"
-    now = f"; {numbers['unreadable']} at the end that nobody can read" if numbers["unreadable"] else ""
+    told = "(not measured)" if share is None else f"{100 * share:.4g} % of the time"
+    now = f"; {numbers['unreadable']} unreadable at the end" if numbers["unreadable"] else ""
     return f"{told}{now}"
 
 
 def say(numbers: Mapping[str, Any]) -> list[str]:
-    """What the terminal shows."""
+    """Return the summary lines for the terminal."""
     low, high = numbers["lost_a_year_95"]
     return [
         f"durability, {numbers['nodes']} nodes, seed {numbers['seed']}: {outcome(numbers)}",
         f"{numbers['chunk_years']} chunk-years of {numbers['chunks']} chunks, {numbers['departed']} departures",
         f"{numbers['events']:,} events in {numbers['wall_s']} s, {numbers['peak_mb']} MB",
-        f"{numbers['lost']} lost: {numbers['lost_a_year']} a chunk-year, 95 % bounds {low} and {high}",
-        f"from the time on last copies: {_expected(numbers)}",
-        f"a chunk that is not lost can be read {_unread(numbers)}",
+        f"{numbers['lost']} lost: {numbers['lost_a_year']} per chunk-year, 95 % bounds {low} and {high}",
+        f"estimated from time on a single copy: {_expected(numbers)}",
+        f"surviving chunks were readable {_unread(numbers)}",
         f"{_made(numbers)}",
         f"{_repairs(numbers)}",
         f"{_searches(numbers)}",

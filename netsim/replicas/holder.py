@@ -1,12 +1,11 @@
-"""A node of the durability world: the daemon's replication and a disk, and nothing else of a peer.
+"""A node of the durability simulation: only the daemon's replication and a disk.
 
-What it leaves out, so that a year of a chunk costs seconds: gossip, look-ups and logs (who is there comes from the registry
-and seeds, by command), real signatures unless they are asked for, and the length of a replica. One stands for its 8
-to 16 MB with 32 bytes, one segment: challenges are drawn, asked, shown and checked with real frames against a real root,
-while traffic and the time of a transfer are reckoned with the full size.
+To simulate a chunk-year in seconds, it omits gossip, lookups and logs (commands deliver the registry and seeds), and
+real signatures unless they are requested. A replica of 8 to 16 MB is represented by one 32-byte segment. Challenges use
+real frames and are verified against a real root, while traffic and transfer times are calculated from the full size.
 
-The disk is the host's, so it outlives a restart; only who departs takes it along. It may go missing while the node runs on, or
-rot: a challenge finds one damaged segment only when it asks for that one, as it does of a replica of full size.
+The disk survives a restart and is lost only when the node departs. It can go missing while the node runs, or suffer bit
+rot. As with a full-size replica, a challenge detects a damaged segment only if it requests that segment.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -37,31 +36,33 @@ from node.overlay.replicas.custody import Discard, Fetched, ReadSegments, Replic
 from node.overlay.replicas.replicate import Replicate
 
 NEIGHBOUR: Final = NodeId(b"the rest of the overlay".ljust(32))
-"""The peer that is always connected: a node takes itself for cut off when it has none, and suspects nobody then."""
+"""A peer that is always connected. A node without peers assumes that it is offline and suspects no other node."""
 
 
 def corrupted(data: bytes) -> bytes:
-    """The bytes with one bit of the last wrong."""
+    """Return the data with one bit of the last byte flipped."""
     return data[:-1] + bytes((data[-1] ^ 1,))
 
 
 class Disk(dict[Digest, bytes]):
-    """Replicas by their roots, on a host that is true; netsim.replicas.adversaries has others."""
+    """An honest node's replicas, by root. netsim.replicas.adversaries has dishonest variants."""
 
     def __init__(self) -> None:
         super().__init__()
         self.is_missing = False
         self.rotten: dict[Digest, int] = {}
-        """Replicas with one damaged segment, and how many segments each stands for."""
+        """The replicas with one damaged segment, each with the number of segments that it represents."""
 
     def keep(self, now: Millis, root: Digest, data: bytes) -> None:
-        """Take what a transfer has brought."""
+        """Store a transferred replica."""
         del now
         self[root] = data
         self.rotten.pop(root, None)
 
     def shown(self, now: Millis, root: Digest) -> bytes | None:
-        """What a challenge is answered from; None when the disk is not there, or the damaged segment is among those asked for."""
+        """Return the data for a challenge response, or None if the disk is missing or the damaged segment is
+        requested.
+        """
         if self.is_missing:
             return None
         if (segments := self.rotten.get(root)) is not None:
@@ -71,55 +72,55 @@ class Disk(dict[Digest, bytes]):
         return self.get(root)
 
     def served(self, root: Digest) -> bytes | None:
-        """What whoever fetches the replica gets: the host does not look at it before."""
+        """Return the data for a download, which the host does not verify first."""
         data = None if self.is_missing else self.get(root)
         return data if data is None or root not in self.rotten else corrupted(data)
 
 
 class Enter(NamedTuple):
-    """Command: the registry of an ERA."""
+    """Command: apply the registry of an era."""
 
     era: int
     registry: tuple[Registrant, ...]
 
 
 class Strike(NamedTuple):
-    """Command: an HOUR has begun."""
+    """Command: an epoch has started."""
 
     hour: int
     seed: Digest
 
 
 class Arrive(NamedTuple):
-    """Command: a transfer is over; data is what came, None when its source is gone."""
+    """Command: a transfer has finished. `data` is None if the source was unavailable."""
 
     ref: int
     data: bytes | None
 
 
 class Seal:
-    """A key whose signatures are hashes: anybody could make them, and in a world of honest nodes nobody else does."""
+    """A fake key whose signatures are plain hashes. They can be forged, but no simulated node tries to."""
 
     def __init__(self, public: NodeId) -> None:
         self.public = public
 
     def sign(self, name: str, network: Network, message: bytes) -> bytes:
-        """The hash that stands for a signature."""
+        """Return the hash that stands in for a signature."""
         return blake3(self.public + domain(name, network) + message).digest(length=64)
 
 
 def unsealed(public: bytes, signature: bytes, message: bytes) -> bool:
-    """Whether the hash is the one that stands for the key's signature; a machine.Verify."""
+    """Verify a fake signature. This function is a machine.Verify."""
     return signature == blake3(public + message).digest(length=64)
 
 
 def replica(chunk: Digest, j: int) -> bytes:
-    """The 32 bytes that stand for replica j."""
+    """Return the 32 bytes that represent replica j."""
     return blake3(b"replica" + chunk + bytes((j,))).digest()
 
 
 class Keeper:
-    """Replication with its host."""
+    """The replication state machine together with its simulated host."""
 
     def __init__(
         self,
@@ -142,12 +143,12 @@ class Keeper:
         return not self.disk.is_missing
 
     def start(self, now: Millis) -> Sequence[Action]:
-        """Take up what was kept."""
+        """Resume from the persisted records."""
         actions = [*self.part.start(now), *self.part.on_peer_up(now, NEIGHBOUR, True)]
         return self._hosted(now, actions)
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
-        """Pass the event on, and do on the spot what the host is asked for."""
+        """Forward an event to the state machine and immediately serve its requests to the host."""
         part = self.part
         match event:
             case Received(peer, _, frame, exchange):
@@ -182,7 +183,7 @@ class Keeper:
                 return self.part.on_command(now, call, order)
 
     def _hosted(self, now: Millis, actions: list[Action]) -> list[Action]:
-        """The actions, with reads answered and what is nobody's business any more thrown away."""
+        """Serve the disk reads and discards among the actions, and return the remaining actions."""
         left: list[Action] = []
         for action in actions:
             if type(action) is Noted:

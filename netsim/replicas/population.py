@@ -1,13 +1,13 @@
-"""Who there is in the durability world: holders that depart and are replaced, owners, the registry, the seeds of slots, transfers.
+"""The population of the durability simulation: storage nodes, owners, the registry, slot seeds and transfers.
 
-A holder lives exponentially long, and a fresh one with an identity of its own joins in the millisecond in which it departs;
-the registry tells of either at the next ERA. Owners hold nothing and never depart: they place their chunks and stay, or
-go away when that is done. Of all holders that are ever born, `liars` and `withholders` per cent have a host that lies
-(netsim.replicas.adversaries); the liars are half of either kind that a challenge finds out.
+A storage node has an exponential lifetime. A node with a new identity joins in the millisecond in which it departs, and
+the registry reflects both at the next era. Owners store no replicas for others and never depart. They place their
+chunks and then stay online or go offline. Of all storage nodes ever created, `liars` and `withholders` per cent have
+dishonest disks (netsim.replicas.adversaries). The liars are split evenly between the two kinds that challenges detect.
 
-Holders are away for `away` per cent of the time, two hours in the mean; of their disks `disks` per cent fail within a year and are
-replaced by empty ones, and of 10,000 replicas `rot` are damaged. What a plan of faults does to a holder comes on top: one that is
-down and that nothing will start again has left for good, and no fresh one takes its place.
+Storage nodes are offline for `away` per cent of the time, for two hours on average. Each year, `disks` per cent of
+their disks fail and are replaced by empty ones, and `rot` per 10,000 replicas are damaged. A fault plan applies in
+addition. A node that it stops and never restarts counts as departed and is not replaced.
 """
 
 from collections.abc import Iterable, Mapping
@@ -38,11 +38,11 @@ from node.overlay.replicas.register import ERAS_KEPT
 
 MONTH_MS: Final = 365 * 86_400_000 // 12
 PLACING_MS: Final = 24 * HOUR_MS
-"""From the beginning until every chunk has its holders."""
+"""The time from the start by which every chunk must be placed."""
 
 OWNERS: Final = 10
 AWAY_MS: Final = 2 * HOUR_MS
-"""How long a holder that is away stays so, in the mean: an assumption."""
+"""The assumed mean duration of a storage node's downtime."""
 SEGMENT_BYTES: Final = 16_384
 
 AT_ONCE: Final = LinkModel(
@@ -57,41 +57,46 @@ AT_ONCE: Final = LinkModel(
     silent=0,
     outbox_frames=4096,
 )
-"""Connections for ever, up within a second."""
+"""Connections that are established within a second and never expire."""
 
 
 class KeySource(Protocol):
-    """Where the real key pairs come from; netsim.scenarios.keys_of."""
+    """A source of real key pairs, such as netsim.scenarios.keys_of."""
 
     def __call__(self, seed: int, number: int) -> Any:
-        """The key pair of a node of a run."""
+        """Return the key pair of a node in a run."""
 
 
 class Population:
-    """Everybody, with the world that they live in."""
+    """All storage nodes and owners, and their simulation."""
 
     def __init__(
         self, seed: int, options: Mapping[str, int], limits: ReplicateLimits, keys: KeySource | None = None
     ) -> None:
-        """Real key pairs come from `keys`; None stands for hashes."""
-        self.seed, self.options, self.limits, self.keys = seed, options, limits, keys
+        """Create a population. `keys` supplies real key pairs. If it is None, hashes stand in for signatures."""
+        self.seed = seed
+        self.options = options
+        self.limits = limits
+        self.keys = keys
         self.disks: dict[NodeId, Disk] = {}
         self.settled_ms = PLACING_MS * (2 if options["liars"] else 1)
-        """When departures begin and owners may go: with liars a day later, for only an owner finds out three of them."""
+        """When departures start and owners may leave. With liars it is a day later, as only an owner detects three at
+        once.
+        """
         self.phase = derive(seed, "liars").randrange(100)
-        self.taken_in = 0  # how many holders were ever born
+        self.taken_in = 0  # the number of storage nodes ever created
         self.pens: dict[NodeId, Signs] = {}
         self.registry: tuple[Registrant, ...] = ()
-        self.registries: list[Enter] = []  # of the last ERAs, oldest first
-        self.registered = 0  # when the registry was last drawn up
+        self.registries: list[Enter] = []  # the registries of the last eras, oldest first
+        self.registered = 0  # when the registry was last built
         self.holders: dict[int, None] = {}
         self.returns: dict[int, list[int]] = {}
-        """When holders that are down, or will be, are started again."""
+        """The scheduled restart times of each storage node."""
         self.world: World
         self.census: Census
 
     def settle(self, nodes: int, recorded: Iterable[int]) -> None:
-        """Make the world, its first nodes and its owners."""
+        """Create the simulation and its initial storage nodes."""
         verify: Verify = unsealed if self.keys is None else CachedVerify()
 
         def make(me: NodeId, rng: Random, records: Mapping[Any, bytes]) -> Machine:
@@ -112,8 +117,9 @@ class Population:
         world.at(world.now + self.settled_ms, self._mortal)
 
     def _add_holder(self) -> int:
-        """One more holder, true or not."""
-        node, disk = self._born(), self._disk()
+        """Add an honest or dishonest storage node and return its index."""
+        node = self._born()
+        disk = self._disk()
         self.disks[node.id] = disk
         self.holders[node.index] = None
         if isinstance(disk, LyingDisk):
@@ -121,12 +127,15 @@ class Population:
         return node.index
 
     def _disk(self) -> Disk:
-        number, self.taken_in = self.taken_in, self.taken_in + 1
-        liars, withholders = self.options["liars"], self.options["withholders"]
+        number = self.taken_in
+        self.taken_in = self.taken_in + 1
+        liars = self.options["liars"]
+        withholders = self.options["withholders"]
         untrue = liars + withholders
         if not lot(number, untrue, self.phase):
             return Disk()
-        counts, turn = self.world.counts, (number * untrue + self.phase) // 100
+        counts = self.world.counts
+        turn = (number * untrue + self.phase) // 100
         if lot(turn, 100 * withholders // untrue, 0):
             return Withholder(counts)
         return Fickle(counts) if turn % 2 else Forgetful(counts)
@@ -146,11 +155,11 @@ class Population:
     # Seeds and the registry
 
     def seed_at(self, slot: int) -> Digest | None:
-        """The seed of a slot."""
+        """Return the seed of a slot."""
         return Digest(blake3(f"{self.seed}/{slot}".encode()).digest())
 
     def _post(self, node: Node, order: object) -> None:
-        """Give a node a command that has no answer."""
+        """Send a node a command that has no response."""
         self.world.agenda.push(self.world.now, (node, Command(0, order), node.life))
 
     def _hour(self) -> Strike:
@@ -165,7 +174,7 @@ class Population:
         self._post(node, self._hour())
 
     def living(self) -> int:
-        """How many of the registry are there and could take a copy."""
+        """Return the number of registered nodes that are reachable and could take a copy."""
         there = (self.world.by_id[one.node].index for one in self.registry)
         return sum(index in self.holders and index not in self.census.hidden for index in there)
 
@@ -187,7 +196,7 @@ class Population:
                     self._post(node, self.registries[-1])
                 self._post(node, hour)
 
-    # Departures, and what befalls those who stay
+    # Departures, downtime and disk failures
 
     def _mortal(self) -> None:
         for index in self.holders:
@@ -196,8 +205,9 @@ class Population:
             self.world.every(24 * HOUR_MS, self._rot)
 
     def _doom(self, index: int) -> None:
-        """Draw when a holder leaves, when it is away, and when its disk fails."""
-        world, away = self.world, self.options["away"]
+        """Schedule a storage node's departure, downtime and disk failures."""
+        world = self.world
+        away = self.options["away"]
         if (mean := self.census.mean_ms) is not None:
             world.at(world.now + exponential(derive(self.seed, "life", index), mean), lambda: self._replace(index))
         if away:
@@ -211,7 +221,7 @@ class Population:
             self._doom(self._add_holder())
 
     def depart(self, index: int) -> None:
-        """A holder leaves for good."""
+        """Remove a storage node permanently."""
         node = self.world.nodes[index]
         self.holders.pop(index, None)
         self.world.stop_node(index, "departed")
@@ -220,7 +230,7 @@ class Population:
         self.census.depart(index)
 
     def _go_away(self, index: int, rng: Random, up_ms: int) -> None:
-        """Have a holder leave for a while, and again after it is back."""
+        """Schedule a storage node's next downtime, which repeats after each return."""
         begin = self.world.now + exponential(rng, up_ms)
         end = begin + max(1, exponential(rng, AWAY_MS))
 
@@ -245,14 +255,14 @@ class Population:
         self.world.at(self.world.now + exponential(rng, mean), fail)
 
     def _lose_disk(self, index: int) -> None:
-        """All that a holder has is gone; it finds out when it is challenged."""
+        """Erase a storage node's disk. The node notices when it is challenged."""
         self.world.counts["disks lost"] += 1
         self.disks[self.world.nodes[index].id].clear()
         for chunk in list(self.census.held.get(index, ())):
             self.census.spoil(index, chunk)
 
     def _rot(self) -> None:
-        """Damage a day's share of all replicas."""
+        """Damage one day's share of all replicas."""
         rng = derive(self.seed, "rot", self.world.now)
         for index in self.holders:
             self._damage(index, rng, self.options["rot"], 10_000 * YEAR_MS // (24 * HOUR_MS))
@@ -267,14 +277,15 @@ class Population:
                 self.world.counts["replicas damaged"] += 1
                 self.census.spoil(index, chunk)
 
-    # A plan's faults
+    # Planned faults
 
     def suffer(self, plan: Plan, nodes: int) -> None:
-        """Schedule a plan for the first holders; raises Contradiction."""
-        world, expanded = self.world, apply(self.world, plan, nodes)
+        """Schedule a fault plan for the initial storage nodes. Raise InvalidPlanError if it is invalid."""
+        world = self.world
+        expanded = apply(self.world, plan, nodes)
         for index, times in restarts(expanded).items():
             self.returns[index] = [world.now + at for at in times]
-        for fault in expanded.faults:  # who is away when it is to leave for good does not come back
+        for fault in expanded.faults:  # a node that is offline at the time of its permanent departure must not return
             if isinstance(fault, Crash) and max(self.returns.get(fault.node, [0])) <= world.now + fault.at:
                 world.at(world.now + fault.at, partial(self._leave, fault.node))
 
@@ -283,7 +294,7 @@ class Population:
             self.depart(index)
 
     def _reach_changed(self, index: int) -> None:
-        """A holder went down or came up, froze or thawed; of node -1: a cut changed whom all can reach."""
+        """Update the census after a node stopped, started, froze or thawed. Index -1 means that a cut changed."""
         for one in [index] if index >= 0 else list(self.holders):
             if one not in self.holders:
                 continue
@@ -294,7 +305,7 @@ class Population:
                 self.census.hide(one, is_hidden=not self._is_readable(node))
 
     def _is_readable(self, node: Node) -> bool:
-        """Whether anybody who is up can fetch from a node."""
+        """Return whether any running node can download from this node."""
         if node.handle is None or self.disks[node.id].is_missing:
             return False
         reachable = self.world.circuits.reachable
@@ -320,12 +331,13 @@ class Population:
     # Transfers
 
     def _fetch(self, node: Node, fact: Fetch) -> None:
-        took = self.options["chunk_mb"] * 1_000_000 // max(1, self.options["kb_s"])  # MB through kB/s, in ms
+        took = self.options["chunk_mb"] * 1_000_000 // max(1, self.options["kb_s"])  # size divided by rate, in ms
         life = node.life
 
         def done() -> None:
             if node.up and node.life == life:
-                source, data = self.world.by_id.get(fact.peer), None
+                source = self.world.by_id.get(fact.peer)
+                data = None
                 if source is not None and source.handle is not None and self.world.circuits.reachable(node, source):
                     data = self.disks[source.id].served(fact.root)
                 self._post(node, Arrive(fact.ref, data))
@@ -335,8 +347,9 @@ class Population:
     # Owners and their chunks
 
     def own(self) -> None:
-        """Add the owners; they place their chunks over half the day of placing, and most of them go away after it."""
-        world, chunks = self.world, self.options["chunks"]
+        """Add the owners. They place their chunks in the first half of the placement day, and most then go offline."""
+        world = self.world
+        chunks = self.options["chunks"]
         count = min(OWNERS, chunks)
         staying = count * self.options["owners_online"] // 100
         owners = [self._born() for _ in range(count)]
@@ -359,28 +372,29 @@ class Population:
 
 
 def exponential(rng: Random, mean: int) -> int:
-    """An exponential variable with that mean, exactly, from comparisons alone (von Neumann, 1951).
+    """Sample an exponential variable with the given mean exactly, using only comparisons (von Neumann, 1951).
 
-    No mathematical library takes part, so no machine's can change a run.
+    No maths library is involved, so the platform cannot change a run.
     """
     whole = 0
     while True:
         first = last = rng.getrandbits(62)
         falling = 1
         while (draw := rng.getrandbits(62)) < last:
-            last, falling = draw, falling + 1
+            last = draw
+            falling = falling + 1
         if falling % 2:
             return whole * mean + (first * mean >> 62)
         whole += 1
 
 
 def lifetime_ms(departures: int) -> int | None:
-    """The mean lifetime when so many per cent depart within a month; None when none do."""
+    """Return the mean lifetime for a monthly departure percentage, or None if it is 0."""
     return mean_until(departures, MONTH_MS)
 
 
 def mean_until(percent: int, span_ms: int) -> int | None:
-    """The mean time to an event that so many per cent meet within a span, without memory; None when none do."""
+    """Return the mean time to a memoryless event that affects `percent` per cent within a span, or None if it is 0."""
     if not percent:
         return None
     with localcontext() as context:

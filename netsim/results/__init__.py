@@ -1,1 +1,1 @@
-"""What runs have shown: live, as a page, of many seeds, and beside others."""
+"""The presentation of results: live progress, HTML reports, statistics over seeds and comparisons."""

@@ -1,9 +1,7 @@
-"""A run as the page plays it: which node had what, when and from whom, and what befell the nodes.
+"""The data for a report's animation (player.js): which node received what, when and from where, and each node's state.
 
-    facts of a world ──→ Animation ── `told` ──→ JSON in the page, for player.js
-
-It only looks, and so changes no trace. It stays small however long a run is: of too many messages every other is left out, of
-too many nodes likewise, and what is told says so.
+Recording only observes and does not change the trace. The data stays small for any run: if there are too many messages
+or nodes, every second one is dropped, and the output notes this.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -18,34 +16,35 @@ HOPS_MAX: Final = 20_000
 CHANGES_MAX: Final = 10_000
 NODES_MAX: Final = 600
 LOOKS: Final = 300
-"""How often all nodes are looked at, for what no fact tells: slow lines and departures."""
+"""The number of times that all nodes are polled for changes without an event: slow links and departures."""
 AWAY, UP, FROZEN, CUT_OFF, SLOW = range(5)
 
 
 class Travels(NamedTuple):
-    """What goes from node to node in worlds of a kind."""
+    """The kind of item that travels between nodes in one kind of simulation."""
 
     one: str
     many: str
     names: Mapping[type, Callable[[Any], bytes]]
-    """Facts by which a node says that it has one, and which one it is."""
+    """For each event type that signals a received item, a function that returns the item's ID."""
     adversaries: Callable[[Any], Iterable[int]]
-    """Of a stage, by their numbers."""
+    """Returns the indexes of a stage's adversaries."""
 
 
 class Animation:
-    """What has been seen of a world so far."""
+    """Records a simulation for playback."""
 
     def __init__(self, stage: Any, travels: Travels, duration_ms: int) -> None:
-        self.stage, self.travels = stage, travels
+        self.stage = stage
+        self.travels = travels
         self.world: World = stage.world
         self.begun = self.world.now
         self.messages: dict[bytes, int] = {}
         self.each_message, self.each_node = 1, -(-len(self.world.nodes) // NODES_MAX)
         self.hops: list[tuple[int, int, int, int, int]] = []
-        """When, which message, who has it, from whom (-1: its own, or of a node that is not shown), and ms on the way."""
+        """(time, message, receiver, sender, ms in transit). The sender is -1 for the origin or a hidden node."""
         self.changes: list[tuple[int, int, int]] = []
-        """When, who, and its state from then on."""
+        """(time, node, new state)."""
         self._states: dict[int, int] = {}
         for kind, name in travels.names.items():
             self.world.on_fact(kind, lambda now, node, fact, name=name: self._has(now, node, name(fact)))
@@ -57,17 +56,19 @@ class Animation:
         number = self.messages.setdefault(message, len(self.messages))
         if number % self.each_message or node % self.each_node:
             return
-        source, took = -1, 0
+        source = -1
+        took = 0
         to, event, pipe = self.world.handled
         if type(event) is Received and to is self.world.nodes[node] and type(pipe) is Pipe:
-            source, took = pipe.src.index, pipe.latency
+            source = pipe.src.index
+            took = pipe.latency
         self.hops.append((now - self.begun, number, node, -1 if source % self.each_node else source, took))
         if len(self.hops) > HOPS_MAX:
             self.each_message *= 2
             self.hops = [hop for hop in self.hops if not hop[1] % self.each_message]
 
     def _look(self, index: int = -1) -> None:
-        """See how a node is, or all of them."""
+        """Record the state of one node, or of all nodes if `index` is -1."""
         nodes = self.world.nodes if index < 0 else self.world.nodes[index : index + 1]
         cuts = self.world.circuits.cuts.values()
         cut = {node for sides in cuts for node in min(sides, key=lambda side: (len(side), min(side)))}
@@ -82,8 +83,9 @@ class Animation:
             self.hops = [hop for hop in self.hops if not hop[2] % self.each_node]
 
     def told(self) -> dict[str, Any]:
-        """All of it, as JSON has it; times are since the one before."""
-        nodes, shown = len(self.world.nodes), range(0, len(self.world.nodes), self.each_node)
+        """Return the recording as JSON data, with delta-encoded times."""
+        nodes = len(self.world.nodes)
+        shown = range(0, len(self.world.nodes), self.each_node)
         kept = -(-len(self.messages) // self.each_message)
         thinned = [
             f"{few:,} of {many:,} {what} are shown"
@@ -114,8 +116,9 @@ def _state(node: Node, cut: set[int]) -> int:
 
 
 def _since(rows: Iterable[tuple[int, ...]]) -> list[int]:
-    """Rows one after the other, each time as what passed since the row before."""
-    flat, before = list[int](), 0
+    """Flatten the rows, replacing each time with its difference from the previous row."""
+    flat = list[int]()
+    before = 0
     for at, *rest in rows:
         flat += (at - before, *rest)
         before = at

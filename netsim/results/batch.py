@@ -1,9 +1,9 @@
-"""The same scenario from several seeds, side by side on all cores, and what they say together.
+"""Batches: one scenario run with several seeds in parallel, and the statistics over them.
 
-    seeds ── a process each: `lucid-netsim run … --seed S --json` ──→ results ── merged ──→ seeds.json
+    seeds ── one process each: `lucid-netsim run … --seed S --json` ──→ results ──→ seeds.json
 
-A run's numbers follow from its seed alone, so it does not matter which runs went side by side: but for MACHINE's, which are the
-machine's, the merged numbers are those of the runs one by one. Ctrl-C ends what is running and keeps what was finished.
+A run's results depend only on its seed, so they are the same as in sequential runs, except for the timing and memory
+metrics in MACHINE. Ctrl-C stops the running seeds and keeps the finished ones.
 """
 
 import json
@@ -27,39 +27,41 @@ from netsim.scenario_kinds import kind_of
 
 FILE: Final = "seeds.json"
 PROGRESS: Final = re.compile(r"(\d+\.\d) %\n")
-"""A line of `run --progress`."""
-ROW: Final = "share of the slots for the share of the work"
+"""Matches a line of `run --progress`."""
+ROW: Final = "share of slots divided by share of work"
 MACHINE: Final = frozenset({"wall_s", "cpu_s", "peak_mb", "events_per_s"})
-"""Figures that are the machine's: no two runs have the same."""
+"""The metrics that depend on the computer and differ in every run."""
 
 
 class SeedFailedError(LucidError):
-    """A run came to no result; the sentence says which, and what it said."""
+    """A run produced no result. The message names the seed and quotes its error output."""
 
 
 class Batch(NamedTuple):
-    """Runs of one scenario, by their seeds."""
+    """The results of one scenario, in order of seed."""
 
     results: tuple[Mapping[str, Any], ...]
     partial: bool
-    """Whether some are missing."""
+    """Whether some seeds have no result."""
 
     @property
     def ok(self) -> bool:
-        """Whether every invariant held in all of them."""
+        """Whether every invariant held in every run."""
         return not self.partial and all(one["ok"] for one in self.results)
 
 
 def play(
     words: Sequence[str], seeds: Sequence[int], jobs: int, out: Path | None, tell: Callable[[float, int], None]
 ) -> Batch:
-    """Run `run` with those words from each seed, so many at a time; raises SeedFailed for one that gives no result.
+    """Call `lucid-netsim run` with the given arguments for each seed, `jobs` at a time.
 
-    With a folder each run leaves its report in a folder of its seed there. `tell` hears how many of how many are done, those that
-    run by the share of them that is.
+    If `out` is given, each run writes its report to a subdirectory. The callback receives the number of finished runs,
+    counting running ones fractionally, and the total. Raise SeedFailedError if a run produces no result.
     """
     running: set[subprocess.Popen[str]] = set()
-    over, lock, shares = threading.Event(), threading.Lock(), dict.fromkeys(seeds, 0.0)
+    over = threading.Event()
+    lock = threading.Lock()
+    shares = dict.fromkeys(seeds, 0.0)
 
     def reach(seed: int, share: float) -> None:
         with lock:
@@ -87,8 +89,8 @@ def play(
         if over.is_set():
             return None
         if process.returncode > 1 or not lines:
-            told = "".join(complained).strip() or "it said nothing"
-            raise SeedFailedError(f"seed {seed} ended with {process.returncode}: {told}")
+            told = "".join(complained).strip() or "no error output"
+            raise SeedFailedError(f"seed {seed} exited with code {process.returncode}: {told}")
         found: Mapping[str, Any] = json.loads(lines[-1])
         return found
 
@@ -113,7 +115,7 @@ def play(
 
 
 def _listen(process: subprocess.Popen[str], reach: Callable[[float], None], complained: list[str]) -> None:
-    """Take a run's progress from its standard error, and keep the rest of what it says there."""
+    """Read a run's progress from its stderr and collect all other lines."""
     assert process.stderr is not None
     for line in process.stderr:
         if found := PROGRESS.fullmatch(line):
@@ -123,17 +125,17 @@ def _listen(process: subprocess.Popen[str], reach: Callable[[float], None], comp
 
 
 def folder(out: Path, seed: int) -> Path:
-    """Where in a batch's folder a seed has its own."""
+    """Return a seed's subdirectory in a batch's output directory."""
     return out / f"seed-{seed}"
 
 
 def cores() -> int:
-    """The cores of this machine that we may use."""
+    """Return the number of CPU cores available to this process."""
     return len(os.sched_getaffinity(0))
 
 
 def figures(results: Iterable[Mapping[str, Any]]) -> dict[str, list[float]]:
-    """The values of each figure that all runs have, in their order; counters that a run lacks are 0."""
+    """Return the values of each metric that all runs have, in run order. A missing counter is 0."""
     flat = [dict(leaves(one)) for one in results]
     names = dict.fromkeys(name for one in flat for name in one)
     found = {}
@@ -145,7 +147,7 @@ def figures(results: Iterable[Mapping[str, Any]]) -> dict[str, list[float]]:
 
 
 def merged(batch: Batch) -> dict[str, Any]:
-    """What is kept of a batch: what was run, each run's result, and each figure over all of them."""
+    """Return a batch as JSON data: its settings, each run's result and each metric's statistics."""
     first = batch.results[0]
     over: dict[str, Estimate] = {name: estimate(values) for name, values in figures(batch.results).items()}
     return {
@@ -164,23 +166,24 @@ def merged(batch: Batch) -> dict[str, Any]:
 
 
 def say(numbers: Mapping[str, Any]) -> list[str]:
-    """What the terminal shows: the figures that decide a run of this kind, and where the others are."""
+    """Return the summary lines for the terminal: the key metrics, and where to find the others."""
     state = "partial" if numbers["partial"] else "every invariant held" if numbers["ok"] else "BROKEN"
     said: list[Said] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, {len(numbers['seeds'])} seeds: {state}"]
-    said += [f"seed {seed}: {check} broke" for seed, check in numbers["broken"].items()]
-    rows = [("", "mean", "95 % interval", "least", "most", "")]
+    said += [f"seed {seed}: {check} failed" for seed, check in numbers["broken"].items()]
+    rows = [("", "mean", "95 % interval", "min", "max", "")]
     for name, meaning in _deciding(numbers):
         one = numbers["figures"][name]
-        low, high = one["low"] if one["least"] < 0 else max(0.0, one["low"]), one["high"]
+        low = one["low"] if one["least"] < 0 else max(0.0, one["low"])
+        high = one["high"]
         interval = "" if one["least"] == one["most"] else f"{low:,.4g} … {high:,.4g}"
         rows.append((name, f"{one['mean']:,.5g}", interval, f"{one['least']:,.5g}", f"{one['most']:,.5g}", meaning))
     left = len(numbers["figures"]) - len(rows) + 1
-    more = f"{left} more figures: --json tells them, and --out leaves a page with all"
+    more = f"{left} more metrics: use --json to print them, or --out to write a report"
     return lines_of([*said, SaidTable(rows, frozenset({0, 5})), more])
 
 
 def _deciding(numbers: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """The figures that decide, which all runs have, with their meanings; of an economy one for each row of its table."""
+    """Return the key metrics that all runs have, with descriptions. An economy scenario has one per table row."""
     rows = [(name, ROW) for name in numbers["figures"] if name.startswith("rows.") and name.endswith(".ratio")]
     decides = kind_of(numbers["scenario"]).decides
     return rows + [(name, meaning) for name, meaning in decides.items() if name in numbers["figures"]]

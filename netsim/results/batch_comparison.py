@@ -1,8 +1,7 @@
-"""Two sets of runs side by side: the means of each figure, their ratio, and whether luck alone could have made the difference.
+"""The comparison of two batches: each metric's means, their ratio, and whether the difference is significant.
 
-    seeds.json, seeds.json ──→ what differs · a row a figure: A, B, B / A, chance (of luck, corrected for all figures), verdict
-
-Of the machine's own figures (netsim.results.batch.MACHINE) no chance is told: they follow from what else it did.
+The p-values are corrected for the number of metrics. Timing and memory metrics (netsim.results.batch.MACHINE) get none,
+because they depend on the computer's other load.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,27 +14,29 @@ from netsim.results.significance import LEVEL, Estimate, chance, estimate, holm,
 
 
 class FigureRow(NamedTuple):
-    """A figure of both sides."""
+    """One metric of both batches."""
 
     name: str
     a: Estimate
     b: Estimate
     chance: float | None
-    """Of luck alone, corrected; None where it is not asked."""
+    """The corrected p-value, or None if the metric was not tested."""
 
     @property
     def ratio(self) -> float | None:
-        """B's mean in units of A's; None where that says nothing."""
+        """B's mean divided by A's, or None if that is undefined."""
         return self.b.mean / self.a.mean if self.a.mean else None
 
     @property
     def differs(self) -> bool:
-        """Whether it is more than luck."""
+        """Whether the difference is significant."""
         return self.chance is not None and self.chance < LEVEL
 
 
 class Versus(NamedTuple):
-    """What was run differently, whether seeds are paired, how many would be needed if these are too few, and all figures."""
+    """A comparison: differing settings, whether seeds are paired, the seeds needed if there are too few, and
+    metrics.
+    """
 
     differ: list[str]
     paired: bool
@@ -44,15 +45,17 @@ class Versus(NamedTuple):
 
 
 def runs_of(numbers: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """The runs of a batch, or the one run that a result is."""
+    """Return the runs of a batch, or a single result as a list of one."""
     return list(numbers["runs"]) if "runs" in numbers else [numbers]
 
 
 def versus(a: Mapping[str, Any], b: Mapping[str, Any]) -> Versus:
-    """Lay two sets of runs side by side, by the figures that both have."""
-    mine, other = runs_of(a), runs_of(b)
+    """Compare two batches on the metrics that both have."""
+    mine = runs_of(a)
+    other = runs_of(b)
     paired = [one["seed"] for one in mine] == [one["seed"] for one in other]
-    ours, theirs = figures(mine), figures(other)
+    ours = figures(mine)
+    theirs = figures(other)
     names = [name for name in ours if name in theirs]
     asked = {
         name: chance(ours[name], theirs[name], paired=paired)
@@ -76,7 +79,7 @@ def _differences(
     if len(mine) != len(other):
         told.append(f"seeds: {len(mine)} and {len(other)}")
     return told + [
-        f"in {name} seed {run['seed']} broke {run['broken']['check']}"
+        f"in {name}, seed {run['seed']} failed {run['broken']['check']}"
         for name, runs in (("A", mine), ("B", other))
         for run in runs
         if run.get("broken")
@@ -84,21 +87,22 @@ def _differences(
 
 
 def say(compared: Versus) -> list[str]:
-    """What the terminal shows."""
+    """Return the lines for the terminal."""
     return spoken(*said(compared))
 
 
 def said(compared: Versus) -> tuple[list[str], SaidTable]:
-    """What is to be said of two sets of runs: sentences, and all figures."""
-    lines = [f"differs: {sentence}" for sentence in compared.differ] or ["the same recipe"]
+    """Return the summary sentences and the table of all metrics."""
+    lines = [f"differs: {sentence}" for sentence in compared.differ] or ["the same settings"]
     lines.append(
-        "seeds are paired: each figure is compared seed by seed" if compared.paired else "seeds are not paired"
+        "seeds are paired: each metric is compared seed by seed" if compared.paired else "seeds are not paired"
     )
     if compared.needed is not None:
         lines.append(
-            f"too few seeds to tell a difference from luck: for so many figures both sides need at least {compared.needed}"
+            "too few seeds for a significant result: with this many metrics, "
+            f"both sides need at least {compared.needed}"
         )
-    rows = [("", "A", "B", "B / A", "chance", "")]
+    rows = [("", "A", "B", "B / A", "p-value", "")]
     for one in compared.rows:
         ratio = "–" if one.ratio is None else f"{one.ratio:.3f}"
         luck = "–" if one.chance is None else f"{one.chance:.3g}"

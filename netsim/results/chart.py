@@ -1,6 +1,7 @@
-"""Figures as data, and the SVG that shows them: it carries its data, so that a page can answer for it and draw it again.
+"""Charts as data, and their SVG rendering.
 
-measures ──→ Figure ── `svg` ──→ NAME.svg ── `read` ──→ Figure: in a page, or beside that of another run on the same axes
+The SVG embeds the chart's data, so a report can show values on hover, and a comparison can redraw the chart on the same
+axes as another run's.
 """
 
 import html
@@ -14,17 +15,19 @@ from typing import Any, Final
 
 WIDTH: Final = 410
 PLOT: Final = 160
-"""The height of a plot; one with names on its axis takes ROW for each."""
+"""The height of a plot. A plot with named rows is ROW high for each name."""
 ROW: Final = 24
 POINTS_MAX: Final = 600
-"""Of a series; more are thinned."""
+"""The maximum number of points per series. Longer series are downsampled."""
 LETTER: Final = 7
-"""How wide a letter is in the mean."""
+"""The mean width of a character."""
 STYLE: Final = """
 svg.chart{--paper:#fff;--ink:#1a1f26;--quiet:#55606d;--line:#d9dee4;--c0:#17569b;--c1:#c2410c;--c2:#0f7b55;--c3:#9333a8;
 font:12px system-ui,sans-serif;background:var(--paper)}
-@media(prefers-color-scheme:dark){svg.chart{--paper:#1c2026;--ink:#e6e9ed;--quiet:#a3adb8;--line:#343b44;--c0:#8bbcf3;--c1:#ff9a5c;--c2:#4fd1a1;--c3:#dc9cf0}}
-.chart text{fill:var(--quiet);paint-order:stroke;stroke:var(--paper);stroke-width:3px}.chart .head{fill:var(--ink)}.chart .end{text-anchor:end}
+@media(prefers-color-scheme:dark){svg.chart{--paper:#1c2026;--ink:#e6e9ed;--quiet:#a3adb8;--line:#343b44;
+--c0:#8bbcf3;--c1:#ff9a5c;--c2:#4fd1a1;--c3:#dc9cf0}}
+.chart text{fill:var(--quiet);paint-order:stroke;stroke:var(--paper);stroke-width:3px}
+.chart .head{fill:var(--ink)}.chart .end{text-anchor:end}
 .chart .mid{text-anchor:middle}.chart .grid{stroke:var(--line)}.chart .mark{stroke:var(--quiet);stroke-dasharray:2 3}
 .chart .s0{--c:var(--c0)}.chart .s1{--c:var(--c1)}.chart .s2{--c:var(--c2)}.chart .s3{--c:var(--c3)}
 .chart .way{fill:none;stroke:var(--c);stroke-width:2;stroke-linejoin:round}.chart .bar{fill:var(--c);opacity:.75}
@@ -34,7 +37,7 @@ font:12px system-ui,sans-serif;background:var(--paper)}
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """An axis: a unit, its ends where they do not follow from the points, and names in the place of numbers."""
+    """An axis: its label, optional fixed limits, and optional names to show instead of numbers."""
 
     label: str
     low: float | None = None
@@ -45,30 +48,30 @@ class Axis:
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """Points that belong together: a line, a step (a value holds until the next point), bars or dots."""
+    """A data series, drawn as a line, steps (each value holds until the next point), bars or dots."""
 
     label: str
     kind: str
     points: Sequence[tuple[float, float]]
     notes: tuple[str, ...] = ()
-    """What is written on the bars."""
+    """The labels on the bars."""
 
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """Series on the same axes; without any point the sentence says why there are none."""
+    """Series that share a pair of axes. If there are no points, the message in `empty` is shown instead."""
 
     x: Axis
     y: Axis
     series: tuple[Series, ...]
     marks: tuple[tuple[float, str], ...] = ()
-    """Places on the x axis with a name."""
-    empty: str = "nothing happened that could be seen here"
+    """Labelled positions on the x axis."""
+    empty: str = "no data for this chart"
 
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """A figure: its file's name, its title, the sentence that it proves, and its panels from top to bottom."""
+    """A chart: its file name, its title, a caption with its finding, and its panels from top to bottom."""
 
     name: str
     title: str
@@ -77,14 +80,14 @@ class Figure:
 
 
 def cumulative(label: str, values: Iterable[float]) -> Series:
-    """Per cent of the values that are no greater than each of them."""
+    """Return the cumulative distribution of the values, in per cent."""
     ranked = sorted(values)
     points = [(value, 100 * (place + 1) / len(ranked)) for place, value in enumerate(ranked)]
     return Series(label, "step", [(points[0][0], 0.0), *points] if points else ())
 
 
 def thinned(series: Series) -> Series:
-    """The series with at most POINTS_MAX points, evenly chosen with both ends, in five digits; missing dots are told."""
+    """Downsample a series evenly to at most POINTS_MAX points of five digits, keeping both ends. Note omitted dots."""
     points = series.points
     each = max(1, math.ceil((len(points) - 1) / (POINTS_MAX - 1)))
     kept = [(float(f"{x:.5g}"), float(f"{y:.5g}")) for x, y in [*points[:-1:each], *points[-1:]]]
@@ -93,7 +96,7 @@ def thinned(series: Series) -> Series:
 
 
 def ranged(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
-    """The panel with the ends of its axes settled, wide enough for others beside it."""
+    """Return the panel with fixed axis limits that also cover the panels in `others`."""
 
     def settled(which: str, place: int) -> Axis:
         axis: Axis = getattr(panel, which)
@@ -114,10 +117,11 @@ def ranged(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
 
 
 def ticks(axis: Axis) -> list[tuple[float, str]]:
-    """Where an axis has a line, and what stands there: at most eight numbers, or all names."""
+    """Return the positions and labels of an axis's ticks: at most eight numbers, or all names."""
     if axis.names:
         return [(float(place), name) for place, name in enumerate(axis.names)]
-    low, high = axis.low or 0.0, axis.high or 1.0
+    low = axis.low or 0.0
+    high = axis.high or 1.0
     if axis.is_log:
         tens = range(math.floor(math.log10(low)), math.ceil(math.log10(high)) + 1)
         found: list[float] = []
@@ -135,18 +139,21 @@ def ticks(axis: Axis) -> list[tuple[float, str]]:
 
 
 def share_of(axis: Axis, value: float) -> float:
-    """Where on an axis a value lies, between 0 and 1."""
-    low, high = axis.low or 0.0, axis.high or 1.0
+    """Return the position of a value on an axis, from 0 to 1."""
+    low = axis.low or 0.0
+    high = axis.high or 1.0
     if axis.is_log:
         return math.log(max(value, low) / low) / math.log(high / low)
     return (value - low) / (high - low)
 
 
 def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
-    """The figure as SVG, on axes that it shares with the same figure of other runs."""
+    """Render a chart as SVG, on axes shared with the same chart from other runs."""
     panels = [replace(panel, series=tuple(map(thinned, panel.series))) for panel in figure.panels]
     figure = replace(figure, panels=tuple(panels))
-    drawn, boxes, top = [f'<text class="head" x="12" y="20">{html.escape(figure.title)}</text>'], [], 30
+    drawn = [f'<text class="head" x="12" y="20">{html.escape(figure.title)}</text>']
+    boxes = []
+    top = 30
     for place, panel in enumerate(panels):
         settled = ranged(panel, [one.panels[place] for one in others if place < len(one.panels)])
         parts, box = _panel(settled, top)
@@ -154,17 +161,17 @@ def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
         boxes.append({**box, "x": [settled.x.low, settled.x.high], "y": [settled.y.low, settled.y.high]})
         top = box["bottom"] + 44
     told = {**asdict(figure), "boxes": boxes}
+    metadata = html.escape(json.dumps(told, ensure_ascii=False, allow_nan=False, separators=(",", ":")), quote=False)
     label = html.escape(f"{figure.title}. {figure.says}")
     return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" viewBox="0 0 {WIDTH} {top}" role="img" aria-label="{label}">'
-        f"<style>{STYLE}</style><metadata>{html.escape(json.dumps(told, ensure_ascii=False, allow_nan=False, separators=(',', ':')), quote=False)}</metadata>"
-        + "".join(drawn)
-        + "</svg>\n"
+        f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" viewBox="0 0 {WIDTH} {top}" role="img" '
+        f'aria-label="{label}">'
+        f"<style>{STYLE}</style><metadata>{metadata}</metadata>" + "".join(drawn) + "</svg>\n"
     )
 
 
 def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
-    """The parts of a panel that begins at a height, and the box of its plot."""
+    """Return the SVG elements of a panel that starts at `top`, and the bounding box of its plot."""
     named = [one for one in panel.series if one.label]
     shown = ticks(panel.y)
     left = 14 + int(LETTER * max([4, *(len(label) for _, label in shown)]))
@@ -198,7 +205,8 @@ def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
         side, shift = ("end", -4) if share_of(panel.x, value) > 0.5 else ("", 4)
         parts.append(f'<path class="mark" d="M{x(value)} {box["top"]}V{box["bottom"]}"/>')
         parts.append(
-            f'<text class="{side}" x="{x(value) + shift}" y="{box["top"] + 14 + 16 * number}">{html.escape(label)}</text>'
+            f'<text class="{side}" x="{x(value) + shift}" '
+            f'y="{box["top"] + 14 + 16 * number}">{html.escape(label)}</text>'
         )
     for number, one in enumerate(panel.series):
         parts += _marks(one, f"s{number % 4}", x, y, box)
@@ -206,7 +214,7 @@ def _panel(panel: Panel, top: int) -> tuple[list[str], dict[str, int]]:
 
 
 def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> Iterable[str]:
-    """What a series is drawn of."""
+    """Yield the SVG elements of a series."""
     match one.kind:
         case "dots":
             yield from (f'<circle class="dot {colour}" cx="{x(a)}" cy="{y(b)}" r="3"/>' for a, b in one.points)
@@ -214,7 +222,10 @@ def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> 
             gaps = [b[0] - a[0] for a, b in zip(one.points, one.points[1:], strict=False)]
             wide = 0.8 * min([x(a + gap) - x(a) for (a, _), gap in zip(one.points, gaps, strict=False)] + [60.0])
             for place, (a, b) in enumerate(one.points):
-                yield f'<rect class="bar {colour}" x="{x(a) - wide / 2:.1f}" y="{y(b)}" width="{wide:.1f}" height="{box["bottom"] - y(b):.1f}" rx="2"/>'
+                yield (
+                    f'<rect class="bar {colour}" x="{x(a) - wide / 2:.1f}" y="{y(b)}" width="{wide:.1f}" '
+                    f'height="{box["bottom"] - y(b):.1f}" rx="2"/>'
+                )
                 if place < len(one.notes) and LETTER * len(one.notes[place]) < wide + 8:
                     yield f'<text class="mid" x="{x(a)}" y="{y(b) - 4:.1f}">{html.escape(one.notes[place])}</text>'
         case _:
@@ -229,7 +240,7 @@ def _marks(one: Series, colour: str, x: Any, y: Any, box: Mapping[str, int]) -> 
 
 
 def read(folder: Path) -> list[Figure]:
-    """The figures that a run left in a folder, small ones first; other pictures there are nobody's business. Raises OSError."""
+    """Read the charts in a directory, smallest first, ignoring other SVG files. Raise OSError if reading fails."""
     found = (
         re.search(r"<metadata>(\{[^<]*\})</metadata>", file.read_text(errors="replace"))
         for file in sorted(folder.glob("*.svg"))

@@ -1,4 +1,5 @@
-// Figures answer when they are pointed at, or reached by keyboard: arrows to the side go from point to point, up and down from plot to plot.
+// Shows a chart's values on hover or keyboard focus. The left and right arrows move between points, up and down
+// between plots.
 for (const chart of document.querySelectorAll("svg.chart")) {
   const told = JSON.parse(chart.querySelector("metadata").textContent)
   const answer = chart.parentElement.querySelector("output")
@@ -6,7 +7,7 @@ for (const chart of document.querySelectorAll("svg.chart")) {
   line.setAttribute("class", "at")
   chart.append(line)
   chart.setAttribute("tabindex", "0")
-  // A stop is a value of the axis that is shared, with all that is known there.
+  // A stop is a position on the shared axis, with the values of all series at that position.
   const panels = told.panels.map((panel, place) => {
     const named = panel.y.names.length > 0
     const stops = new Map()

@@ -1,9 +1,10 @@
-"""Two runs side by side: what was run differently, and each figure with its ratio. A run is its result.json, or the folder of it.
+"""The comparison of two runs: the settings that differ, and each metric with its ratio.
 
-Where one side has several seeds (seeds.json) both are taken as such: netsim.results.batch_comparison tells differences from luck.
+A run is given as its result.json or its directory. If either side has several seeds (seeds.json),
+netsim.results.batch_comparison is used instead and tests for significance.
 
-Whatever number stands in both results is a figure, so a scenario's own numbers need no mention here. Counters (network, facts,
-rejected) that a result lacks were never moved and count as 0.
+Every number in a result is a metric, so this module needs no knowledge of individual scenarios. A counter (network,
+facts, rejected) that is missing from a result was never incremented and counts as 0.
 """
 
 import json
@@ -24,11 +25,11 @@ SETTINGS: Final = ("scenario", "seed", "nodes")
 
 
 class InvalidResultError(LucidError):
-    """A file is not the result of a run; the sentence says which."""
+    """A file is not the result of a run. The message names the file."""
 
 
 class Pair(NamedTuple):
-    """A figure of both runs; None where a run has none."""
+    """One metric of both runs. A value is None if that run does not have the metric."""
 
     name: str
     a: float | None
@@ -36,12 +37,12 @@ class Pair(NamedTuple):
 
     @property
     def ratio(self) -> float | None:
-        """B in units of A; None where that says nothing."""
+        """B divided by A, or None if that is undefined."""
         return self.b / self.a if self.a and self.b is not None else None
 
 
 class Comparison(NamedTuple):
-    """What differs between the recipes, a sentence each; whether the traces are the same; all figures."""
+    """A comparison: the settings that differ, whether the traces are identical, and all metrics."""
 
     differ: list[str]
     same_trace: bool
@@ -49,7 +50,7 @@ class Comparison(NamedTuple):
 
 
 def read(path: Path) -> dict[str, Any]:
-    """The result of a run from its file or folder; raises OSError, NoResult."""
+    """Read a run's result from its file or directory. Raise OSError or InvalidResultError on failure."""
     names = ("seeds.json", "result.json")
     file = next((path / name for name in names if (path / name).exists()), path / names[-1]) if path.is_dir() else path
     try:
@@ -60,33 +61,36 @@ def read(path: Path) -> dict[str, Any]:
         return numbers
     if not isinstance(numbers, dict) or not {*SETTINGS, "options", "digest", "virtual_s"} <= numbers.keys():
         raise InvalidResultError(
-            f"{file} is not the result of a run: name a folder that `run --out` wrote, or its result.json"
+            f"{file} is not the result of a run: use a directory written by `run --out`, or its result.json"
         )
     return numbers
 
 
 def one_kind(a: Mapping[str, Any], b: Mapping[str, Any]) -> None:
-    """See that two results are of one kind of scenario; raises Unknown. Scenarios that are not known here are taken as they are."""
+    """Raise UnknownScenarioError if two results are of different kinds. Unknown scenarios are accepted."""
     kinds = [SCENARIOS[one["scenario"]].kind for one in (a, b) if one["scenario"] in SCENARIOS]
     if len(set(kinds)) > 1:
         raise UnknownScenarioError(
-            f"{a['scenario']} is of kind {kinds[0]} and {b['scenario']} of kind {kinds[1]}: what they measure cannot be compared"
+            f"{a['scenario']} is of kind {kinds[0]} and {b['scenario']} of kind {kinds[1]}: "
+            "their metrics cannot be compared"
         )
 
 
 def compare(a: Mapping[str, Any], b: Mapping[str, Any]) -> Comparison:
-    """Lay two results side by side, figures in A's order and then those of B alone."""
-    ours, theirs = dict(leaves(a)), dict(leaves(b))
+    """Compare two results. The metrics are in A's order, followed by those that only B has."""
+    ours = dict(leaves(a))
+    theirs = dict(leaves(b))
     names = dict.fromkeys([*ours, *theirs])
     pairs = [Pair(name, _value(name, ours), _value(name, theirs)) for name in names]
     return Comparison(_differences(a, b), a["digest"] == b["digest"], pairs)
 
 
 def set_differently(a: Mapping[str, Any], b: Mapping[str, Any], names: Iterable[str]) -> list[str]:
-    """Which settings, of those names, and which options two results do not share, a sentence each."""
+    """Return one message for each of the named settings, and each option, in which two results differ."""
     wrong = [f"{key}: {a[key]} and {b[key]}" for key in names if a[key] != b[key]]
     for key in dict.fromkeys([*a["options"], *b["options"]]):
-        mine, other = a["options"].get(key, "none"), b["options"].get(key, "none")
+        mine = a["options"].get(key, "none")
+        other = b["options"].get(key, "none")
         if mine != other:
             wrong.append(f"option {key}: {mine} and {other}")
     return wrong
@@ -97,15 +101,16 @@ def _differences(a: Mapping[str, Any], b: Mapping[str, Any]) -> list[str]:
     if a["virtual_s"] != b["virtual_s"]:
         wrong.append(f"virtual seconds: {a['virtual_s']:g} and {b['virtual_s']:g}")
     wrong += [f"{name} was interrupted" for name, run in (("A", a), ("B", b)) if run.get("partial")]
-    wrong += [f"in {name} {run['broken']['check']} broke" for name, run in (("A", a), ("B", b)) if run.get("broken")]
+    wrong += [f"in {name}, {run['broken']['check']} failed" for name, run in (("A", a), ("B", b)) if run.get("broken")]
     return wrong
 
 
 def faults_differ(a: Mapping[str, Any], b: Mapping[str, Any]) -> list[str]:
-    """How the fault plans of two results differ, a sentence each."""
-    mine, other = a.get("faults", []), b.get("faults", [])
+    """Return one message for each difference between the fault plans of two results."""
+    mine = a.get("faults", [])
+    other = b.get("faults", [])
     told = [
-        f"fault in {side} alone: {fault}"
+        f"fault only in {side}: {fault}"
         for side, first, second in (("A", mine, other), ("B", other, mine))
         for fault in _beyond(first, second)
     ]
@@ -113,12 +118,12 @@ def faults_differ(a: Mapping[str, Any], b: Mapping[str, Any]) -> list[str]:
 
 
 def _beyond(faults: Sequence[str], others: Sequence[str]) -> list[str]:
-    """The faults that others lack, each as often as it is there more often."""
+    """Return the multiset difference of two fault lists."""
     return list((Counter(faults) - Counter(others)).elements())
 
 
 def leaves(numbers: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, float]]:
-    """The figures of a result: whatever number stands in it, by its name."""
+    """Yield every number in a result with its dotted name."""
     for key, value in numbers.items():
         name = f"{prefix}{key}"
         if isinstance(value, Mapping):
@@ -129,7 +134,7 @@ def leaves(numbers: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, 
 
 
 def is_counter(name: str) -> bool:
-    """Whether a figure counts what happened, and is 0 in a result that lacks it."""
+    """Return whether a metric is a counter, which is 0 if it is missing from a result."""
     return name.partition(".")[0] in COUNTERS
 
 
@@ -138,16 +143,16 @@ def _value(name: str, figures: Mapping[str, float]) -> float | None:
 
 
 def say(compared: Comparison) -> list[str]:
-    """What the terminal shows, a line each."""
+    """Return the lines for the terminal."""
     return spoken(*said(compared))
 
 
 def said(compared: Comparison) -> tuple[list[str], SaidTable]:
-    """What is to be said of two runs: sentences, and all figures."""
+    """Return the summary sentences and the table of all metrics."""
     lines = [f"differs: {sentence}" for sentence in compared.differ]
     if not lines:
-        lines = ["the same recipe"]
-    lines.append("one trace" if compared.same_trace else "different traces")
+        lines = ["the same settings"]
+    lines.append("identical traces" if compared.same_trace else "different traces")
     rows = [("", "A", "B", "B / A")]
     rows += [
         (one.name, spell(one.a), spell(one.b), "–" if one.ratio is None else f"{one.ratio:.3f}")
@@ -157,7 +162,7 @@ def said(compared: Comparison) -> tuple[list[str], SaidTable]:
 
 
 def spell(value: float | None) -> str:
-    """A figure for people; None where there is none."""
+    """Format a metric for display, with a dash for None."""
     if value is None:
         return "–"
     return f"{value:,}" if isinstance(value, int) else f"{value:,.6g}"

@@ -1,4 +1,4 @@
-"""Two runs, or two sets of seeds, side by side as a page: what was run differently, the figures that decide, charts on the same axes."""
+"""The HTML page that compares two runs or batches: differing settings, key metrics and charts on shared axes."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -15,11 +15,15 @@ from netsim.scenario_kinds import KINDS
 def page(
     sides: Sequence[Mapping[str, Any]], figures: Sequence[Sequence[Figure]], said: Sequence[str], all_of: SaidTable
 ) -> str:
-    """The page of both sides, with what the terminal says of them and the table of all figures."""
+    """Render the page from both results, their charts, the summary sentences and the table of all metrics."""
     names = [_named(side) for side in sides]
     title = f"{' and '.join(dict.fromkeys(side['scenario'] for side in sides))}, side by side"
     heads = [
-        f'<div><h2>{letter}: {text(name)}</h2><p class="answer{"" if side.get("ok", True) else " broke"}">{text(answer(side) if "broken" in side else "How it ended is not told.")}</p></div>'
+        (
+            f"<div><h2>{letter}: {text(name)}</h2><p "
+            f'class="answer{"" if side.get("ok", True) else " broke"}">'
+            f"{text(answer(side) if 'broken' in side else 'Outcome unknown.')}</p></div>"
+        )
         for letter, name, side in zip("AB", names, sides, strict=True)
     ]
     a, b = figures
@@ -33,9 +37,9 @@ def page(
             f"<h1>{text(title)}</h1>",
             f'<div class="figures">{"".join(heads)}</div>',
             listed("Compared", said),
-            "<h2>What decides</h2>" + _deciding(sides),
-            *([f"<h2>What it shows</h2>{figured(pairs)}"] if pairs else []),
-            folded("All numbers", tabled(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
+            "<h2>Key metrics</h2>" + _deciding(sides),
+            *([f"<h2>Charts</h2>{figured(pairs)}"] if pairs else []),
+            folded("All metrics", tabled(all_of.rows[0], all_of.rows[1:], 1), is_open=not pairs),
         ],
     )
 
@@ -43,7 +47,7 @@ def page(
 def write(
     folder: Path, runs: Sequence[Path], sides: Sequence[Mapping[str, Any]], said: Sequence[str], all_of: SaidTable
 ) -> Path:
-    """Write the page of two runs, named by their folders or results, into a folder of its own; raises OSError, NoResult."""
+    """Write the page for two runs, given as directories or result files. Raise OSError or InvalidResultError."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / NAME
     figures = [_figures(run if run.is_dir() else run.parent) for run in runs]
@@ -52,14 +56,14 @@ def write(
 
 
 def _figures(folder: Path) -> list[Figure]:
-    """The figures of a run that somebody may have changed since."""
+    """Read a run's charts and check that they can be rendered, since the files may have been edited."""
     try:
         found = read(folder)
         for figure in found:
             svg(figure).encode()
     except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as error:
         raise InvalidResultError(
-            f"a figure in {folder} is damaged: run it again with --out, or remove its *.svg"
+            f"a chart in {folder} is damaged: repeat the run with --out, or remove its *.svg files"
         ) from error
     return found
 
@@ -70,7 +74,7 @@ def _named(side: Mapping[str, Any]) -> str:
 
 
 def _deciding(sides: Sequence[Mapping[str, Any]]) -> str:
-    """The figures that decide runs of this kind, of both sides."""
+    """Render the table of key metrics for both sides."""
     known = [
         {name: one["mean"] for name, one in side["figures"].items()} if "runs" in side else dict(leaves(side))
         for side in sides
@@ -81,4 +85,4 @@ def _deciding(sides: Sequence[Mapping[str, Any]]) -> str:
         for name, meaning in (kinds[0].decides if kinds else {}).items()
         if any(name in one for one in known)
     ]
-    return tabled(("figure", "A", "B"), rows, 1)
+    return tabled(("metric", "A", "B"), rows, 1)

@@ -1,23 +1,23 @@
-"""What is said to people: sentences and tables, as data; a terminal shows them as lines, and netsim.results.page as HTML."""
+"""Summaries as data: sentences and tables, which a terminal shows as lines and netsim.results.page as HTML."""
 
 from collections.abc import Sequence
 from typing import NamedTuple, TypeAlias
 
 
 class SaidTable(NamedTuple):
-    """Rows of equally many cells."""
+    """A table whose rows all have the same number of cells."""
 
     rows: Sequence[Sequence[str]]
-    """The first is the head."""
+    """The rows, starting with the header."""
     words: frozenset[int] = frozenset({0})
-    """Columns of words; the others are numbers."""
+    """The indexes of the text columns. All others are numeric."""
 
 
 Said: TypeAlias = str | SaidTable
 
 
 def aligned(table: SaidTable) -> list[str]:
-    """A table in lines, words to the left of their column and numbers to the right."""
+    """Format a table as lines, with text aligned left and numbers aligned right."""
     widths = [max(map(len, column)) for column in zip(*table.rows, strict=True)]
     return [
         "  ".join(
@@ -29,11 +29,11 @@ def aligned(table: SaidTable) -> list[str]:
 
 
 def spoken(sentences: Sequence[str], table: SaidTable) -> list[str]:
-    """Sentences, and a table below them."""
+    """Format sentences followed by an indented table."""
     return [*sentences, *(f"  {line}" for line in aligned(table))]
 
 
 def lines_of(said: Sequence[Said]) -> list[str]:
-    """The lines of a terminal: the first, and what it is about below it."""
+    """Format a summary for the terminal: its first line, then the rest indented."""
     first, *rest = [line for one in said for line in (aligned(one) if isinstance(one, SaidTable) else [one])]
     return [first, *(f"  {line}" for line in rest)]

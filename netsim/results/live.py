@@ -1,7 +1,7 @@
-"""What a terminal shows while a run goes on: virtual time, rate, time left, and the curve that decides what the run shows.
+"""The live progress display: virtual time, event rate, remaining time and a sparkline of the key metric.
 
 41.3%  24 m 47 s of 60 m  1,204,551 events, 21,300/s, 33 s left
-entries that a directory has in the mean  ▁▁▃▅▇█████▇▇████  99.2 %
+mean peer directory completeness: 99.2 %  ▁▁▃▅▇█████▇▇████
 """
 
 import shutil
@@ -14,17 +14,19 @@ from netsim.engine.checks import judge
 
 EVERY_S: Final = 0.2
 LOOKS: Final = 2_000
-"""How often a run looks at the clock, spread over its virtual time."""
+"""The number of progress updates, spread evenly over the run's virtual time."""
 POINTS: Final = 48
 BARS: Final = "▁▂▃▄▅▆▇█"
 
 
 class Curve:
-    """A series in so many points at the most: where there are more, two neighbours become their mean."""
+    """A sparkline of at most POINTS points. When it is full, neighbouring points are averaged."""
 
     def __init__(self) -> None:
         self.points: list[float] = []
-        self._each, self._sum, self._count = 1, 0.0, 0
+        self._each = 1
+        self._sum = 0.0
+        self._count = 0
 
     def add(self, value: float) -> None:
         """Add a value."""
@@ -32,24 +34,28 @@ class Curve:
         if self._count < self._each:
             return
         self.points.append(self._sum / self._count)
-        self._sum, self._count = 0.0, 0
+        self._sum = 0.0
+        self._count = 0
         if len(self.points) == POINTS:
             self.points = [(one + two) / 2 for one, two in zip(self.points[::2], self.points[1::2], strict=True)]
             self._each *= 2
 
     def drawn(self) -> str:
-        """The series as bars between nothing, or the least below it, and the most of it."""
+        """Render the points as bars, scaled from 0 (or a negative minimum) to the maximum."""
         if not self.points:
             return ""
-        low, high = min(0.0, *self.points), max(self.points)
+        low = min(0.0, *self.points)
+        high = max(self.points)
         scale = (len(BARS) - 1) / (high - low) if high > low else 0.0
         return "".join(BARS[round((value - low) * scale)] for value in self.points)
 
 
 def spoken(ms: int) -> str:
-    """A virtual time in its two largest units."""
+    """Format a duration with its two largest units."""
     seconds = ms // 1000
-    days, hours, minutes = seconds // 86_400, seconds // 3_600 % 24, seconds // 60 % 60
+    days = seconds // 86_400
+    hours = seconds // 3_600 % 24
+    minutes = seconds // 60 % 60
     if days:
         return f"{days} d {hours} h"
     if hours:
@@ -58,13 +64,14 @@ def spoken(ms: int) -> str:
 
 
 class Lines:
-    """How far a run is, a line a second from its first hundredth on, where `--progress` asks for it."""
+    """Prints one progress line per second for `--progress`."""
 
     def __init__(self, to: TextIO) -> None:
-        self.to, self.told = to, time.monotonic() - 1
+        self.to = to
+        self.told = time.monotonic() - 1
 
     def tell(self, share: float) -> None:
-        """Say it, if a second has passed."""
+        """Print the progress if a second has passed since the last line."""
         now = time.monotonic()
         if now - self.told >= 1:
             self.told = now
@@ -72,12 +79,18 @@ class Lines:
 
 
 class Live:
-    """The view of one run on a terminal; elsewhere there is none, or lines where they are asked for."""
+    """The progress display of one run. Without a terminal it prints nothing, unless `as_lines` is set."""
 
     def __init__(self, made: Any, until: int, watched: "DecidingFigure", *, as_lines: bool) -> None:
-        self.made, self.until, self.watched, self.to = made, until, watched, sys.stderr
-        self.began, self.shown, self.curve = time.monotonic(), 0.0, Curve()
-        every, begun = max(1000, (until - made.world.now) // LOOKS), made.measures.begun
+        self.made = made
+        self.until = until
+        self.watched = watched
+        self.to = sys.stderr
+        self.began = time.monotonic()
+        self.shown = 0.0
+        self.curve = Curve()
+        every = max(1000, (until - made.world.now) // LOOKS)
+        begun = made.measures.begun
         if as_lines:
             lines = Lines(self.to)
             made.world.every(every, lambda: lines.tell((made.world.now - begun) / max(1, until - begun)))
@@ -85,7 +98,7 @@ class Live:
             made.world.every(every, self.look)
 
     def look(self) -> None:
-        """Take a point, and draw anew at most five times a second."""
+        """Sample the key metric, and redraw at most five times per second."""
         value = self.watched.value(self.made)
         if value is not None:
             self.curve.add(value)
@@ -96,19 +109,22 @@ class Live:
             print(f"\r\x1b[K{first}\n\x1b[K{second}\r\x1b[A", end="", file=self.to, flush=True)
 
     def lines(self, elapsed: float) -> tuple[str, str]:
-        """What is shown after so many seconds."""
-        world, begun = self.made.world, self.made.measures.begun
+        """Return the two display lines after `elapsed` seconds."""
+        world = self.made.world
+        begun = self.made.measures.begun
         whole = max(1, self.until - begun)
         share = (world.now - begun) / whole
         left = spoken(int(1000 * (elapsed / share - elapsed))) if share > 0 else "unknown time"
-        name, value, unit = self.watched.name, self.watched.value(self.made), self.watched.unit
+        name = self.watched.name
+        value = self.watched.value(self.made)
+        unit = self.watched.unit
         first = f"{share:6.1%}  {spoken(world.now - begun)} of {spoken(whole)}"
         rate = world.events / max(elapsed, 1e-6)
         last = "not known yet" if value is None else f"{value:.3g}{unit}"
         return f"{first}  {world.events:,} events, {rate:,.0f}/s, {left} left", f"{name}: {last}  {self.curve.drawn()}"
 
     def end(self) -> None:
-        """Wipe both lines."""
+        """Erase both lines."""
         if self.shown:
             print("\r\x1b[K\n\x1b[K\r\x1b[A", end="", file=self.to, flush=True)
 
@@ -117,14 +133,14 @@ class Live:
 
 
 class DecidingFigure(NamedTuple):
-    """What decides a run of worlds of one kind: its name, its value now or None while there is none, and its unit."""
+    """The key metric of a kind of simulation: its name, a function for its current value (or None), and its unit."""
 
     name: str
     value: Callable[[Any], float | None]
     unit: str = ""
 
     def play(self, made: Any, duration_ms: int, as_lines: bool) -> None:
-        """Run a world under its checks, and show this as a curve."""
+        """Run a simulation under its checks while showing this metric as a sparkline."""
         until = made.world.now + duration_ms
         live = Live(made, until, self, as_lines=as_lines)
         try:
@@ -134,13 +150,13 @@ class DecidingFigure(NamedTuple):
 
 
 def overwrite(line: str) -> None:
-    """Show a line in the place of the one before on a terminal; an empty one wipes it."""
+    """Replace the current terminal line. An empty string erases it."""
     if sys.stderr.isatty():
         print(f"\r\x1b[K{line}", end="", file=sys.stderr, flush=True)
 
 
 def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
-    """Play the worlds of a table one after the other, and show how many of all slots are over."""
+    """Run the simulations of a table in sequence, showing the number of slots completed."""
     lines = Lines(sys.stderr)
 
     def tell(played: int, of: int) -> None:

@@ -1,10 +1,10 @@
-// The network alive: a run played from what was seen of it. Each arrival flies from the node that sent it to the node that got it.
+// Animates a recorded run. Each delivery moves from the sending node to the receiving node.
 for (const player of document.querySelectorAll(".player")) {
   const find = name => player.querySelector(name)
   const told = JSON.parse(find("script").textContent)
   const [canvas, strip, bar, words, seen] = [".net", ".strip", "input", ".now", ".node"].map(find)
   const [AWAY, UP, FROZEN, CUT_OFF, SLOW] = [0, 1, 2, 3, 4]
-  const STATES = ["away", "up", "frozen", "cut off", "on a slow line"]
+  const STATES = ["offline", "online", "frozen", "cut off", "on a slow link"]
 
   const rows = (flat, width) => {
     const made = []
@@ -23,12 +23,12 @@ for (const player of document.querySelectorAll(".player")) {
     const [at, message, node, from, way] = hop
     if (!firsts.has(message)) { firsts.set(message, at); starts.push(at) }
     had.set(`${message} ${node}`, at)
-    hop.push(Math.max(at - Math.max(way, usual), had.get(`${message} ${from}`) ?? 0)) // nobody passes on what he has not got
+    hop.push(Math.max(at - Math.max(way, usual), had.get(`${message} ${from}`) ?? 0)) // never before the sender has it
   }
   const arrivals = hops.map(hop => hop[0])
   const events = [...new Set([...hops, ...changes].map(one => one[0]))].sort((a, b) => a - b)
 
-  // Honest nodes fill the disc from its middle on, as seeds do in a sunflower; adversaries lie around them.
+  // Honest nodes fill the disc from the centre in a sunflower pattern, with the adversaries around them.
   const places = new Map([...told.nodes].sort((a, b) => hostile.has(a) - hostile.has(b)).map((node, rank, all) => {
     const [away, angle] = [Math.sqrt((rank + 0.5) / all.length), rank * 2.399963]
     return [node, [away * Math.cos(angle), away * Math.sin(angle)]]
@@ -49,7 +49,7 @@ for (const player of document.querySelectorAll(".player")) {
     return [pen, wide, high]
   }
 
-  // What holds at the present: states, and whom the message has reached that began last.
+  // Returns the current node states, and the nodes that the most recent message has reached.
   const present = () => {
     const states = new Map()
     for (const [at, node, state] of changes) { if (at > now) break; states.set(node, state) }
@@ -97,12 +97,12 @@ for (const player of document.querySelectorAll(".player")) {
     }
     const count = wanted => told.nodes.filter(node => (states.get(node) ?? AWAY) === wanted).length
     const troubled = [AWAY, FROZEN, CUT_OFF, SLOW].map(state => [count(state), STATES[state]]).filter(([many]) => many).map(one => one.join(" "))
-    const latest = last && last[3] >= 0 ? `; node ${last[2]} got it from node ${last[3]}` : ""
-    words.textContent = `${spell(now)} of ${spell(told.ms)} · ${[`${count(UP)} of ${told.nodes.length} nodes up`, ...troubled].join(", ")}`
+    const latest = last && last[3] >= 0 ? `; node ${last[2]} received it from node ${last[3]}` : ""
+    words.textContent = `${spell(now)} of ${spell(told.ms)} · ${[`${count(UP)} of ${told.nodes.length} nodes online`, ...troubled].join(", ")}`
       + (message === null ? "" : ` · ${told.one} ${message + 1} has reached ${has.size} nodes${last[1] === message ? latest : ""}`)
     if (pointed !== null) {
       const hop = has.get(pointed)
-      const how = !hop ? "" : hop[3] < 0 ? ", where it began" : `, got it from node ${hop[3]} ${spell(hop[0] - firsts.get(hop[1]))} after the first`
+      const how = !hop ? "" : hop[3] < 0 ? ", the origin" : `, received it from node ${hop[3]} ${spell(hop[0] - firsts.get(hop[1]))} after the first`
       seen.textContent = `node ${pointed}${hostile.has(pointed) ? ", an adversary" : ""}: ${STATES[states.get(pointed) ?? AWAY]}${how}`
     }
     bar.value = now
@@ -127,7 +127,7 @@ for (const player of document.querySelectorAll(".player")) {
     find(".play").textContent = on ? "Stop" : "Play"
     if (on) { if (now >= told.ms) now = 0; before = performance.now(); requestAnimationFrame(tick) }
   }
-  // While something is on its way time runs so that one can follow; where nothing happens it hurries.
+  // Play slowly while messages are in transit, and fast-forward through idle periods.
   const tick = time => {
     if (!playing) return
     const next = arrivals.findIndex(at => at > now)
@@ -164,9 +164,9 @@ for (const player of document.querySelectorAll(".player")) {
     pointed = told.nodes.at((place + way) % told.nodes.length)
     draw()
   })
-  const anew = () => { sketch(); draw() }
-  new ResizeObserver(anew).observe(canvas)
-  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", anew)
+  const redraw = () => { sketch(); draw() }
+  new ResizeObserver(redraw).observe(canvas)
+  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw)
   player.hidden = false
   go(starts.length ? starts[0] + usual : 0)
 }

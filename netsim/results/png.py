@@ -1,4 +1,4 @@
-"""Figures as PNG, for whoever wants to paste one; it takes matplotlib, which nodes are installed without."""
+"""PNG export of charts, for pasting into documents. It requires matplotlib, which nodes do not install."""
 
 from collections.abc import Sequence
 from importlib import import_module
@@ -10,7 +10,7 @@ from netsim.results.chart import Figure, Panel, ranged, ticks
 
 
 def can_draw() -> bool:
-    """Whether matplotlib is there."""
+    """Return whether matplotlib is installed."""
     try:
         import_module("matplotlib")
     except ImportError:
@@ -19,7 +19,7 @@ def can_draw() -> bool:
 
 
 def draw(folder: Path, figures: Sequence[Figure]) -> None:
-    """Draw each figure into a folder, where that is possible. Raises OSError."""
+    """Write each chart to a directory as PNG, if matplotlib is installed. Raise OSError if writing fails."""
     if not figures or not can_draw():
         return
     import matplotlib as mpl

@@ -1,4 +1,4 @@
-"""How a run went, and the folder that it leaves: result.json, its tables as CSV, figures (SVG, and PNG where matplotlib is), report.md."""
+"""A run's metadata and its output directory: result.json, CSV tables, charts (SVG, optionally PNG) and report.md."""
 
 import csv
 import json
@@ -18,20 +18,20 @@ from netsim.results.lines import Said
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """How a run went, beside what it measured."""
+    """The metadata of a run, as opposed to its measurements."""
 
     recipe: Recipe
     wall_s: float
     cpu_s: float
-    """Of the process, for the run alone."""
+    """The CPU time that the process spent on this run."""
     peak_mb: float
     partial: bool
-    """Whether it was interrupted."""
+    """Whether the run was interrupted."""
     command: str
 
 
 def told(run: Run, world: World, begun: int, broken: Broken | None) -> dict[str, Any]:
-    """What the result of every run of a world says, as JSON has it; what was measured comes behind it."""
+    """Return the JSON fields that every simulation's result starts with."""
     return {
         "scenario": run.recipe.scenario,
         "seed": run.recipe.seed,
@@ -52,26 +52,26 @@ def told(run: Run, world: World, begun: int, broken: Broken | None) -> dict[str,
 
 
 class Report(Protocol):
-    """What tells of one kind of run: a module with these functions."""
+    """The interface of a report module for one kind of simulation."""
 
     def result(self, stage: Any, run: Run, /) -> dict[str, Any]:
-        """The numbers, as JSON has them."""
+        """Return the results as JSON data."""
 
     def say(self, numbers: Mapping[str, Any], /) -> Sequence[Said]:
-        """The numbers for people, the answer first."""
+        """Return the readable summary, starting with the outcome."""
 
     def tables(self, stage: Any, /) -> Mapping[str, Sequence[Mapping[str, Any]]]:
-        """The rows of each CSV file."""
+        """Return the rows of each CSV file."""
 
     def figures(self, stage: Any, /) -> Sequence[Figure]:
-        """What is drawn."""
+        """Return the charts."""
 
     def markdown(self, numbers: Mapping[str, Any], run: Run, figures: Sequence[str], /) -> str:
-        """The text of report.md, with the names of the figures that were drawn."""
+        """Return the text of report.md, given the names of the rendered charts."""
 
 
 def write(folder: Path, report: Report, stage: Any, run: Run) -> dict[str, Any]:
-    """Write all of it and return the numbers; raises OSError."""
+    """Write a run's output directory and return its results. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
     numbers = report.result(stage, run)
     (folder / "result.json").write_text(json.dumps(numbers, indent=1, ensure_ascii=False) + "\n")
@@ -82,7 +82,7 @@ def write(folder: Path, report: Report, stage: Any, run: Run) -> dict[str, Any]:
 
 
 def drawn(folder: Path, figures: Sequence[Figure]) -> list[str]:
-    """Draw figures into a folder, and return their names; raises OSError."""
+    """Write charts to a directory and return their names. Raise OSError if writing fails."""
     for figure in figures:
         (folder / f"{figure.name}.svg").write_text(svg(figure))
     png.draw(folder, figures)
@@ -90,7 +90,7 @@ def drawn(folder: Path, figures: Sequence[Figure]) -> list[str]:
 
 
 def table(path: Path, rows: Sequence[Mapping[str, Any]]) -> None:
-    """Write rows as CSV, their keys as its first line; without rows an empty file."""
+    """Write rows as CSV with their keys as the header. Without rows, the file is empty."""
     with path.open("w", newline="") as out:
         if rows:
             writer = csv.DictWriter(out, rows[0].keys())
@@ -99,12 +99,12 @@ def table(path: Path, rows: Sequence[Mapping[str, Any]]) -> None:
 
 
 def capitalised(sentence: str) -> str:
-    """A sentence as it begins a line."""
+    """Return a sentence with its first letter in upper case."""
     return sentence[0].upper() + sentence[1:]
 
 
 def outcome(numbers: Mapping[str, Any]) -> str:
-    """How a run ended, for people."""
+    """Return the outcome of a run as a short phrase."""
     if numbers["partial"]:
         return "interrupted: these are partial results"
     return "every invariant held" if numbers["ok"] else "BROKEN"

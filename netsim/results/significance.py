@@ -1,10 +1,11 @@
-"""What several seeds say together: a mean with its interval, and whether two sets of runs differ by more than luck.
+"""Statistics over seeds: means with 95 % confidence intervals, and significance tests between two batches.
 
-    figures of n seeds ── `estimate` ──→ mean, 95 % interval          two sets ── `chance` ──→ how often luck alone differs as much
+The permutation test makes no assumption about the distribution: under the null hypothesis, any run could equally belong
+to the other side. If both sides ran the same seeds, the signs of the paired differences are flipped. Otherwise runs are
+exchanged between the sides. Testing many metrics invites false positives, so the p-values are corrected with Holm's
+method.
 
-A permutation test asks nothing of how figures are distributed: under luck alone a run could as well have been the other side's.
-Where both sides ran the same seeds, pairs are turned over; else runs change sides. Many figures are many chances to be lucky,
-so chances are corrected by Holm's method. Source: Fisher (1935); Holm (1979); Student's quantiles as printed in any table.
+Source: Fisher (1935); Holm (1979); standard tables of Student's t quantiles.
 """
 
 import math
@@ -16,31 +17,32 @@ from typing import Final, NamedTuple
 from netsim.engine.seeds import derive
 
 EXACT_MAX: Final = 20_000
-"""Orders that are tried one by one; of more, so many are drawn."""
+"""The most permutations that are enumerated. Beyond that, this many are sampled."""
 LEVEL: Final = 0.05
 _STUDENT: Final = (
     *(12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228),
     *(2.201, 2.179, 2.160, 2.145, 2.131, 2.120, 2.110, 2.101, 2.093, 2.086),
     *(2.080, 2.074, 2.069, 2.064, 2.060, 2.056, 2.052, 2.048, 2.045, 2.042),
 )
-"""The 97.5 % quantiles for 1 to 30 degrees of freedom; beyond them the normal distribution's 1.96 is 4 % short at the most."""
+"""The 97.5 % quantiles for 1 to 30 degrees of freedom. Beyond that, the normal 1.96 is at most 4 % too small."""
 
 
 class Estimate(NamedTuple):
-    """A figure over several seeds."""
+    """The statistics of a metric over several seeds."""
 
     seeds: int
     mean: float
     low: float
     high: float
-    """The 95 % interval of the mean, if seeds are alike; of one seed it is the figure itself."""
+    """`low` to `high` is the 95 % confidence interval of the mean. With one seed, both are the value itself."""
     least: float
     most: float
 
 
 def estimate(values: Sequence[float]) -> Estimate:
-    """The mean of at least one value, with its interval."""
-    count, mean = len(values), statistics.fmean(values)
+    """Return the mean and confidence interval of one or more values."""
+    count = len(values)
+    mean = statistics.fmean(values)
     if count == 1:
         return Estimate(1, mean, mean, mean, mean, mean)
     quantile = _STUDENT[count - 2] if count - 2 < len(_STUDENT) else statistics.NormalDist().inv_cdf(0.975)
@@ -49,9 +51,9 @@ def estimate(values: Sequence[float]) -> Estimate:
 
 
 def chance(a: Sequence[float], b: Sequence[float], *, paired: bool) -> float:
-    """How often luck alone makes the means differ by as much; 1 for no difference. Paired values are of one seed each.
+    """Return the two-sided p-value for the difference of the means, or 1 if they are equal. Paired values share a seed.
 
-    Exact up to EXACT_MAX orders, else from as many that are drawn, always the same ones.
+    The result is exact for up to EXACT_MAX permutations, and otherwise uses a fixed sample of that size.
     """
     if paired:
         return _turned([one - other for one, other in zip(a, b, strict=True)])
@@ -59,7 +61,8 @@ def chance(a: Sequence[float], b: Sequence[float], *, paired: bool) -> float:
 
 
 def _turned(differences: Sequence[float]) -> float:
-    seen, count = abs(math.fsum(differences)), len(differences)
+    seen = abs(math.fsum(differences))
+    count = len(differences)
     if 2**count <= EXACT_MAX:
         signs = list(product((1, -1), repeat=count))
     else:
@@ -70,8 +73,10 @@ def _turned(differences: Sequence[float]) -> float:
 
 
 def _exchanged(a: Sequence[float], b: Sequence[float]) -> float:
-    whole, size = [*a, *b], len(a)
-    total, seen = math.fsum(whole), abs(statistics.fmean(a) - statistics.fmean(b))
+    whole = [*a, *b]
+    size = len(a)
+    total = math.fsum(whole)
+    seen = abs(statistics.fmean(a) - statistics.fmean(b))
     orders = math.comb(len(whole), size)
 
     def apart(chosen: Sequence[float]) -> float:
@@ -87,18 +92,20 @@ def _exchanged(a: Sequence[float], b: Sequence[float]) -> float:
 
 
 def _share(found: Sequence[float], seen: float, *, exact: bool) -> float:
-    """Of all orders, or of those drawn and the one that was seen."""
+    """Return the share of permutations that are at least as extreme. A sample also counts the observed one."""
     as_far = sum(one >= seen or math.isclose(one, seen, rel_tol=1e-9, abs_tol=1e-12) for one in found)
     return as_far / len(found) if exact else (as_far + 1) / (len(found) + 1)
 
 
 def at_least(count: int, of: int, share: float) -> float:
-    """The chance that of so many draws, each with that share, so many or more hit."""
+    """Return the binomial probability of at least `count` successes in `of` trials with probability `share`."""
     if count <= 0 or share >= 1:
         return 1.0
     if share <= 0 or count > of:
         return 0.0
-    hit, miss, every = math.log(share), math.log1p(-share), math.lgamma(of + 1)
+    hit = math.log(share)
+    miss = math.log1p(-share)
+    every = math.lgamma(of + 1)
     return min(
         1.0,
         math.fsum(
@@ -109,7 +116,7 @@ def at_least(count: int, of: int, share: float) -> float:
 
 
 def holm(chances: Mapping[str, float]) -> dict[str, float]:
-    """Chances as they are when so many figures were looked at: each times those that are no smaller, in order, 1 at the most."""
+    """Apply Holm's correction: multiply each p-value by the number that are not smaller, keep the order, cap at 1."""
     corrected: dict[str, float] = {}
     worst = 0.0
     for place, name in enumerate(sorted(chances, key=lambda one: (chances[one], one))):
@@ -119,10 +126,10 @@ def holm(chances: Mapping[str, float]) -> dict[str, float]:
 
 
 def least_chance(a: int, b: int, *, paired: bool) -> float:
-    """The smallest chance that so many runs can show, before it is corrected."""
+    """Return the smallest uncorrected p-value that batches of these sizes can produce."""
     return 2 / 2**a if paired else (2 if a == b else 1) / math.comb(a + b, a)
 
 
 def seeds_needed(looked_at: int) -> int:
-    """How many paired seeds can show a difference where so many figures are looked at."""
+    """Return the number of paired seeds needed for a significant result when `looked_at` metrics are tested."""
     return next(seeds for seeds in range(1, 64) if least_chance(seeds, seeds, paired=True) * looked_at < LEVEL)

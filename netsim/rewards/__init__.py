@@ -1,1 +1,1 @@
-"""Worlds of operators and what PoOT pays them."""
+"""Economy simulations: operators, their strategies and their PoOT rewards."""

@@ -1,8 +1,9 @@
-"""The questions of PoOT that an economy answers: who leads and who earns, alone, split, in a cartel, or against the rules.
+"""Economy scenarios: the slots and rewards of an operator that is honest, splits identities, colludes or cheats.
 
-A scenario is a table: each row is a world of its own, with the same others and one operator that plays a strategy. Judged is
-what docs/protocol.md §5 asks of every strategy of at most 20 % adversaries under sortition: a share of the slots of at most 1.33 times the
-share of the real work and a hundredth. Rows of other rules, or of more adversaries, are there to be compared.
+A scenario is a table. Each row is a separate simulation with the same honest operators and one operator that follows a
+strategy. Under sortition, every strategy with at most 20 % adversaries must meet the bound of docs/protocol.md §5: its
+share of the slots is at most 1.33 times its share of the real work, plus 0.01. Rows with other leader rules or more
+adversaries are only for comparison.
 
 Source: docs/protocol.md §4 to §8.
 """
@@ -27,13 +28,13 @@ from netsim.rewards.operators import AWAY, STORED_MB, Operator, Rig, rigs, share
 from netsim.rewards.strategies import HONEST, Censor, Collude, Strategy, Withhold
 
 ADVERSARIES_MAX: Final = 20
-"""Per cent, of the work or of the identities, up to which a row is judged."""
+"""The percentage of the work or of the identities up to which the bound is checked."""
 
 LUCK: Final = 0.0228
-"""What happens more rarely than two standard errors above is no luck."""
+"""The significance level: the probability of a result more than two standard errors above the mean."""
 
 UP: Final = 950
-"""Thousandths of the time for which an operator of several identities is up, if nothing else is said: as the others are."""
+"""The default uptime of an operator with several identities, in thousandths. It matches the other operators."""
 
 SESSIONS_MAX: Final = 15_000
 
@@ -45,21 +46,21 @@ Nodes = frozenset[NodeId]
 
 
 class Case(NamedTuple):
-    """One row that is to be made: what it is called, and its world."""
+    """The definition of one row: its name and its operators."""
 
     strategy: str
     n: int
-    """Identities, or accounts of a washer."""
+    """The number of identities, or of accounts used for wash sessions."""
     adversaries: int
-    """Per cent."""
+    """The percentage of adversaries."""
     operators: tuple[Operator, ...]
-    """The last of them is watched."""
+    """The last operator is the one under test."""
     rule: LeaderRule = LeaderRule.SORTITION
 
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """A row: what the identities of an operator, or a part of all nodes, did and got."""
+    """The result of one row: the work, slots and rewards of one operator or one group of nodes."""
 
     strategy: str
     rule: str
@@ -67,91 +68,96 @@ class Share:
     share_work: float
     share_slots: float
     ratio: float
-    """Share of the slots for the share of the work."""
+    """The share of the slots divided by the share of the work."""
     error: float
-    """Standard error of the ratio, as if every slot were drawn for itself."""
+    """The standard error of the ratio, assuming independent slots."""
     share_lucid: float
     lucid: int
     misses: int
     bound: float | None
-    """What the share of slots may be; None where it is not judged."""
+    """The largest allowed share of the slots, or None if the bound does not apply."""
     margin: float
-    """Two standard errors of a share that is just at the bound, 0 where none is judged."""
+    """Two standard errors of a share exactly at the bound, or 0 if the bound does not apply."""
     slots: int
-    """That were counted, of everybody."""
+    """The total number of slots counted."""
     ever_led: float
-    """Of all nodes of its world, the share that led once."""
+    """The share of all nodes that led at least once."""
     server_share_blocks: float
     server_share_lucid: float
     fallbacks: int
-    """Slots that the Server published because no rank did."""
+    """The number of slots that the fallback proposer published because no leader did."""
     gini_work: float
     gini_slots: float
     correlation: float
-    """Pearson's, of slots and real work, over the nodes."""
+    """The Pearson correlation of slots and real work over all nodes."""
     reports: int
-    """That were made, of all HOURs."""
+    """The number of reports made in all epochs."""
     reports_lost: int
-    """For which no block had a place in time."""
+    """The number of reports that expired before a block had space for them."""
     work_unwitnessed: float
-    """Of all real work, the share that earned nothing, since fewer than five of nine witnesses were there to tell."""
+    """The share of real work that earned nothing because fewer than five of nine witnesses reported."""
     wash_paid: int
     digest: str
 
     @property
     def is_within(self) -> bool:
-        """Whether the target is kept, or does not apply, or what is above it may be luck."""
+        """Whether the bound holds, does not apply, or is exceeded by an insignificant amount."""
         return self.bound is None or self.share_slots <= self.bound or self._by_luck(self.bound)[0] >= LUCK
 
     @property
     def is_told(self) -> bool:
-        """Whether there were slots enough to tell."""
+        """Whether there were enough slots for a significant result."""
         return self.bound is None or min(self._by_luck(self.bound)) < LUCK
 
     def _by_luck(self, bound: float) -> tuple[float, float]:
-        """How often who is just at the bound would have as many slots or more, and as many or fewer."""
+        """Return the probabilities that an operator exactly at the bound gets at least, and at most, this many
+        slots.
+        """
         had = round(self.share_slots * self.slots)
         return at_least(had, self.slots, bound), 1 - at_least(had + 1, self.slots, bound)
 
 
 def target(share_work: float) -> float:
-    """The greatest share of the slots that docs/protocol.md §5 allows for a share of the real work."""
+    """Return the largest share of the slots that docs/protocol.md §5 allows for a share of the real work."""
     return 1.33 * share_work + 0.01
 
 
 def gini(values: Sequence[int]) -> float:
-    """How unevenly something is spread: 0 when all have the same, near 1 when one has all."""
-    total, count = sum(values), len(values)
+    """Return the Gini coefficient: 0 if all values are equal, and close to 1 if one has everything."""
+    total = sum(values)
+    count = len(values)
     if not total:
         return 0.0
     return (count + 1 - 2 * sum(accumulate(sorted(values))) / total) / count
 
 
 def correlation(xs: Sequence[int], ys: Sequence[int]) -> float:
-    """Pearson's coefficient; 0 where one of them does not vary."""
-    x, y = sum(xs) / len(xs), sum(ys) / len(ys)
+    """Return Pearson's correlation coefficient, or 0 if either series is constant."""
+    x = sum(xs) / len(xs)
+    y = sum(ys) / len(ys)
     spread = sqrt(sum((one - x) ** 2 for one in xs) * sum((one - y) ** 2 for one in ys))
     return sum((one - x) * (other - y) for one, other in zip(xs, ys, strict=True)) / spread if spread else 0.0
 
 
 class EconomyStage:
-    """The worlds of a recipe, to be played one after the other."""
+    """The simulations of an economy recipe, which run in sequence."""
 
     def __init__(self, recipe: Recipe, cases: Sequence[Case]) -> None:
-        self.recipe, self.cases = recipe, cases
+        self.recipe = recipe
+        self.cases = cases
         self.law = law_of({key: int(value) for key, value in recipe.options})
         self.slots = recipe.duration_ms // self.law.slot_ms
         self.begins = Economy(recipe.seed, cases[0].operators, self.law, 1, 1).begins
-        """The first slot whose leaders are drawn by work, from which on all is counted."""
+        """The first slot whose leaders are selected by work. Counting starts here."""
         self.rows: list[Share] = []
         self.played = 0
         self.cut = 0
-        """Slots of the world in which it was interrupted; 0 where there is none, or none that counted yet."""
+        """The slots completed in an interrupted simulation, or 0 if there is none or it had not started counting."""
 
     def play(self, show: Callable[[int, int], None]) -> None:
-        """Play what is left; show is told of every HOUR: slots played, of how many.
+        """Run the remaining simulations, calling `show(slots completed, total)` after each epoch.
 
-        A world in which Ctrl-C comes has rows, too, of what was played of it.
+        A simulation that is interrupted by Ctrl-C still produces rows for its completed part.
         """
         load = int(dict(self.recipe.options)["sessions"]) * self.recipe.nodes // 100
         for case in self.cases[self.played :]:
@@ -160,7 +166,7 @@ class EconomyStage:
             try:
                 for until in range(0, self.slots + law.hour_slots, law.hour_slots):
                     economy.run(min(until, self.slots))
-                    gc.freeze()  # what is kept is in no cycle; scanning it took a fourth of the time
+                    gc.freeze()  # retained objects have no cycles, and scanning them took a quarter of the time
                     show(self.played * self.slots + economy.slot, len(self.cases) * self.slots)
             except KeyboardInterrupt:
                 if economy.counts:
@@ -173,11 +179,11 @@ class EconomyStage:
             gc.unfreeze()
 
     def digest(self) -> str:
-        """BLAKE3 over the publishers of all worlds, each world's digest in its turn."""
+        """Return the BLAKE3 digest of the proposer digests of all simulations, in order."""
         return blake3("".join(dict.fromkeys(row.digest for row in self.rows)).encode()).hexdigest()
 
     def complaints(self) -> list[str]:
-        """The rows that break the target, a sentence each."""
+        """Return one message for each row that exceeds the bound."""
         return [
             f"{row.strategy}, n = {row.n}: {row.share_slots:.3f} of the slots for {row.share_work:.3f} of the work; "
             f"{row.bound:.3f} are allowed"
@@ -206,12 +212,14 @@ def _rows(case: Case, economy: Economy) -> list[Share]:
 def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
     nodes = [one.node for one in economy.identities]
     led, worked, earned = ([of[node] for node in nodes] for of in (economy.led, economy.worked, economy.earned))
-    slots, work, lucid = max(1, sum(led)), max(1, sum(worked)), max(1, sum(earned))
+    slots = max(1, sum(led))
+    work = max(1, sum(worked))
+    lucid = max(1, sum(earned))
     share_work = sum(economy.worked[node] for node in own) / work
     share_slots = sum(economy.led[node] for node in own) / slots
     judged = case.rule is LeaderRule.SORTITION and case.adversaries <= ADVERSARIES_MAX
     allowed = target(share_work)
-    bound = allowed if judged and allowed < 1 else None  # who may have all slots cannot have too many
+    bound = allowed if judged and allowed < 1 else None  # a bound of all slots cannot be exceeded
     return Share(
         strategy=name,
         rule=case.rule.name.lower(),
@@ -241,13 +249,13 @@ def _share(case: Case, economy: Economy, name: str, own: Nodes) -> Share:
     )
 
 
-# The scenarios
+# Scenarios
 
 
 def _others(
     recipe: Recipe, count: int, stored_mb: int = STORED_MB, away: float = AWAY
 ) -> tuple[tuple[Operator, ...], list[Rig]]:
-    """The Server, which works as others do and is always up, and so many operators of one machine and one identity."""
+    """Return `count` operators with one computer and one identity. The first is the always-online fallback proposer."""
     found = rigs(recipe.seed, count, stored_mb, away)
     found[0] = found[0]._replace(up=PER_MILLE)
     return tuple(Operator("server" if not number else f"{number}", (rig,)) for number, rig in enumerate(found)), found
@@ -256,7 +264,7 @@ def _others(
 def _versus(
     recipe: Recipe, percent: int, identities: int, strategy: Strategy | None = None, **more: int
 ) -> tuple[Operator, ...]:
-    """The others, and an operator of so many per cent of all work on one machine."""
+    """Return the honest operators plus one that does `percent` per cent of all work on one computer."""
     others, found = _others(recipe, recipe.nodes)
     whole = (sized(share_of(found, percent), UP),)
     return (*others, Operator("watched", whole, identities, strategy or HONEST, **more))
@@ -288,9 +296,12 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
     for percent in (options["share"],) if options["share"] else CARTELS:
         count = recipe.nodes * percent // 100
         if not count:
-            raise UnknownScenarioError(f"{percent} per cent of {recipe.nodes} nodes are nobody")
+            raise UnknownScenarioError(
+                f"{percent} per cent of {recipe.nodes} nodes is less than one node: increase share or --nodes"
+            )
         others, found = _others(recipe, recipe.nodes)
-        real, times = options["real"], options["times"]
+        real = options["real"]
+        times = options["times"]
         own = tuple(Rig(rig.storage * real // 100, rig.relay * real // 100, rig.up) for rig in found[-count:])
         strategies = (
             Collude("inflate, deny", times, silent=False),
@@ -305,13 +316,15 @@ def _collude(recipe: Recipe, options: Options) -> list[Case]:
 
 
 def _wash(recipe: Recipe, options: Options) -> list[Case]:
-    share, identities = options["share"], options["identities"]
+    share = options["share"]
+    identities = options["identities"]
     counts = (options["owners"],) if options["owners"] else WASHERS
     return [Case("wash", n, share, _versus(recipe, share, identities, owners=n)) for n in counts]
 
 
 def _censor(recipe: Recipe, options: Options) -> list[Case]:
-    share, n = options["share"], options["identities"]
+    share = options["share"]
+    n = options["identities"]
     return [
         Case("includes all", n, share, _versus(recipe, share, n)),
         Case("omits others'", n, share, _versus(recipe, share, n, Censor())),
@@ -319,7 +332,8 @@ def _censor(recipe: Recipe, options: Options) -> list[Case]:
 
 
 def _withhold(recipe: Recipe, options: Options) -> list[Case]:
-    share, made = options["share"], []
+    share = options["share"]
+    made = []
     for n in (1, options["identities"]):
         made.append(Case("publishes", n, share, _versus(recipe, share, n)))
         strategies = (Withhold(late_header=False), Withhold(late_header=True))
@@ -339,28 +353,33 @@ CASES: Final[Mapping[str, Callable[[Recipe, Options], list[Case]]]] = {
 
 
 def stage(recipe: Recipe) -> EconomyStage:
-    """The worlds of a recipe, none of them played yet; raises Unknown for options that make none."""
+    """Prepare the simulations for a recipe. Raise UnknownScenarioError for invalid options."""
     options = {key: int(value) for key, value in recipe.options}
     if recipe.plan.faults:
-        raise UnknownScenarioError(f"{recipe.scenario} has no network that faults could happen to")
+        raise UnknownScenarioError(f"{recipe.scenario} does not simulate a network, so it accepts no faults")
     if options.get("share", 0) >= 100:
-        raise UnknownScenarioError(f"share is {options['share']}: per cent, below 100")
+        raise UnknownScenarioError(f"share is {options['share']}: must be a percentage below 100")
     if options.get("rule", 0) > max(LeaderRule) or (
         recipe.scenario in {"poot-split", "poot-baseline"} and not options["rule"]
     ):
-        raise UnknownScenarioError(f"rule is {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}")
+        raise UnknownScenarioError(
+            f"rule must be {', '.join(f'{rule} for {rule.name.lower()}' for rule in LeaderRule)}"
+        )
     if options.get("stored_gb", 1) < 1 or options.get("away", 0) > 50:
-        raise UnknownScenarioError("stored_gb is at least 1, and away at most 50 per cent")
+        raise UnknownScenarioError("stored_gb must be at least 1, and away at most 50 per cent")
     if options.get("identities", 1) < 1:
-        raise UnknownScenarioError("identities are at least 1")
+        raise UnknownScenarioError("identities must be at least 1")
     if options["sessions"] * recipe.nodes > SESSIONS_MAX * 100:
-        raise UnknownScenarioError(f"sessions are for every hundred nodes, and {SESSIONS_MAX:,} an HOUR in all at most")
+        raise UnknownScenarioError(
+            f"sessions is per 100 nodes, and the total must not exceed {SESSIONS_MAX:,} per epoch"
+        )
     cases = CASES[recipe.scenario](recipe, options)
     if "leader_rule" in options:
         cases = [case._replace(rule=LeaderRule(options["leader_rule"])) for case in cases]
     made = EconomyStage(recipe, cases)
     if made.slots <= made.begins:
         raise UnknownScenarioError(
-            f"work leads from slot {made.begins} on: {-(-(made.begins + 1) * made.law.slot_ms // MINUTE)} minutes at least"
+            f"work determines the leaders only from slot {made.begins}: "
+            f"run at least {-(-(made.begins + 1) * made.law.slot_ms // MINUTE)} minutes"
         )
     return made

@@ -1,12 +1,12 @@
-"""Who leads and who earns: slots and HOURs of PoOT for a population of operators, by the functions that the daemon runs.
+"""The economy simulation: PoOT leader election and rewards for a population of operators, using the daemon's code.
 
-    HOUR x ── nine witnesses a node ──→ reports ── included by publishers ──→ x + 4: settled (`checkpoint.roll`)
-    slot n ── `state.leaders`: weights of two HOURs before, seed, cooldown ──→ the first that is up, or the Server
-           ── `reward`: sessions closed 60 slots before ──→ LUCID
+    epoch x ── nine witnesses per node ──→ reports ── included by proposers ──→ settled at x + 4
+    slot n  ── `state.leaders`: weights of two epochs earlier, seed, cooldown ──→ first online leader, or fallback
+            ── `reward`: sessions closed 60 slots earlier ──→ LUCID
 
-There are no frames, no signatures and no forks here: every block is seen by all, and what a VRF would put out is BLAKE3 of
-the publisher, the slot and the seed. What is modelled is stated with its constant. All nodes are founders of the genesis,
-each is an entity of its own, and the Server is one of them that is always up; votes are only what makes a slot busy.
+There are no frames, signatures or forks. Every node sees every block, and the VRF output is replaced by BLAKE3 of the
+proposer, slot and seed. Each modelling assumption is documented at its constant. All nodes are founders and separate
+entities, and the fallback proposer is one of them that is always online. Votes only serve to make a slot busy.
 
 Source: docs/protocol.md §4 to §8.
 """
@@ -48,34 +48,40 @@ from netsim.rewards.strategies import HONEST, Strategy
 
 NETWORK: Final = Network(blake3(b"economy").digest())
 ERROR: Final = 0.1
-"""A witness's numbers are the truth times 0.9 to 1.1, evenly: its MB by one such factor, its uptime by another."""
+"""A witness measures the true values times a uniform factor of 0.9 to 1.1, one for the MB and another for uptime."""
 
 UNSEEN: Final = 0.02
-"""An honest witness that is up says nothing of a node in so many cases; one that is away for a part of the HOUR more often."""
+"""The probability that an honest online witness makes no statement. It is higher if the witness was partly offline."""
 
 ARRIVES_SLOTS: Final = 10
-"""A report reaches who publishes evenly within so many slots after its HOUR."""
+"""A report reaches the proposers at a uniformly random time within this many slots after its epoch."""
 
 SESSION_MB: Final = 60.0
 SESSION_SPREAD: Final = 1.0
-"""A closed session has log-normal bytes, 60 MB in the median; nobody's bytes are in two of them."""
+"""Session sizes are log-normal with a median of 60 MB. No two sessions share data."""
 
 OWNERS: Final = 48
-"""Owners for each session an HOUR: one closes a session every other day."""
+"""The number of owners for each session per epoch, so that an owner closes a session every second day."""
 
 HOLDERS_ASKED: Final = 32
-"""Nodes that are asked to store a session, at the most."""
+"""The maximum number of nodes that are asked to store a session."""
 
 WASH_MB: Final = 12
-"""Of a session that is opened only to be counted."""
+"""The size of a wash session, which is opened only to earn rewards."""
 
 
 class Economy:
-    """The world after some slots; slot 0 is the genesis. Equal seeds, operators and laws make equal worlds."""
+    """The state of an economy simulation. Slot 0 is the genesis. It is determined by seed, operators and parameters."""
 
     def __init__(self, seed: int, operators: Sequence[Operator], params: Params, slots: int, sessions: int) -> None:
-        """The Server is the first identity; `sessions` close in an HOUR, in the mean."""
-        self.seed, self.operators, self.params, self.slots, self.sessions = seed, operators, params, slots, sessions
+        """Create an economy. The first identity is the fallback proposer, and `sessions` is the mean number per
+        epoch.
+        """
+        self.seed = seed
+        self.operators = operators
+        self.params = params
+        self.slots = slots
+        self.sessions = sessions
         self.identities = show(operators, seed)
         self.by_node = {one.node: one for one in self.identities}
         nodes = [one.node for one in self.identities]
@@ -85,7 +91,7 @@ class Economy:
         self.state: State = genesis_state(self.law, founding(nodes, {}))
         self.server = nodes[0]
         self.begins = params.hour_slots * (usual_hours(params) // 2 + 1 + settled_hours(params) + STATE_HOURS)
-        """The first slot whose leaders are drawn by work: what is counted is counted from here on."""
+        """The first slot whose leaders are selected by work. Counting starts here."""
         self.arriving: dict[int, list[tuple[int, NodeId, Work]]] = {}
         self.pending: dict[tuple[int, NodeId], tuple[int, Work]] = {}
         self.voting: Counter[int] = Counter()
@@ -99,19 +105,19 @@ class Economy:
         self.counted: Counter[bytes] = Counter()
         self.trace = blake3()
         self.minted = 0
-        # What is counted: slots, LUCID, misses and MB of real work, by identity.
+        # Totals by identity: slots, LUCID, misses and MB of real work.
         self.led: Counter[bytes] = Counter()
         self.earned: Counter[bytes] = Counter()
         self.misses: Counter[bytes] = Counter()
         self.worked: Counter[bytes] = Counter()
         self.fallbacks = self.reports = self.reports_lost = self.wash_paid = 0
         self.unwitnessed = 0
-        """MB of real work of nodes of which too few witnesses could say anything in that HOUR."""
+        """The MB of real work that too few witnesses observed."""
         self.slot = 0
         self._schedule_votes(0)
 
     def run(self, until: int) -> None:
-        """Go on to a slot, that one included."""
+        """Advance up to and including slot `until`."""
         while self.slot < until:
             self.slot += 1
             if self.slot % self.params.hour_slots == 0:
@@ -120,21 +126,21 @@ class Economy:
 
     @property
     def counts(self) -> bool:
-        """Whether the present slot is counted."""
+        """Whether the current slot is counted."""
         return self.slot >= self.begins
 
     def digest(self) -> str:
-        """The digest of all publishers so far, in their order."""
+        """Return the digest of the sequence of proposers so far."""
         return self.trace.hexdigest()
 
     def is_up(self, entity: bytes) -> bool:
-        """Whether an identity's machine is up in the present slot."""
+        """Return whether an identity's computer is online in the current slot."""
         return bool(self.up[self.by_node[NodeId(entity)].rig][self.slot])
 
-    # An HOUR
+    # Epochs
 
     def _new_hour(self, hour: int) -> None:
-        """Settle what is due, and have the HOUR that ended witnessed."""
+        """Produce the reports of the epoch that ended and compute the next checkpoint."""
         self._witness(hour - 1)
         state = self.state
         happened = replace(state.happened, reports=self.included, misses=self.missed, led=self.counted)
@@ -145,7 +151,7 @@ class Economy:
         self._schedule_votes(hour)
 
     def _schedule_votes(self, hour: int) -> None:
-        """Voters that are up in their slot vote; what is cast makes the next slot busy."""
+        """Schedule the votes of the voters that are online in their slot. Each vote makes the next slot busy."""
         seed = self.state.checkpoint.seed
         self.voting = Counter(
             slot + 1
@@ -155,13 +161,15 @@ class Economy:
         )
 
     def _witness(self, hour: int) -> None:
-        """The reports of an HOUR that ended, from what its witnesses state, on their way to who publishes."""
+        """Build the reports of a finished epoch from witness statements and schedule their arrival at the proposers."""
         at = next(one for one in reversed(self.state.recent) if one.hour == hour)
         rng = derive(self.seed, "witness", hour)
         size = self.params.hour_slots
-        begin, end = hour * size, (hour + 1) * size
+        begin = hour * size
+        end = (hour + 1) * size
         shares = [here.count(1, begin, end) / size for here in self.up]
-        entities, order = at.registry.entities, at.registry.order
+        entities = at.registry.entities
+        order = at.registry.order
         for node in self.identities:
             uptime = int(PER_MILLE * shares[node.rig])
             truth = Work(node.storage, node.relay, uptime)
@@ -180,11 +188,13 @@ class Economy:
     def _reported(
         self, rng: Random, node: Persona, truth: Work, drawn: Sequence[Persona], shares: Sequence[float]
     ) -> Work | None:
-        """The median of what a node's witnesses state and it puts into its report."""
+        """Return the median of the witness statements that a node includes in its report."""
         stated: list[tuple[Work, bool]] = []
-        operators, own = self.operators, node.operator
+        operators = self.operators
+        own = node.operator
         for _, operator, rig, _, _ in drawn:
-            strategy, fellow = operators[operator].strategy, operator == own
+            strategy = operators[operator].strategy
+            fellow = operator == own
             if strategy is HONEST:
                 if rng.random() < shares[rig] * (1 - UNSEEN):
                     stated.append((_measure(rng, truth), fellow))
@@ -192,7 +202,7 @@ class Economy:
                 stated.append((Work(min(MB_MAX, said.storage), min(MB_MAX, said.relay), said.uptime), fellow))
         return median(self.operators[node.operator].strategy.assemble(stated, len(drawn)), len(drawn))
 
-    # A slot
+    # Slots
 
     def _new_slot(self, slot: int) -> None:
         for hour, node, work in self.arriving.pop(slot, ()):
@@ -219,7 +229,7 @@ class Economy:
         return self.operators[self.by_node[NodeId(entity)].operator].strategy
 
     def _rank(self, drawn: Sequence[bytes]) -> int:
-        """The rank that publishes: the first that is up and does not let the slot pass."""
+        """Return the rank that publishes: the first that is online and does not withhold its block."""
         decided: dict[int, bytes | None] = {}
         for rank, entity in enumerate(drawn):
             operator = self.by_node[NodeId(entity)].operator
@@ -236,7 +246,7 @@ class Economy:
         return SERVER_RANK
 
     def after(self, state: State, slot: int, publisher: bytes) -> State:
-        """The state after a slot, as far as the next draw looks at it."""
+        """Return the state after a slot, updating only the fields that the next leader election reads."""
         output = blake3(b"vrf" + publisher + slot.to_bytes(8, "big") + state.seed).digest(64)
         kept = (one for one in state.publishers if one[0] > slot - self.params.cooldown_slots)
         return replace(
@@ -247,10 +257,12 @@ class Economy:
         )
 
     def _include(self, slot: int, publisher: bytes) -> None:
-        """Put reports into the block, the oldest first; those that no block can carry any more are lost."""
-        operator, strategy = self.by_node[NodeId(publisher)].operator, self._strategy(publisher)
-        size, last = self.params.hour_slots, self.params.report_slots
-        # They arrive within a few slots of their HOUR's end, so those of one HOUR stand before all of the next.
+        """Include pending reports in a block, oldest first, and count the expired ones as lost."""
+        operator = self.by_node[NodeId(publisher)].operator
+        strategy = self._strategy(publisher)
+        size = self.params.hour_slots
+        last = self.params.report_slots
+        # Reports arrive within a few slots of their epoch's end, so they are ordered by epoch.
         gone = [*takewhile(lambda key: slot >= (key[0] + 1) * size + last, self.pending)]
         self.reports_lost += len(gone)
         for key in gone:
@@ -261,11 +273,12 @@ class Economy:
         for key in list(islice(able, REPORTS_MAX)):
             self.included[key] = Included(self.pending.pop(key)[1], publisher)
 
-    # Sessions and LUCID
+    # Sessions and rewards
 
     def _close(self, slot: int) -> None:
-        """The sessions that are closed in a slot, each stored by three entities that are up, where there are as many."""
-        rng, holders = derive(self.seed, "sessions", slot), derive(self.seed, "holders", slot)
+        """Generate the sessions closed in a slot, each stored by three online entities if there are enough."""
+        rng = derive(self.seed, "sessions", slot)
+        holders = derive(self.seed, "holders", slot)
         owners = max(1, OWNERS * self.sessions)
         made = []
         for turn in range(_poisson(rng, self.sessions / self.params.hour_slots)):
@@ -278,7 +291,7 @@ class Economy:
         self.closed[slot] = made
 
     def _holders(self, rng: Random) -> list[bytes]:
-        """Entities that take a replica now, and say so: nobody stores anything with who is away."""
+        """Choose online entities to store a replica."""
         found: dict[bytes, None] = {}
         for _ in range(HOLDERS_ASKED):
             one = self.identities[rng.randrange(len(self.identities))]
@@ -289,7 +302,7 @@ class Economy:
         return [*found]
 
     def _washes(self) -> dict[int, list[bytes]]:
-        """When accounts of operators close sessions that are to be counted: two in 24 HOURs each, at a moment of its own."""
+        """Schedule the wash sessions: two per account in every 24 epochs, at random times."""
         day = OWNER_HOURS * self.params.hour_slots
         found: dict[int, list[bytes]] = {}
         for number, operator in enumerate(self.operators):
@@ -301,12 +314,13 @@ class Economy:
         return found
 
     def _pay(self, slot: int, publisher: bytes, rank: int) -> None:
-        """Mint the slot's reward and count whom it went to."""
+        """Mint the slot's reward and record its recipient."""
         size = self.params.hour_slots
         paid = paid_slot(slot, size)
         kept: tuple[ClosedSession, ...] = ()
         if paid is not None:
-            # What `reward.recent` says, kept up to date: counted anew for every slot it would be half of a run's time.
+            # Maintain the reward module's per-owner counts incrementally. Recounting them would take half of the run
+            # time.
             while self.paid and self.paid[0][0] <= paid - OWNER_HOURS * size:
                 self.earlier[self.paid.popleft()[1]] -= 1
             closed = self.closed.pop(paid, [])
@@ -314,7 +328,7 @@ class Economy:
             self.paid.extend((paid, one.owner) for one in kept)
             self.earlier.update(one.owner for one in kept)
         tally = self.state.recent[max(0, len(self.state.recent) - 1 - STATE_HOURS)].tally
-        # The sessions' own HOUR is settled two HOURs after this slot; the latest that is settled stands for it.
+        # The sessions' own epoch is settled two epochs after this slot, so use the latest settled one instead.
         entities = tally.hours[-1].count if tally.hours else 0
         amount = reward(work_done(kept, entities), self.minted, BASE_BYTES, to_server=publisher == self.server)
         self.minted += amount
@@ -326,20 +340,22 @@ class Economy:
 
 
 class Foresight:
-    """What an operator sees of the next slot's draw, knowing the VRF output of each that may publish now.
+    """An operator's view of the next leader election, given the VRF output of every possible proposer of this slot.
 
-    Of others it would not: so what it gains by it is an upper bound.
+    A real operator would not know the outputs of other proposers, so the resulting gain is an upper bound.
     """
 
     def __init__(self, economy: Economy, operator: int, able: Sequence[bytes]) -> None:
-        self.economy, self.operator, self.able = economy, operator, able
+        self.economy = economy
+        self.operator = operator
+        self.able = able
 
     def own(self, entity: bytes) -> bool:
-        """Whether an entity is the operator's."""
+        """Return whether an entity belongs to the operator."""
         return self.economy.by_node[NodeId(entity)].operator == self.operator
 
     def lead(self, entity: bytes | None) -> tuple[bool, int]:
-        """Whether the operator leads the next slot, and how many of its first ranks are its own."""
+        """Return whether the operator leads the next slot, and how many of the first ranks it holds."""
         economy = self.economy
         others = (one for one in self.able if not self.own(one))
         publisher = entity or next(others, economy.server)
@@ -353,7 +369,7 @@ class Foresight:
 
 
 def _measure(rng: Random, truth: Work) -> Work:
-    """The truth as a witness measures it."""
+    """Return the true work with a witness's measurement error."""
     size = 1 - ERROR + 2 * ERROR * rng.random()
     time = 1 - ERROR + 2 * ERROR * rng.random()
     return Work(int(truth.storage * size), int(truth.relay * size), min(PER_MILLE, int(truth.uptime * time)))
@@ -366,8 +382,10 @@ def _session(slot: int, turn: int, owner: bytes, size: int, holders: Sequence[by
 
 
 def _poisson(rng: Random, mean: float) -> int:
-    """A number of independent events with so many in the mean, by Knuth's product of uniforms."""
-    limit, product, count = exp(-mean), rng.random(), 0
+    """Sample a Poisson variable with the given mean, using Knuth's product of uniforms."""
+    limit = exp(-mean)
+    product = rng.random()
+    count = 0
     while product > limit:
         product *= rng.random()
         count += 1

@@ -1,4 +1,4 @@
-"""A run of an economy as numbers, a table, a figure and lines."""
+"""The report of an economy simulation: results, table, chart and summary."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -12,11 +12,11 @@ from netsim.results.run import Run, outcome
 from netsim.rewards.cases import EconomyStage, Share
 
 MEANS: Final = ("server_share_blocks", "server_share_lucid", "gini_work", "gini_slots", "correlation", "ever_led")
-"""Figures of a world that stand for the whole run by their mean over its rows."""
+"""The per-row metrics whose mean is reported for the whole run."""
 
 
 def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
-    """The numbers of a run, as JSON has them; those of a row are in `table`."""
+    """Return the results of a run as JSON data. The per-row results are under `table`."""
     broken = stage.complaints()
     slots = stage.played * stage.slots + stage.cut
     return {
@@ -44,7 +44,7 @@ def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
 
 
 def _shares(row: Share) -> dict[str, float]:
-    """What of a row several runs are compared by."""
+    """Return the metrics of a row by which runs are compared."""
     return {name: round(getattr(row, name), 4) for name in ("share_work", "share_slots", "ratio", "share_lucid")}
 
 
@@ -56,12 +56,12 @@ def _short(row: Share) -> dict[str, Any]:
 
 
 def tables(stage: EconomyStage) -> dict[str, list[dict[str, Any]]]:
-    """The rows of each CSV file."""
+    """Return the rows of each CSV file."""
     return {"rows.csv": [_short(row) for row in stage.rows]}
 
 
 def figures(stage: EconomyStage) -> Sequence[Figure]:
-    """What is drawn."""
+    """Return the chart."""
     rows = stage.rows
     names = tuple(f"{row.strategy}, n = {row.n}, {row.rule}" for row in rows)
     series = tuple(
@@ -70,29 +70,29 @@ def figures(stage: EconomyStage) -> Sequence[Figure]:
     )
     bounds = [(100 * row.bound, place) for place, row in enumerate(rows) if row.bound is not None]
     most = max(rows, key=lambda row: row.ratio, default=None)
-    says = "No world was played to its end"
+    says = "No simulation finished"
     if most is not None:
-        says = f"Nobody leads more for his work than “{most.strategy}”: {most.ratio:.2f} times its share, ± {most.error:.2f}"
+        says = f"“{most.strategy}” leads most for its work: {most.ratio:.2f} times its share, ± {most.error:.2f}"
     panel = Panel(
-        Axis("% of all", 0),
+        Axis("% of total", 0),
         Axis("", names=names),
         (*series, *([Series("allowed slots", "dots", bounds)] if bounds else [])),
     )
-    return (Figure("shares", "Real work, slots and LUCID of who is watched", says, (panel,)),)
+    return (Figure("shares", "Real work, slots and LUCID of the operator under test", says, (panel,)),)
 
 
 def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> str:
-    """The text of report.md."""
+    """Return the text of report.md."""
     lines = lines_of(say(numbers))
     options = ", ".join(f"{key} = {value}" for key, value in numbers["options"].items())
     text = [f"# {lines[0]}", "", *(f"    {line}" for line in lines[1:]), ""]
     text += [f"![{name}]({name}.svg)" for name in figures]
-    text += ["", f"Options: {options}. Run it again, to the same trace:", "", f"    {numbers['command']}", ""]
+    text += ["", f"Options: {options}. To reproduce this run:", "", f"    {numbers['command']}", ""]
     return "\n".join(text)
 
 
 def _minutes_to_tell(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, Any]]) -> int:
-    """How long a run takes in which a share of the slots that is that of the work lies two standard errors below what is allowed."""
+    """Return the minutes needed for a proportional share of the slots to fall two standard errors below the bound."""
     needed = max(4 * row["bound"] * (1 - row["bound"]) / (row["bound"] - row["share_work"]) ** 2 for row in untold)
     before = numbers["slots"] - numbers["counted_slots"]
     slots = max(before + needed, 1.5 * numbers["slots"])
@@ -100,12 +100,12 @@ def _minutes_to_tell(numbers: Mapping[str, Any], untold: Sequence[Mapping[str, A
 
 
 def say(numbers: Mapping[str, Any]) -> list[Said]:
-    """What the terminal shows."""
+    """Return the summary for the terminal."""
     untold = [row for row in numbers["table"] if not row["told"]]
     kept = "compared"
     if any(row["bound"] for row in numbers["table"]):
-        kept = "too few slots to tell" if untold else "within the target"
-    state = "the target is broken" if numbers["broken"] else outcome(numbers) if numbers["partial"] else kept
+        kept = "too few slots for a significant result" if untold else "within the target"
+    state = "the target is exceeded" if numbers["broken"] else outcome(numbers) if numbers["partial"] else kept
     said: list[Said] = [f"{numbers['scenario']}, {numbers['nodes']} nodes, seed {numbers['seed']}: {state}"]
     heads = (
         "strategy",
@@ -119,7 +119,7 @@ def say(numbers: Mapping[str, Any]) -> list[Said]:
         "LUCID",
         "misses",
         "ever led",
-        "% server",
+        "% fallback",
     )
     cells = [heads]
     for row in numbers["table"]:
@@ -137,21 +137,22 @@ def say(numbers: Mapping[str, Any]) -> list[Said]:
         )
     said.append(SaidTable(cells, frozenset({0, 1})))
     said.append(
-        f"{numbers['slots']:,} slots a row, {numbers['counted_slots']:,} of them counted, in {numbers['wall_s']} s; Gini of work {numbers['gini_work']:.2f}, "
-        f"of slots {numbers['gini_slots']:.2f}, correlation {numbers['correlation']:.3f}"
+        f"{numbers['slots']:,} slots per row, {numbers['counted_slots']:,} of them counted, in {numbers['wall_s']} s; "
+        f"Gini of work {numbers['gini_work']:.2f}, of slots {numbers['gini_slots']:.2f}, "
+        f"correlation {numbers['correlation']:.3f}"
     )
     if numbers["slots_of_the_last"] < numbers["slots"]:
-        said.append(f"the last world was interrupted after {numbers['slots_of_the_last']:,} of them")
+        said.append(f"the last simulation was interrupted after {numbers['slots_of_the_last']:,} slots")
     lost = max((row["reports_lost"] / max(1, row["reports"]) for row in numbers["table"]), default=0)
     if lost >= 0.0005:
-        said.append(f"{100 * lost:.1f} % of the reports of work came into no block: {REPORTS_MAX} a block are too few")
+        said.append(f"{100 * lost:.1f} % of the work reports were never included: {REPORTS_MAX} per block are too few")
     if untold:
         rows = ", ".join(f"{row['strategy']} {row['n']}" for row in untold)
         said.append(
-            f"too few slots to tell luck from strategy: {rows}. Give more --minutes: in some "
-            f"{_minutes_to_tell(numbers, untold):,} it would show that somebody leads as often as it works"
+            f"too few slots to separate chance from strategy: {rows}. Increase --minutes: "
+            f"about {_minutes_to_tell(numbers, untold):,} would confirm a share of the slots that matches the work"
         )
     if numbers["broken"]:
-        said.append("allowed are 1.33 times the share of the work and a hundredth: " + numbers["broken"]["sentence"])
+        said.append("the limit is 1.33 times the share of the work, plus 0.01: " + numbers["broken"]["sentence"])
     said.append(f"trace {numbers['digest']}")
     return said

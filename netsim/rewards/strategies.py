@@ -1,7 +1,7 @@
-"""What an operator does where the rules leave it a choice: as a witness, with its reports, and in its slots.
+"""Operator strategies: the choices that the rules leave open to a witness, a reporter and a proposer.
 
-`Strategy` is what the daemon does; each of the others departs from it in one thing. A strategy sees what its operator would
-see: its own identities, the chain, and its own VRF output before it is published.
+`Strategy` is the daemon's behaviour, and each subclass deviates from it in one respect. A strategy sees what its
+operator would see: its own identities, the chain and its own unpublished VRF output.
 """
 
 from collections.abc import Sequence
@@ -12,60 +12,65 @@ from consensus.params import PER_MILLE
 
 
 class Look(Protocol):
-    """One draw ahead, as an operator can compute it who knows what seed a publisher would make."""
+    """A preview of the next leader election, for an operator that knows the seed each proposer would produce."""
 
     def own(self, entity: bytes) -> bool:
-        """Whether an entity is the operator's and up."""
+        """Return whether an entity belongs to the operator and is online."""
 
     def lead(self, entity: bytes | None) -> tuple[bool, int]:
-        """After a block by an entity: whether the operator leads the next slot, and how many first ranks of it are its own.
+        """Return whether the operator leads the next slot if `entity` publishes, and how many first ranks it holds.
 
-        None stands for the next rank of another that is up, as far as it can be foreseen.
+        None stands for the next online rank of another operator, as far as that can be predicted.
         """
 
 
 class Strategy:
-    """What the daemon does."""
+    """The honest strategy, which the daemon follows."""
 
     name = "honest"
     late_header = False
-    """Whether it shows a header for a slot that it let pass, which saves it from the miss."""
+    """Whether it publishes a late header for a withheld block, which avoids the miss."""
 
     def state(self, seen: Work, *, fellow: bool) -> Work | None:
-        """What it says as the witness of a node of its own operator, or of another; None says nothing."""
+        """Return its witness statement, or None for no statement. `fellow` marks a node of the same operator."""
         del fellow
         return seen
 
     def assemble(self, stated: Sequence[tuple[Work, bool]], witnesses: int) -> list[Work]:
-        """Which statements it puts into its report; with each, whether a node of its own operator made it."""
+        """Select the statements for its report. Each is paired with whether the same operator made it."""
         del witnesses
         return [work for work, _ in stated]
 
     def includes(self, *, fellow: bool) -> bool:
-        """Whether it puts a report into its block."""
+        """Return whether it includes a report in its block."""
         del fellow
         return True
 
     def chosen(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
-        """Which of its entities publishes, of the ranks from its first one on; None leaves the slot to others."""
+        """Choose which of its entities publishes, given the ranks from its first one onwards. None withholds the
+        block.
+        """
         del look
         return drawn[0]
 
 
 class Collude(Strategy):
-    """Its identities witness for each other so many times the truth, and for others nothing: no work, or no word."""
+    """A cartel whose witnesses inflate each other's work, and report zero or nothing for all other nodes."""
 
     def __init__(self, name: str, times: int, *, silent: bool, selects: bool = False) -> None:
-        self.name, self.times, self.silent, self.selects = name, times, silent, selects
+        self.name = name
+        self.times = times
+        self.silent = silent
+        self.selects = selects
 
     def state(self, seen: Work, *, fellow: bool) -> Work | None:
-        """Inflated, or nothing."""
+        """Return inflated work for a fellow node, and zero or no statement for others."""
         if fellow:
             return Work(seen.storage * self.times, seen.relay * self.times, PER_MILLE)
         return None if self.silent else Work(0, 0, 0)
 
     def assemble(self, stated: Sequence[tuple[Work, bool]], witnesses: int) -> list[Work]:
-        """All of them; or, if it selects, those of its fellows and just as many others as make a quorum."""
+        """Use all statements or, if `selects` is set, those of fellow nodes plus just enough others for a quorum."""
         if not self.selects:
             return [work for work, _ in stated]
         fellows = [work for work, fellow in stated if fellow]
@@ -74,19 +79,20 @@ class Collude(Strategy):
 
 
 class Censor(Strategy):
-    """Its blocks leave out everybody else's reports."""
+    """A proposer that omits the reports of all other operators."""
 
     name = "censor"
 
     def includes(self, *, fellow: bool) -> bool:
-        """Its own alone."""
+        """Include only the operator's own reports."""
         return fellow
 
 
 class Withhold(Strategy):
-    """It looks one draw ahead: of its identities that lead a slot, that one publishes whose seed serves it best, or none does.
+    """A proposer that looks one election ahead and publishes with the identity whose seed suits it best, or withholds.
 
-    What counts is its slots now and next, then how many first ranks of the next are its own, since each is a seed to choose from.
+    It maximises its slots now and next, and then its first ranks in the next slot, since each is another seed to choose
+    from.
     """
 
     name = "withhold"
@@ -96,7 +102,7 @@ class Withhold(Strategy):
         self.name = "withhold, header shown late" if late_header else "withhold"
 
     def chosen(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
-        """The best of its options."""
+        """Return the best option."""
         options: list[bytes | None] = []
         for entity in drawn:
             if not look.own(entity):

@@ -175,7 +175,7 @@ def test_the_fullest_block_that_can_be_made_fits() -> None:
 def test_what_is_too_long_or_has_another_body_is_malformed() -> None:
     with pytest.raises(MalformedError, match="too long"):
         read_block(bytes(BLOCK_BYTES_MAX + 1))
-    with pytest.raises(MalformedError, match="another body"):
+    with pytest.raises(MalformedError, match="body does not match the digest"):
         read_block(pack(Block(made(BODY).signed, BlockBody())))
     with pytest.raises(MalformedError, match="fields of a Block"):
         read_block(pack(SIGNED))
@@ -184,8 +184,14 @@ def test_what_is_too_long_or_has_another_body_is_malformed() -> None:
 @pytest.mark.parametrize(
     ("body", "why"),
     [
-        (replace(BODY, votes=(replace(VOTE, vote=replace(VOTE.vote, source_hour=LAST)),)), "no earlier HOUR"),
-        (replace(BODY, reports=(replace(REPORT, report=replace(REPORT.report, mask=1)),)), "statements of its mask"),
+        (
+            replace(BODY, votes=(replace(VOTE, vote=replace(VOTE.vote, source_hour=LAST)),)),
+            "source epoch is not before its target",
+        ),
+        (
+            replace(BODY, reports=(replace(REPORT, report=replace(REPORT.report, mask=1)),)),
+            "statements do not match its mask",
+        ),
         (replace(BODY, pools=(replace(POOL, pool=replace(POOL.pool, members=(ME, ME))),)), "twice"),
         (replace(BODY, pools=(replace(POOL, pool=replace(POOL.pool, keys=())),)), "fewer keys"),
     ],

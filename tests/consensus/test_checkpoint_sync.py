@@ -214,11 +214,11 @@ def test_a_file_is_its_sections(stay: Stay) -> None:
     assert split(data) == stay.last
     assert data.startswith(b"lucid-checkpoint\x03")
     for cut in (len(MAGIC), len(MAGIC) + 3, len(data) // 2, len(data) - 1):
-        with pytest.raises(MalformedError, match="cut off"):
+        with pytest.raises(MalformedError, match="truncated"):
             split(data[:cut])
-    with pytest.raises(MalformedError, match="no checkpoint file"):
+    with pytest.raises(MalformedError, match="not a checkpoint file"):
         split(b"lucid-something\x02")
-    with pytest.raises(MalformedError, match="another version"):
+    with pytest.raises(MalformedError, match="unsupported checkpoint file version"):
         split(b"lucid-checkpoint\x01" + data[len(MAGIC) :])
     with pytest.raises(MalformedError, match="too long"):
         split(MAGIC + b"\xff\xff\xff\xff")
@@ -229,21 +229,21 @@ def test_a_file_is_its_sections(stay: Stay) -> None:
 def test_a_snapshot_of_another_hour_or_network_is_refused(stay: Stay) -> None:
     hours = sorted(stay.offers)
     early, late = stay.offers[hours[0]], stay.last
-    with pytest.raises(InvalidProofError, match="another state than the header names"):
+    with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
         accept(stay.law, [late[0], *early[1:]], verify)
-    with pytest.raises(InvalidProofError, match="another state than the header names"):
+    with pytest.raises(InvalidProofError, match="does not match the state digest in the header"):
         accept(stay.law, [early[0], *late[1:]], verify)
     with pytest.raises(InvalidProofError, match="begins at another point"):
         accept(replace(stay.law, network=Network(bytes(32))), late, verify)
-    with pytest.raises(MalformedError, match="not all there"):
+    with pytest.raises(MalformedError, match="credits that are missing"):
         accept(stay.law, late[:-1], verify)
-    with pytest.raises(MalformedError, match="not all there"):
+    with pytest.raises(MalformedError, match="credits that are missing"):
         accept(stay.law, [*late[:-1], credits_row(HourCredits(9_999))], verify)
     body: Any = decode(late[1][33:])
     wordy = rehashed(
         encode([body[0], [*body[1], body[1][0]], *body[2:]])
     )  # the same state, with a registry that nobody needs
-    with pytest.raises(MalformedError, match="another spelling"):
+    with pytest.raises(MalformedError, match="not canonically encoded"):
         accept(stay.law, [late[0], wordy, *late[2:]], verify)
     assert accept(stay.law, [*late, b"the execution layer's"], verify).rest == (b"the execution layer's",)
     proof = read_proof(late[0])
@@ -292,7 +292,7 @@ def test_values_of_any_shape_in_a_snapshot_are_refused(stay: Stay, data: st.Data
 def test_a_snapshot_that_lags_too_far_behind_is_not_taken(stay: Stay) -> None:
     body: Any = decode(stay.last[1][33:])
     body[3][1] = 0  # its oldest checkpoint passes for the final one
-    with pytest.raises(InvalidProofError, match="older than what the header tells of"):
+    with pytest.raises(InvalidProofError, match="older than the header's state covers"):
         accept(stay.law, [stay.last[0], rehashed(encode(body)), *stay.last[2:]], verify)
 
 

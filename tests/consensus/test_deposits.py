@@ -37,7 +37,6 @@ from consensus.replicas.placement import (
     MEMBERS_MAX,
     REPLICAS,
     Registrant,
-    first_holders,
     lots,
     next_holder,
     order,
@@ -46,6 +45,7 @@ from consensus.replicas.placement import (
     watcher,
 )
 from consensus.signing import verify
+from tests.consensus.reference import first_holders
 from tests.vectors import beacon as made
 from tests.vectors.stored import vector
 
@@ -158,16 +158,16 @@ SLOT = RECEIPT.since
     [
         ({}, SLOT, None),
         ({}, SLOT + 8, None),
-        ({}, SLOT - 1, "another time"),
-        ({}, SLOT + 9, "another time"),
-        ({"until": SLOT + 11}, SLOT, "another time"),
+        ({}, SLOT - 1, "not valid at this time"),
+        ({}, SLOT + 9, "not valid at this time"),
+        ({"until": SLOT + 11}, SLOT, "not valid at this time"),
         ({"network": OTHER}, SLOT, "another chunk"),
         ({"chunk": Digest(bytes(32))}, SLOT, "another chunk"),
         ({"owner": NodeId(bytes(32))}, SLOT, "another chunk"),
-        ({"j": 0}, SLOT, "other bytes"),
-        ({"size": made.SIZE + 1}, SLOT, "other bytes"),
-        ({"root": made.ROOTS[2]}, SLOT, "other bytes"),
-        ({"holder": made.DEPOSIT.owner}, SLOT, "owner itself"),
+        ({"j": 0}, SLOT, "does not match the size and root"),
+        ({"size": made.SIZE + 1}, SLOT, "does not match the size and root"),
+        ({"root": made.ROOTS[2]}, SLOT, "does not match the size and root"),
+        ({"holder": made.DEPOSIT.owner}, SLOT, "signed by the chunk's owner"),
     ],
 )
 def test_a_receipt_is_for_this_deposit_and_this_time_or_says_why_not(

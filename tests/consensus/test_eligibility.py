@@ -25,10 +25,15 @@ attendances = st.builds(
     [
         (0, (FULL, FULL, FULL), LUCID, None),
         (7 * MONTH_HOURS, (FULL, FULL, FULL), LUCID, None),
-        (7 * MONTH_HOURS + 1, (FULL, FULL, FULL), LUCID, "registered since HOUR 5041, has to be since HOUR 5040"),
+        (7 * MONTH_HOURS + 1, (FULL, FULL, FULL), LUCID, "registered since epoch 5041, but required since epoch 5040"),
         (0, (FULL, FULL, 400 * MONTH_HOURS), LUCID, None),  # the three together
-        (0, (FULL, FULL, 400 * MONTH_HOURS - 1), LUCID, "799 ‰ uptime in 3 MONTHs, 800 of 1000 are needed"),
-        (0, (0, 0, FULL), LUCID, "333 ‰ uptime in 3 MONTHs, 800 of 1000 are needed"),
+        (
+            0,
+            (FULL, FULL, 400 * MONTH_HOURS - 1),
+            LUCID,
+            "799 ‰ uptime in 3 payout periods, but 800 of 1000 are required",
+        ),
+        (0, (0, 0, FULL), LUCID, "333 ‰ uptime in 3 payout periods, but 800 of 1000 are required"),
         (0, (FULL, FULL, FULL), LUCID - 1, "has not earned a LUCID yet"),
     ],
 )
@@ -42,7 +47,7 @@ def test_nobody_votes_in_a_networks_first_three_months_and_founders_may_in_the_f
 
 
 def test_an_attendance_of_another_number_of_months_is_refused() -> None:
-    with pytest.raises(ValueError, match="3 MONTHs"):
+    with pytest.raises(ValueError, match="3 payout periods"):
         shortcoming(Attendance(NODE, 0, (FULL,), LUCID), 10, MONTH_HOURS)
 
 

@@ -21,12 +21,11 @@ from consensus.rewards.facts import (
     facts_leaves,
     facts_proof,
     facts_root,
-    is_fact,
-    is_listed,
     list_proofs,
     list_root,
     voters_entries,
 )
+from tests.consensus.reference import is_fact, is_listed
 from tests.examples import examples
 
 NUMBERS = st.one_of(st.integers(0, 3), st.integers(0, 2**256 - 1))

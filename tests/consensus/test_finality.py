@@ -276,8 +276,8 @@ def test_votes_and_what_proves_two_of_them_are_records_of_their_first_version() 
     [
         (bytes(513), "too long"),
         (bytes(512), "after the end"),
-        (pack(SignedVote(vote(4, 4), bytes(64))), "no earlier HOUR"),
-        (pack(SignedVote(vote(5, 4), bytes(64))), "no earlier HOUR"),
+        (pack(SignedVote(vote(4, 4), bytes(64))), "source epoch is not before its target"),
+        (pack(SignedVote(vote(5, 4), bytes(64))), "source epoch is not before its target"),
         (pack(vote(3, 4)), "fields of a SignedVote"),
         (pack(SignedVote(vote(3, 4), bytes(64)))[:-1], "ends"),
         (b"", "ends"),

@@ -103,12 +103,12 @@ def test_the_header_alone_is_judged_before_anything_else() -> None:
 
     rules = Rules(V.law, verify, proven)
     assert check_header(rules, NOW, signed, drawn, NOW.seed) is not None
-    with pytest.raises(InvalidBlockError, match="has not signed"):
+    with pytest.raises(InvalidBlockError, match="invalid proposer signature"):
         check_header(rules, NOW, replace(signed, signatures=V.block(FIRST, 6).signed.signatures), drawn, NOW.seed)
-    with pytest.raises(InvalidBlockError, match="another's"):
+    with pytest.raises(InvalidBlockError, match="another proposer"):
         check_header(rules, NOW, signed, drawn[1:], NOW.seed)
     assert len(asked) == 1  # the dear check is the last
-    with pytest.raises(InvalidBlockError, match="VRF proof is wrong"):
+    with pytest.raises(InvalidBlockError, match="invalid VRF proof"):
         check_header(rules, NOW, signed, drawn, named(1))
 
 

@@ -16,19 +16,17 @@ def test_every_parameter_has_bounds_and_each_is_checked_on_both_sides() -> None:
         for value in (limit.low - 1, limit.high + 1):
             wrong = complaints(replace(MAINNET, **{name: value}))  # type: ignore[arg-type]  # a name of many types
             assert (
-                f"{name} is {value}: from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md {limit.section})"
+                f"{name} is {value}: must be from {limit.low} to {limit.high} {limit.unit} (docs/protocol.md {limit.section})"
                 in wrong
             )
 
 
 def test_ranks_come_before_votes_and_votes_well_before_the_slot_ends() -> None:
-    assert complaints(replace(MAINNET, rank_ms=7_500)) == [
-        "six times rank_ms has to be below vote_ms (docs/protocol.md)"
-    ]
+    assert complaints(replace(MAINNET, rank_ms=7_500)) == ["six times rank_ms must be below vote_ms (docs/protocol.md)"]
     assert complaints(replace(MAINNET, vote_ms=80_000)) == [
-        "vote_ms has to be below two thirds of a slot (docs/protocol.md)"
+        "vote_ms must be below two thirds of a slot (docs/protocol.md)"
     ]
-    assert complaints(replace(MAINNET, era_hours=721)) == ["an ERA is no longer than a MONTH (docs/protocol.md)"]
+    assert complaints(replace(MAINNET, era_hours=721)) == ["era_hours must not exceed month_hours (docs/protocol.md)"]
 
 
 def test_an_hour_is_settled_when_no_report_of_it_can_come_any_more() -> None:

@@ -429,7 +429,7 @@ def test_a_block_of_a_far_slot_is_not_looked_at_and_an_invalid_one_never_waits()
         town, me, Topic.BLOCKS, Block(sign_header(wrong, town.village.keys[wrong.entity], NETWORK), BlockBody())
     )
     assert heard is Acceptance.REJECT
-    assert told == [Told(RecordRefused(Topic.BLOCKS, "a block on top of another state"))]
+    assert told == [Told(RecordRefused(Topic.BLOCKS, "block has the wrong state digest"))]
     assert len(me._early) == 0
 
 
@@ -831,7 +831,7 @@ def test_orphans_are_bounded_and_the_true_block_gets_in_beside_forgeries() -> No
     heard, out = hear(town, me, Topic.BLOCKS, first)
     assert heard is Acceptance.ACCEPT
     assert [one.fact.reason for one in out if isinstance(one, Told) and isinstance(one.fact, RecordRefused)] == [
-        "a block that its proposer has not signed"
+        "block has an invalid proposer signature"
     ]
     assert me.head().id == block_name(pack(second))
     for number in range(ORPHANS_MAX + 9):

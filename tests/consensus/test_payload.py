@@ -10,7 +10,8 @@ from consensus.blocks.state import left_open
 from consensus.ids import Address, Digest
 from consensus.members.registry import Member, Pool, registry_of
 from consensus.replicas.session_events import BUSY, IDLE, is_busy
-from consensus.rewards.facts import NOBODY, REWARD, Minting, facts_leaves, facts_root, is_fact
+from consensus.rewards.facts import NOBODY, REWARD, Minting, facts_leaves, facts_root
+from tests.consensus.reference import is_fact
 from tests.consensus.worlds import Village, key, named
 
 

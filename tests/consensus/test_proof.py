@@ -412,7 +412,7 @@ def test_a_certificate_is_of_one_link_and_of_one_set() -> None:
     root = voters_root(told.voters(0), NETWORK)
     one, other = (told.votes(0, told.points[0], told.points[to], root, [root]) for to in (1, 2))
     for votes in ([], [*one[:4], *other[4:]], told.votes(1, told.points[0], told.points[1], root, [root])):
-        with pytest.raises(ValueError, match="of votes on one link by voters of one set"):
+        with pytest.raises(ValueError, match="requires votes on one link by voters of one set"):
             certify(votes, told.voters(0))
 
 
@@ -761,12 +761,12 @@ def test_a_part_of_another_state_or_place_is_refused() -> None:
     part = encode([bytes(one) for one in state.checkpoint.credit_digests])
     joined = Digest(parts[0] + parts[1])
     for others in (parts[:-1], (*parts, parts[0]), (joined, *parts[2:]), parts[::-1]):
-        with pytest.raises(InvalidProofError, match="those of another state"):
+        with pytest.raises(InvalidProofError, match="do not match the state"):
             part_of(header.state, network, others, 6, part)
-    with pytest.raises(InvalidProofError, match="those of another state"):
+    with pytest.raises(InvalidProofError, match="do not match the state"):
         part_of(header.body, network, parts, 6, part)
     for place, data in ((5, part), (-6, part), (12, part), (6, part + b"\0")):
-        with pytest.raises(InvalidProofError, match=f"not those of part {place}"):
+        with pytest.raises(InvalidProofError, match=f"do not match the digest of part {place}"):
             part_of(header.state, network, parts, place, data)
 
 

@@ -192,11 +192,11 @@ def test_a_full_report_is_read_back_and_within_its_size() -> None:
 @pytest.mark.parametrize(
     ("report", "why"),
     [
-        (replace(said(FULL, FULL), mask=0b1), "statements of its mask"),
-        (replace(said(FULL, FULL), mask=0b111), "statements of its mask"),
-        (replace(said(FULL, FULL), said=said(FULL, FULL).said[:-1]), "statements of its mask"),
-        (replace(said(FULL), said=bytes(6) + b"\x03\xe9" + bytes(64)), "more than the whole time"),
-        (replace(said(FULL, FULL), said=said(FULL).said + b"\xff" * 72), "more than the whole time"),
+        (replace(said(FULL, FULL), mask=0b1), "statements do not match its mask"),
+        (replace(said(FULL, FULL), mask=0b111), "statements do not match its mask"),
+        (replace(said(FULL, FULL), said=said(FULL, FULL).said[:-1]), "statements do not match its mask"),
+        (replace(said(FULL), said=bytes(6) + b"\x03\xe9" + bytes(64)), "more than 100 % uptime"),
+        (replace(said(FULL, FULL), said=said(FULL).said + b"\xff" * 72), "more than 100 % uptime"),
     ],
 )
 def test_a_report_of_another_shape_is_malformed(report: HourReport, why: str) -> None:

@@ -24,7 +24,6 @@ from consensus.rewards.reward import (
     receipted_bytes,
     recent,
     reward,
-    scaled,
     slot_max,
     work_done,
 )
@@ -120,20 +119,6 @@ def test_a_halving_takes_effect_in_the_very_next_slot(
         assert minted - before <= max(1, 50 >> before // 2_100_000_000)
         border = HALVING * (halvings(before) + 1)
         assert minted < border + least, "past a border by less than one slot of before it"
-
-
-@given(st.integers(1, 50), st.integers(0, 2_000_000), st.integers(0, 2_000_000))
-def test_a_stabiliser_only_takes_and_leaves_one(amount: int, ppm: int, less: int) -> None:
-    assert 1 <= scaled(amount, ppm) <= amount
-    assert scaled(amount, max(0, ppm - less)) <= scaled(amount, ppm)
-    assert scaled(amount, 1_000_000) == amount
-    assert scaled(amount, 0) == 1
-
-
-def test_a_stabiliser_below_nothing_is_refused() -> None:
-    assert [scaled(50, ppm) for ppm in (0, 500_000, 1_000_000, 2_000_000)] == [1, 25, 50, 50]
-    with pytest.raises(ValueError, match="ppm"):
-        scaled(50, -1)
 
 
 def entity(number: int) -> bytes:

@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 
 from consensus.ids import Digest, Network
 from consensus.members import schedule
-from consensus.members.schedule import cooldown, draw_key, drawing, log2fix, ranks, sortition_exact, uniform
+from consensus.members.schedule import cooldown, draw_key, drawing, log2fix, ranks, uniform
 from consensus.params import RANKS, LeaderRule
+from tests.consensus.reference import sortition_exact
 from tests.examples import EXAMPLES, examples
 
 NETWORK = Network(bytes(range(32)))

@@ -72,7 +72,7 @@ def test_every_damage_is_told(town: Town) -> None:
             read(town.law, bytes(damaged), row_of(rows).get)
     with pytest.raises(MalformedError, match="damaged"):
         read(town.law, rows.snapshot[:-1], row_of(rows).get)
-    with pytest.raises(MalformedError, match="not all there"):
+    with pytest.raises(MalformedError, match="credits that are missing"):
         read(town.law, rows.snapshot, lambda _: None)
     for change, sentence in ((b"\1", "of version 01; this program reads version 4"), (b"\4\1", "damaged")):
         others = {name: change + row[len(change) :] for name, row in row_of(rows).items()}
@@ -94,7 +94,7 @@ def test_a_snapshot_that_names_credits_twice_or_too_many_is_refused_before_any_i
             for one in state.recent
         )
         rows = rows_of(replace(state, recent=doubled, at_final=doubled[0]))
-        with pytest.raises(MalformedError, match="names credits twice"):
+        with pytest.raises(MalformedError, match="lists credits twice"):
             read(town.law, rows.snapshot, unread)
 
 
@@ -102,5 +102,5 @@ def test_a_snapshot_of_another_law_is_told(town: Town) -> None:
     state = states(town)[0]
     rows = rows_of(state)
     other = replace(town.law, network=Network(bytes(32)))
-    with pytest.raises(MalformedError, match="another state than it says"):
+    with pytest.raises(MalformedError, match="does not match its state digest"):
         read(other, rows.snapshot, row_of(rows).get)

@@ -98,10 +98,10 @@ def test_what_spells_no_credits_is_refused() -> None:
     data = spell(settled(7, [(A, Credit(1, 0)), (B, Credit(2, 0))]))
     assert data == bytes(7) + b"\7" + A + bytes(7) + b"\1" + bytes(20) + B + bytes(7) + b"\2" + bytes(20)
     for wrong in (b"", data[:-1], data[:7], data + b"\0"):
-        with pytest.raises(MalformedError, match="no whole number"):
+        with pytest.raises(MalformedError, match="not a whole number"):
             read_spelled(wrong)
     for names in ((B, A), (A, A)):
-        with pytest.raises(MalformedError, match="not ascending"):
+        with pytest.raises(MalformedError, match="not in ascending order"):
             read_spelled(data[:8] + b"".join(name + bytes(28) for name in names))
 
 

@@ -142,30 +142,33 @@ def mask_of(place: Place, mask: int, signatures: int) -> Block:
 NO_KEY = bytes(32)
 BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
     # the header
-    "slot of the parent": ("not after its parent", lambda p: p.header(slot=9)),
-    "slot before the parent": ("not after its parent", lambda p: p.header(slot=1)),
-    "another rank": ("rank 1 of slot 10 is another's", lambda p: p.header(rank=1)),
+    "slot of the parent": ("not after its parent's slot", lambda p: p.header(slot=9)),
+    "slot before the parent": ("not after its parent's slot", lambda p: p.header(slot=1)),
+    "another rank": ("rank 1 of slot 10 belongs to another proposer", lambda p: p.header(rank=1)),
     "another's rank": (
-        "rank 0 of slot 10 is another's",
+        "rank 0 of slot 10 belongs to another proposer",
         lambda p: resigned(replace(p.block().header, entity=other(p)), other(p), BlockBody()),
     ),
-    "the Server's rank": ("nobody registered", lambda p: p.header(rank=SERVER_RANK, entity=p.village.nodes[1])),
+    "the Server's rank": (
+        "proposer is not registered",
+        lambda p: p.header(rank=SERVER_RANK, entity=p.village.nodes[1]),
+    ),
     "a proof of another slot": (
-        "VRF proof is wrong",
+        "invalid VRF proof",
         lambda p: p.header(proof=p.village.header(p.parent, 11, BlockBody(), SERVER_RANK).proof),
     ),
     "another's signature": (
-        "proposer has not signed",
+        "invalid proposer signature",
         lambda p: resigned(p.block().header, other(p), BlockBody()),
     ),
-    "no signature": ("proposer has not signed", lambda p: mask_of(p, 0, 0)),
-    "a signature by nobody": ("proposer has not signed", lambda p: mask_of(p, 3, 2)),
-    "a signature more": ("proposer has not signed", lambda p: mask_of(p, 1, 2)),
-    "another state": ("on top of another state", lambda p: p.header(state=p.fork.state)),
+    "no signature": ("invalid proposer signature", lambda p: mask_of(p, 0, 0)),
+    "a signature by nobody": ("invalid proposer signature", lambda p: mask_of(p, 3, 2)),
+    "a signature more": ("invalid proposer signature", lambda p: mask_of(p, 1, 2)),
+    "another state": ("wrong state digest", lambda p: p.header(state=p.fork.state)),
     # votes
-    "a vote twice": ("a second vote", lambda p: p.block(votes=(vote(p), vote(p)))),
-    "two votes": ("a second vote", lambda p: p.block(votes=(vote(p), vote(p, head=named(1))))),
-    "a vote that is on the chain": ("a second vote", lambda p: p.block(votes=(p.village.vote(p.now, 0),))),
+    "a vote twice": ("duplicate vote", lambda p: p.block(votes=(vote(p), vote(p)))),
+    "two votes": ("duplicate vote", lambda p: p.block(votes=(vote(p), vote(p, head=named(1))))),
+    "a vote that is on the chain": ("duplicate vote", lambda p: p.block(votes=(p.village.vote(p.now, 0),))),
     "a vote for another block": ("another checkpoint", lambda p: p.block(votes=(vote(p, target=named(1)),))),
     "a vote for an HOUR to come": ("another checkpoint", lambda p: p.block(votes=(vote(p, target_hour=3),))),
     "a vote for an HOUR long past": (
@@ -177,76 +180,82 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
         "not justified",
         lambda p: p.block(votes=(vote(p, source_hour=2, source=p.now.checkpoint.block),)),
     ),
-    "a vote for other voters": ("other successors", lambda p: p.block(votes=(vote(p, successors=named(1)),))),
+    "a vote for other voters": ("successors do not match", lambda p: p.block(votes=(vote(p, successors=named(1)),))),
     "a vote by a stranger": (
-        "a vote by no voter",
+        "vote from a node that is not a voter",
         lambda p: p.block(votes=(sign_vote(replace(vote(p).vote, voter=NodeId(key(9).public)), key(9), NETWORK),)),
     ),
     "a vote signed by another": (
-        "voter has not signed",
+        "vote has an invalid signature",
         lambda p: p.block(votes=(sign_vote(vote(p).vote, key(5), NETWORK),)),
     ),
     # reports
-    "a report too early": ("a report out of time", lambda p: p.block(reports=(report(p, hour=2),))),
+    "a report too early": ("report is outside its inclusion window", lambda p: p.block(reports=(report(p, hour=2),))),
     "a report too late": (
-        "a report out of time",
+        "report is outside its inclusion window",
         lambda p: p.village.block(p.parent, 16, BlockBody(reports=(report(p),))),
     ),
-    "a report twice": ("a second report", lambda p: p.block(reports=(report(p), report(p)))),
-    "a report that is on the chain": ("a second report", lambda p: p.block(reports=(report(p, hour=0),))),
+    "a report twice": ("duplicate report", lambda p: p.block(reports=(report(p), report(p)))),
+    "a report that is on the chain": ("duplicate report", lambda p: p.block(reports=(report(p, hour=0),))),
     "a report by a stranger": (
-        "nobody registered",
+        "report from an unregistered node",
         lambda p: p.block(reports=(report(p, node=NodeId(key(9).public)),)),
     ),
     "a report signed by another": (
-        "node has not signed",
+        "report has an invalid signature",
         lambda p: p.block(reports=(replace(report(p), signature=report(p, number=1).signature),)),
     ),
     "a statement for another root": (
-        "witness has not signed",
+        "statement has an invalid signature",
         lambda p: p.block(reports=(report(p, next=named(1)),)),
     ),
     "a statement of nobody": (
-        "a statement of nobody",
+        "statement from a witness that was not selected",
         lambda p: p.block(reports=(report(p, mask=(1 << 7) - 1, said=report(p).report.said + bytes(72)),)),
     ),
     "a report with three of six witnesses": (
-        "too few of its witnesses",
+        "too few witness statements",
         lambda p: p.block(reports=(p.village.report(p.now, 1, 0, silent=(0, 2, 4)),)),
     ),
     # registrations
-    "a registration for this ERA": ("another ERA", lambda p: p.block(registrations=(joins(p, era=0),))),
-    "a registration for a far ERA": ("another ERA", lambda p: p.block(registrations=(joins(p, era=2),))),
-    "a registration twice": ("a second registration", lambda p: p.block(registrations=(joins(p), joins(p)))),
+    "a registration for this ERA": ("not for the next era", lambda p: p.block(registrations=(joins(p, era=0),))),
+    "a registration for a far ERA": ("not for the next era", lambda p: p.block(registrations=(joins(p, era=2),))),
+    "a registration twice": ("duplicate registration", lambda p: p.block(registrations=(joins(p), joins(p)))),
     "a registration with a checkpoint to come": (
-        "too old, or of another branch",
+        "too old or on another branch",
         lambda p: p.block(registrations=(joins(p, checkpoint_hour=3),)),
     ),
     "a registration with another's checkpoint": (
-        "too old, or of another branch",
+        "too old or on another branch",
         lambda p: p.block(registrations=(joins(p, checkpoint=named(1)),)),
     ),
-    "a registration without a key": ("VRF key is none", lambda p: p.block(registrations=(joins(p, vrf_key=NO_KEY),))),
-    "a registration signed by another": ("node has not signed", lambda p: p.block(registrations=(joins(p, by=21),))),
-    "a pool for this ERA": ("another ERA", lambda p: p.block(pools=(sign_pool(pool(era=0)),))),
-    "a pool twice": ("a second registration", lambda p: p.block(pools=(sign_pool(pool()), sign_pool(pool())))),
-    "a pool without a key": ("VRF key is none", lambda p: p.block(pools=(sign_pool(pool(vrf_key=NO_KEY)),))),
-    "a pool signed by one of two": ("node has not signed", lambda p: p.block(pools=(sign_pool(pool(), 31),))),
+    "a registration without a key": ("invalid VRF key", lambda p: p.block(registrations=(joins(p, vrf_key=NO_KEY),))),
+    "a registration signed by another": (
+        "registration has an invalid signature",
+        lambda p: p.block(registrations=(joins(p, by=21),)),
+    ),
+    "a pool for this ERA": ("not for the next era", lambda p: p.block(pools=(sign_pool(pool(era=0)),))),
+    "a pool twice": ("duplicate registration", lambda p: p.block(pools=(sign_pool(pool()), sign_pool(pool())))),
+    "a pool without a key": ("invalid VRF key", lambda p: p.block(pools=(sign_pool(pool(vrf_key=NO_KEY)),))),
+    "a pool signed by one of two": (
+        "registration has an invalid signature",
+        lambda p: p.block(pools=(sign_pool(pool(), 31),)),
+    ),
     # evidence
     "one vote as two": (
-        "do not contradict",
+        "no conflicting messages",
         lambda p: p.block(double_votes=(DoubleVote(vote(p), vote(p)),)),
     ),
     "votes of two voters": (
-        "do not contradict",
+        "no conflicting messages",
         lambda p: p.block(double_votes=(DoubleVote(vote(p), p.village.vote(p.now, 0, head=named(1))),)),
     ),
     "votes that somebody else signed": (
-        "accused has not signed",
+        "not signed by the accused",
         lambda p: p.block(double_votes=(DoubleVote(vote(p), sign_vote(vote(p, head=named(1)).vote, key(5), NETWORK)),)),
     ),
     "votes of a stranger": (
-        "accused has not signed",
+        "not signed by the accused",
         lambda p: p.block(
             double_votes=(
                 DoubleVote(
@@ -258,17 +267,17 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
             )
         ),
     ),
-    "evidence twice": ("expelled before", lambda p: p.block(double_votes=(double_vote(p, 6), double_vote(p, 6)))),
+    "evidence twice": ("already expelled", lambda p: p.block(double_votes=(double_vote(p, 6), double_vote(p, 6)))),
     "one header as two": (
-        "do not contradict",
+        "no conflicting messages",
         lambda p: p.block(double_proposals=(DoubleProposal(p.block().signed, p.block().signed),)),
     ),
     "headers of two slots": (
-        "do not contradict",
+        "no conflicting messages",
         lambda p: p.block(double_proposals=(DoubleProposal(p.header(slot=11).signed, p.block().signed),)),
     ),
     "headers that somebody else signed": (
-        "accused has not signed",
+        "not signed by the accused",
         lambda p: p.block(
             double_proposals=(
                 DoubleProposal(
@@ -279,27 +288,27 @@ BROKEN: dict[str, tuple[str, Callable[[Place], Block]]] = {
         ),
     ),
     "headers of an HOUR that is not known": (
-        "accused has not signed",
+        "not signed by the accused",
         lambda p: p.block(double_proposals=(double_proposal(p, slot=1 << 60),)),
     ),
     "headers of one who has voted twice": (
-        "expelled before",
+        "already expelled",
         lambda p: p.block(
             double_votes=(double_vote(p, 6),), double_proposals=(double_proposal(p, p.village.nodes[6]),)
         ),
     ),
     # uncles
-    "an uncle of the rank that published": ("passed over", lambda p: p.block(uncles=(late(p, 2),))),
-    "an uncle of an empty slot": ("passed over", lambda p: p.block(uncles=(late(p, 0, 6),))),
-    "an uncle twice": ("a second uncle", lambda p: p.block(uncles=(late(p, 1), late(p, 1)))),
+    "an uncle of the rank that published": ("rank was skipped", lambda p: p.block(uncles=(late(p, 2),))),
+    "an uncle of an empty slot": ("rank was skipped", lambda p: p.block(uncles=(late(p, 0, 6),))),
+    "an uncle twice": ("duplicate uncle", lambda p: p.block(uncles=(late(p, 1), late(p, 1)))),
     "an uncle of another's rank": (
-        "an uncle that is invalid",
+        "uncle has an invalid header",
         lambda p: p.block(
             uncles=(resigned(replace(late(p, 0).header, rank=1), late(p, 0).header.entity, BlockBody()).signed,)
         ),
     ),
     "an uncle after nine slots": (
-        "passed over",
+        "rank was skipped",
         lambda p: p.village.block(p.parent, 14, BlockBody(uncles=(late(p, 0),))),
     ),
 }
@@ -337,26 +346,29 @@ def test_what_breaks_no_rule_is_taken_in(place: Place) -> None:
     assert [*state.happened.pools] == [pool_id(pool(), NETWORK)]
     assert state.happened.expelled == (place.village.nodes[5], block.header.entity)
     assert next(one for one in state.published if one.slot == 5).uncles == (1, 0)
-    with pytest.raises(InvalidBlockError, match="a second uncle"):
+    with pytest.raises(InvalidBlockError, match="duplicate uncle"):
         extend(place.rules, state, place.village.block(state, 11, BlockBody(uncles=(late(place, 1),))))
     for slot in (11, 13):  # in this HOUR and in the next, and whatever says it
         for body in (BlockBody(registrations=(joins(place),)), BlockBody(pools=(sign_pool(pool()),))):
-            with pytest.raises(InvalidBlockError, match="a second registration"):
+            with pytest.raises(InvalidBlockError, match="duplicate registration"):
                 extend(place.rules, state, place.village.block(state, slot, body, SERVER_RANK))
-        with pytest.raises(InvalidBlockError, match="a second report"):
+        with pytest.raises(InvalidBlockError, match="duplicate report"):
             again = BlockBody(reports=(report(place),))
             extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
-        with pytest.raises(InvalidBlockError, match="expelled before"):
+        with pytest.raises(InvalidBlockError, match="already expelled"):
             again = BlockBody(double_votes=(found,))
             extend(place.rules, state, place.village.block(state, slot, again, SERVER_RANK))
 
 
 SHAMED: dict[str, tuple[str, Callable[[Place, State], BlockBody]]] = {
-    "vote": ("by no voter", lambda p, state: BlockBody(votes=(p.village.vote(state, 6),))),
+    "vote": ("not a voter", lambda p, state: BlockBody(votes=(p.village.vote(state, 6),))),
     "report": ("nobody registered", lambda p, state: BlockBody(reports=(p.village.report(state, 2, 6),))),
-    "registration": ("was expelled", lambda p, state: BlockBody(registrations=(p.village.registration(state, 6),))),
-    "evidence": ("expelled before", lambda p, _: BlockBody(double_votes=(double_vote(p, 6),))),
-    "header": ("expelled before", lambda p, _: BlockBody(double_proposals=(double_proposal(p, p.village.nodes[6]),))),
+    "registration": (
+        "from an expelled node",
+        lambda p, state: BlockBody(registrations=(p.village.registration(state, 6),)),
+    ),
+    "evidence": ("already expelled", lambda p, _: BlockBody(double_votes=(double_vote(p, 6),))),
+    "header": ("already expelled", lambda p, _: BlockBody(double_proposals=(double_proposal(p, p.village.nodes[6]),))),
 }
 
 
@@ -372,7 +384,7 @@ def test_who_was_expelled_publishes_nothing_though_it_was_drawn(shamed: Place) -
     outcast = shamed.village.nodes[6]
     drawn = {slot: leaders(shamed.village.law, shamed.village.at(shamed.parent, slot), slot) for slot in range(13, 20)}
     slot = next(slot for slot, who in drawn.items() if outcast in who)
-    with pytest.raises(InvalidBlockError, match="nobody registered"):
+    with pytest.raises(InvalidBlockError, match="proposer is not registered"):
         shamed.village.after(shamed.parent, slot, rank=drawn[slot].index(outcast))
     after = shamed.village.at(shamed.parent, 24)
     assert outcast not in after.checkpoint.weights
@@ -382,13 +394,13 @@ def test_who_was_expelled_publishes_nothing_though_it_was_drawn(shamed: Place) -
 def test_a_pool_that_was_expelled_does_not_come_back(place: Place) -> None:
     at = replace(place.now.checkpoint, expelled={pool_id(pool(), NETWORK): 1})
     parent = replace(place.parent, recent=(*place.parent.recent[:-1], at))
-    with pytest.raises(InvalidBlockError, match="was expelled"):
+    with pytest.raises(InvalidBlockError, match="from an expelled node"):
         extend(place.rules, parent, place.block(pools=(sign_pool(pool()),)))
 
 
 def test_a_registration_takes_work_and_a_stale_checkpoint_none() -> None:
     place = place_of(difficulty=1 << 30)
-    with pytest.raises(InvalidBlockError, match="with less work than any ERA asks for"):
+    with pytest.raises(InvalidBlockError, match="below the minimum difficulty"):
         extend(place.rules, place.parent, place.block(registrations=(joins(place),)))
 
 
@@ -560,7 +572,7 @@ def test_a_pool_leads_signs_with_its_keys_and_is_expelled_as_one() -> None:
         message = header_signable(one, NETWORK)
         return SignedHeader(one, SignatureList(mask, tuple(key(number).sign_as_is(message) for number in numbers)))
 
-    with pytest.raises(InvalidBlockError, match="proposer has not signed"):
+    with pytest.raises(InvalidBlockError, match="invalid proposer signature"):
         extend(village.rules, state, Block(sign(header, 30), BlockBody()))
     led = extend(village.rules, state, Block(sign(header, 30, 31), BlockBody()))
     assert led.publishers[-1] == (slot, name)
@@ -568,7 +580,7 @@ def test_a_pool_leads_signs_with_its_keys_and_is_expelled_as_one() -> None:
     found = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 30, 31)),))
     assert village.after(led, slot + 1, found, SERVER_RANK).happened.expelled == (name,)
     half = BlockBody(double_proposals=(DoubleProposal(sign(header, 30, 31), sign(second, 31)),))
-    with pytest.raises(InvalidBlockError, match="accused has not signed"):
+    with pytest.raises(InvalidBlockError, match="not signed by the accused"):
         village.after(led, slot + 1, half, SERVER_RANK)
 
 

@@ -18,12 +18,12 @@ from consensus.rewards.facts import (
     Minting,
     credits_entries,
     facts_proof,
-    is_listed,
     list_proofs,
     list_root,
     voters_entries,
 )
 from consensus.rewards.reward import LUCID, SLOT_MAX
+from tests.consensus.reference import is_listed
 from tests.contracts.world import ACCOUNTS, SLOT_S, Reverted, Told, World
 from tests.examples import examples
 

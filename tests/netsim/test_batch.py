@@ -48,7 +48,7 @@ def test_seeds_side_by_side_are_what_they_are_one_by_one(tmp_path: Path, capsys:
     assert "2 seeds: every invariant held" in said
     rows = [line.split()[0] for line in said.splitlines()[2:-1]]
     assert rows == [*KINDS["overlay"].decides]  # the few that decide, and where the others are
-    assert "more figures: --json tells them" in said
+    assert "more metrics: use --json to print them" in said
 
 
 @pytest.mark.component
@@ -61,14 +61,14 @@ def test_a_seed_that_breaks_is_named_and_its_tape_is_in_its_folder(
     assert main(["run", str(tmp_path / "mine.toml"), "--seeds", "2", "--out", str(tmp_path / "out")]) == 1
     said, told = capsys.readouterr()
     assert "BROKEN" in said
-    assert f"Kept: lucid-netsim replay {tmp_path / 'out' / 'seed-2' / 'bootstrap-2.tape'}" in told
+    assert f"To reproduce: lucid-netsim replay {tmp_path / 'out' / 'seed-2' / 'bootstrap-2.tape'}" in told
     numbers = json.loads((tmp_path / "out" / FILE).read_text())
     assert numbers["broken"] == {"1": "Directories", "2": "Directories"}
     assert len([*(tmp_path / "out").glob("seed-*/*.tape")]) == 2
 
 
 def test_a_run_without_a_result_fails_the_batch_with_what_it_said() -> None:
-    with pytest.raises(SeedFailedError, match=r"seed 1 ended with 2: .*no scenario"):
+    with pytest.raises(SeedFailedError, match=r"seed 1 exited with code 2: .*no scenario"):
         play(["nothing-like-it"], [1], 1, None, lambda _done, _of: None)
     assert main(["run", "bootstrap", "--seeds", "1", "--option", "what=1"]) in {2, 3}
 

@@ -5,13 +5,13 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from consensus.ids import Millis
-from netsim.engine.checks import Broken, Check, Converges, FaultsTook, TimeForward, judge, running
+from netsim.engine.checks import Broken, Check, FaultsTook, TimeForward, judge, running
 from netsim.engine.fault_injection import crash, step_clock
 from netsim.engine.fault_types import Crash, Cut
 from netsim.engine.faults import Plan, apply
 from netsim.engine.world import World
 from node.overlay.machine import Action, Event
-from tests.netsim.toys import Puppet, Stage
+from tests.netsim.toys import Converges, Puppet, Stage
 
 
 def test_time_that_goes_back_is_told_but_not_when_a_node_was_restarted() -> None:
@@ -41,7 +41,7 @@ def test_a_planned_fault_that_never_happened_is_told() -> None:
         apply(stage.world, plan)
         broken = judge(stage.world, until, [FaultsTook(plan)])
         assert (broken is None) == happened
-        assert broken is None or broken.sentence == "crashes were planned, and none happened"
+        assert broken is None or broken.sentence == "crashes were planned, but none happened"
 
 
 def test_a_cut_that_nothing_met_is_told() -> None:
@@ -61,7 +61,7 @@ def test_a_cut_that_nothing_met_is_told() -> None:
         (lambda now: now >= 1500, 3000, None),
         (lambda now: now >= 2000, 3000, None),
         (lambda now: now >= 2001, 3000, "the goal was not reached 1000 ms after the last fault"),
-        (lambda now: now < 1500, 3000, "the goal held from 1000 on, and does no longer"),
+        (lambda now: now < 1500, 3000, "the goal held from 1000, but no longer holds"),
         (lambda now: now < 1500, 1400, "the run ended 600 ms before the goal was due"),
         (lambda now: now < 500 or now >= 1800, 3000, None),  # what holds during the faults is nobody's business
     ],

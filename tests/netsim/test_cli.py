@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from netsim.__main__ import ORDERS, main
+from netsim.__main__ import DOES, ORDERS, main
+from netsim.arguments import parser
 from netsim.engine import replay
 from netsim.scenarios import from_file, named
 
@@ -73,7 +74,7 @@ def test_a_run_that_holds_says_so_and_shows_no_progress_in_a_pipe(capsys: pytest
     out, err = capsys.readouterr()
     assert err == ""
     assert out.startswith("bootstrap, 8 nodes, seed 1: every invariant held\n")
-    assert "10 of 10 look-ups found their node" in out
+    assert "10 of 10 lookups found their node" in out
 
 
 @pytest.mark.parametrize(
@@ -81,9 +82,9 @@ def test_a_run_that_holds_says_so_and_shows_no_progress_in_a_pipe(capsys: pytest
     [
         (["run", "bootstrp"], 2, "there is no scenario bootstrp"),
         (["run", "bootstrap", "--option", "speed=9"], 2, "has no option speed"),
-        (["run", "bootstrap", "--option", "messages=many"], 2, "messages is a number, and many is none"),
-        (["run", "bootstrap", "--nodes", "1"], 2, "at least 2 nodes, and 1 were asked for"),
-        (["run", "bootstrap", "--seed", str(1 << 63)], 2, "a seed has 64 bits"),
+        (["run", "bootstrap", "--option", "messages=many"], 2, "messages must be a number, not many"),
+        (["run", "bootstrap", "--nodes", "1"], 2, "at least 2 nodes, not 1"),
+        (["run", "bootstrap", "--seed", str(1 << 63)], 2, "must be a signed 64-bit integer"),
         (["compare", "nowhere", "nowhere"], 3, "nowhere cannot be read: there is no such file"),
         (["compare", "README.md", "README.md"], 3, "README.md is not JSON"),
         (["run", "nowhere.toml"], 3, "nowhere.toml cannot be read: there is no such file"),
@@ -124,7 +125,7 @@ def test_a_command_line_that_is_none_is_refused(words: list[str], capsys: pytest
 
 def test_run_needs_a_scenario_and_its_example_does_not(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run"]) == 2
-    assert "`list` names them" in capsys.readouterr().err
+    assert "choose one from `lucid-netsim list`" in capsys.readouterr().err
     assert main(["run", "--example"]) == 0
     (tmp_path / "mine.toml").write_text(capsys.readouterr().out)
     assert from_file(tmp_path / "mine.toml")[0] == named("bootstrap")
@@ -136,7 +137,7 @@ def test_a_plan_that_contradicts_itself_is_never_run(tmp_path: Path, capsys: pyt
         '[[faults.heal]]\nname = "x"\nat = 5\n[[faults.cut]]\nname = "x"\nat = 9\nsources=[0]\ntargets=[1]\n'
     )
     assert main(["run", str(path)]) == 2
-    assert capsys.readouterr().err == "lucid-netsim: Heal at 5 ms: there is no cut x to heal then\n"
+    assert capsys.readouterr().err == "lucid-netsim: Heal at 5 ms: there is no cut x to heal at that time\n"
 
 
 def test_where_nothing_can_be_written_nothing_is_run(
@@ -197,8 +198,8 @@ def test_without_shrinking_the_tape_is_the_run_itself(
     head, _, body = Path("bootstrap-1.tape").read_bytes().partition(b"\n")
     header = json.loads(head)
     for change, sentence in (
-        ({"lucid_tape": 99}, "is a tape of version 99 and this code reads 1"),
-        ({"code": "00" * 32, "commit": ""}, "was made by other code (00000000)"),
+        ({"lucid_tape": 99}, "is a replay file of version 99, but this program reads version 1"),
+        ({"code": "00" * 32, "commit": ""}, "was written by different code (00000000)"),
     ):
         Path("other.tape").write_bytes(json.dumps(header | change).encode() + b"\n" + body)
         assert main(["replay", "other.tape"]) == 3
@@ -228,3 +229,15 @@ def test_ctrl_c_leaves_a_report_that_says_it_is_partial(tmp_path: Path) -> None:
     assert json.loads((tmp_path / "result.json").read_text()) == numbers
     assert "Interrupted: these are partial results" in (tmp_path / "report.md").read_text()
     assert not list(tmp_path.glob("*.tape"))
+
+
+@pytest.mark.parametrize("command", DOES)
+def test_the_help_of_each_command_shows_examples_that_parse(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        parser(DOES).parse_args([command, "--help"])
+    examples = capsys.readouterr().out.partition("examples:\n")[2].splitlines()
+    assert examples
+    for example in examples:
+        program, *arguments = example.partition(">")[0].split()
+        assert program == "lucid-netsim"
+        assert parser(DOES).parse_args(arguments).does is DOES[command]

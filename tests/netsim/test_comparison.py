@@ -30,14 +30,14 @@ A: dict[str, Any] = {
 
 def test_faults_of_one_side_alone_are_a_difference() -> None:
     cut, freeze = "cut: at = 100000", "freeze: at = 5"
-    assert compare(A | {"faults": [cut]}, A | {"faults": [cut, freeze]}).differ == [f"fault in B alone: {freeze}"]
-    assert compare(A | {"faults": [cut]}, A).differ == [f"fault in A alone: {cut}"]
+    assert compare(A | {"faults": [cut]}, A | {"faults": [cut, freeze]}).differ == [f"fault only in B: {freeze}"]
+    assert compare(A | {"faults": [cut]}, A).differ == [f"fault only in A: {cut}"]
     assert compare(A | {"faults": [cut]}, A | {"faults": [cut]}).differ == []
-    assert compare(A | {"faults": [cut, cut]}, A | {"faults": [cut]}).differ == [f"fault in A alone: {cut}"]
+    assert compare(A | {"faults": [cut, cut]}, A | {"faults": [cut]}).differ == [f"fault only in A: {cut}"]
     assert compare(A | {"faults": [cut, freeze]}, A | {"faults": [freeze, cut]}).differ == ["the order of the faults"]
     assert versus(A | {"faults": [cut]}, A | {"faults": [freeze]}).differ == [
-        f"fault in A alone: {cut}",
-        f"fault in B alone: {freeze}",
+        f"fault only in A: {cut}",
+        f"fault only in B: {freeze}",
     ]
 
 
@@ -51,7 +51,7 @@ def test_the_same_run_twice_differs_in_nothing() -> None:
         Pair("network.dials", 4, 4),
     ]
     assert [one.ratio for one in compared.figures] == [1.0] * 4
-    assert say(compared)[:2] == ["the same recipe", "one trace"]
+    assert say(compared)[:2] == ["the same settings", "identical traces"]
 
 
 def test_figures_of_one_side_are_absent_on_the_other_and_counters_are_nothing() -> None:

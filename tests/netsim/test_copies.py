@@ -163,7 +163,7 @@ def test_holders_that_restart_twice_a_day_still_replace_who_has_left() -> None:
 
 
 def test_disks_of_chunks_are_of_the_durability_world_alone() -> None:
-    with pytest.raises(InvalidPlanError, match="no disks of chunks"):
+    with pytest.raises(InvalidPlanError, match="does not simulate chunk disks"):
         recipe(named("agree-steady"), 5, 1, None, {}, Plan((MissingDisk(1, 60_000),)))
 
 

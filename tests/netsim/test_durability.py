@@ -149,7 +149,7 @@ def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.Mo
     broken = ran(20, 14, **heavy).broken
     assert broken is not None
     assert broken.check == "NothingFalseBelieved"
-    assert broken.sentence.startswith("it has signed for replica")
+    assert broken.sentence.startswith("it signed for replica")
 
 
 def test_who_takes_a_false_answer_breaks_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -157,7 +157,7 @@ def test_who_takes_a_false_answer_breaks_the_run(monkeypatch: pytest.MonkeyPatch
     broken = ran(20, 3, **QUIET | {"liars": 30}).broken
     assert broken is not None
     assert broken.check == "NothingFalseBelieved"
-    assert broken.sentence.startswith("it took a false answer")
+    assert broken.sentence.startswith("it accepted a false response")
 
 
 @pytest.mark.parametrize(("options", "lie"), [({"liars": 30}, SHOWN), ({"withholders": 30}, SERVED)])
@@ -303,7 +303,7 @@ def test_a_run_leaves_a_report_and_says_by_its_exit_code_whether_the_target_was_
     heavy = ["--option", "departures=99", "--option", "repair_h=96", "--option", "challenge_h=24"]
     words[words.index("chunks=6")], words[words.index("challenge_h=6")] = "chunks=25", "kb_s=50"
     assert main([*words, *heavy, "--out", str(tmp_path)]) == USAGE
-    assert "has the report of another run" in capsys.readouterr().err
+    assert "contains the report of another run" in capsys.readouterr().err
     assert main([*words, *heavy, "--out", str(tmp_path / "heavy")]) == BROKE
     numbers = lines(capsys.readouterr().out)
     assert numbers["broken"]["check"] == "Target"

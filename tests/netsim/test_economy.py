@@ -193,7 +193,7 @@ def test_the_command_line_says_it_as_a_table_and_as_json(capsys: pytest.CaptureF
     assert "<th>strategy</th><th>rule</th><th class=n>n</th><th class=n>% work</th>" in shown
     assert "<td>split</td><td>sortition</td><td class=n>4</td>" in shown
     assert "<li>strategy" not in shown
-    assert "<li>750 slots a row" in shown
+    assert "<li>750 slots per row" in shown
     assert main(words) == 0
     out, err = capsys.readouterr()
     assert err == ""
@@ -203,8 +203,8 @@ def test_the_command_line_says_it_as_a_table_and_as_json(capsys: pytest.CaptureF
     capsys.readouterr()
     assert main(["run", "poot-split", "--nodes", "12", "--seed", "3", "--minutes", "1150", "--option", "n=4"]) == 0
     few = capsys.readouterr().out
-    assert few.startswith("poot-split, 12 nodes, seed 3: too few slots to tell\n")
-    assert "Give more --minutes" in few
+    assert few.startswith("poot-split, 12 nodes, seed 3: too few slots for a significant result\n")
+    assert "Increase --minutes" in few
 
 
 def test_a_share_beyond_the_target_is_a_breach_only_where_it_is_more_than_luck() -> None:
@@ -236,13 +236,15 @@ def test_a_handful_of_slots_tells_nothing_whatever_came_out(capsys: pytest.Captu
             words = ["--nodes", "12", "--seed", seed, "--minutes", "1150", "--option", option]
             assert main(["run", scenario, *words]) == 0
             said = capsys.readouterr().out.splitlines()[0]
-            assert said.endswith("compared" if scenario == "poot-rank17" else "too few slots to tell"), said
+            assert said.endswith(
+                "compared" if scenario == "poot-rank17" else "too few slots for a significant result"
+            ), said
 
 
 def test_the_minutes_that_are_asked_for_are_enough(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["run", "poot-split", "--nodes", "12", "--seed", "3", "--option", "n=4", "--minutes"]
     assert main([*words, "1150"]) == 0
-    minutes = re.search(r"in some ([\d,]+) it would show", capsys.readouterr().out)
+    minutes = re.search(r"about ([\d,]+) would confirm", capsys.readouterr().out)
     assert minutes is not None
     assert main([*words, minutes[1].replace(",", "")]) == 0
     assert "within the target" in capsys.readouterr().out
@@ -293,7 +295,7 @@ def test_ctrl_c_in_the_middle_of_a_world_leaves_what_it_has_shown(
     assert numbers["slots_of_the_last"] == 25 * SIZE
     assert sum(row["share_slots"] for row in numbers["table"] if row["strategy"] == "everybody") == 1
     assert main(words) == 3
-    assert f"the last world was interrupted after {25 * SIZE:,} of them" in capsys.readouterr().out
+    assert f"the last simulation was interrupted after {25 * SIZE:,} slots" in capsys.readouterr().out
 
 
 def test_a_network_whose_reports_find_no_block_is_told_so(
@@ -301,24 +303,27 @@ def test_a_network_whose_reports_find_no_block_is_told_so(
 ) -> None:
     words = ["run", "poot-baseline", "--nodes", "90", "--minutes", str(DAY)]
     assert main(words) == 0
-    assert "came into no block" not in capsys.readouterr().out
+    assert "were never included" not in capsys.readouterr().out
     monkeypatch.setattr("netsim.rewards.economy.REPORTS_MAX", 1)
     assert main([*words, "--json"]) == 0
     row = json.loads(capsys.readouterr().out)["table"][0]
     assert 0 < row["reports_lost"] < row["reports"]
     assert row["reports"] - row["reports_lost"] <= DAY // 2 + 3 * 90, "one a block, and those that still wait"
     assert main(words) == 0
-    assert "% of the reports of work came into no block" in capsys.readouterr().out
+    assert "% of the work reports were never included" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
     ("words", "sentence"),
     [
-        (["poot-split", "--minutes", "60"], "work leads from slot 570 on: 1142 minutes at least"),
-        (["poot-split", "--option", "share=100"], "share is 100: per cent, below 100"),
+        (
+            ["poot-split", "--minutes", "60"],
+            "work determines the leaders only from slot 570: run at least 1142 minutes",
+        ),
+        (["poot-split", "--option", "share=100"], "share is 100: must be a percentage below 100"),
         (["poot-split", "--option", "rule=4"], "rule is 1 for sortition, 2 for rank, 3 for bands"),
-        (["poot-collude", "--nodes", "10", "--option", "share=5"], "5 per cent of 10 nodes are nobody"),
-        (["poot-wash", "--option", "sessions=99999"], "15,000 an HOUR in all at most"),
+        (["poot-collude", "--nodes", "10", "--option", "share=5"], "5 per cent of 10 nodes is less than one node"),
+        (["poot-wash", "--option", "sessions=99999"], "must not exceed 15,000 per epoch"),
     ],
 )
 def test_options_that_make_no_world_are_told(

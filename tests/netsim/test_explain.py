@@ -36,7 +36,7 @@ def test_an_option_is_told_for_the_scenario_that_is_asked_about_and_no_other() -
         for key in ["share"]
     }
     assert len({*told.values()}) == 3
-    assert "0: each" in means(named("poot-rank17"), "rule")
+    assert "0: one row for each" in means(named("poot-rank17"), "rule")
     assert "0:" not in means(named("poot-split"), "rule")
     assert "0:" not in means(named("gossip-calm"), "latency_ms")
 
@@ -44,7 +44,7 @@ def test_an_option_is_told_for_the_scenario_that_is_asked_about_and_no_other() -
 def test_the_command_explains_for_people_and_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["explain", "agree-slow"]) == 0
     said = capsys.readouterr().out
-    assert "What is left out:" in said
+    assert "Not modelled:" in said
     assert "latency_ms = 5000" in said
     assert main(["explain", "agree-slow", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["options"]["latency_ms"]["default"] == 5000

@@ -105,7 +105,7 @@ def test_a_planted_bug_is_found_within_the_budget(
         if found and found[0].broken is not None and found[0].broken.check == check:
             break
     else:
-        pytest.fail(f"not found within {BUDGET} worlds")
+        pytest.fail(f"not found within {BUDGET} simulations")
     path, left, of = kept(found[0], build, tmp_path)
     assert left <= of
     assert replay.replay(replay.read(path, ORDERS), build).digest()
@@ -115,7 +115,7 @@ def test_the_command_says_what_it_tried_and_leaves_tapes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert main(["hunt", "--minutes", "0.02", "--seed", "5", "--out", str(tmp_path)]) == 0
-    assert "worlds of seed 5" in capsys.readouterr().out
+    assert "simulations from seed 5" in capsys.readouterr().out
     number = next(number for number in range(40) if drawn(3, number).scenario == "bootstrap")
     unbounded(monkeypatch)
     assert main(["hunt", "--world", str(number), "--seed", "3", "--out", str(tmp_path), "--json"]) == 1

@@ -123,10 +123,10 @@ def test_an_attack_that_never_took_place_proves_nothing(monkeypatch: pytest.Monk
 
 
 def test_options_that_make_no_siege_are_told() -> None:
-    for options, nodes, sentence in (({"rate": 0}, 20, "a rate of 1"), ({}, 5, "honest nodes")):
+    for options, nodes, sentence in (({"rate": 0}, 20, "a rate of at least 1"), ({}, 5, "honest nodes")):
         with pytest.raises(UnknownScenarioError, match=sentence):
             stage(made("gossip-calm", nodes=nodes, **options))
-    with pytest.raises(UnknownScenarioError, match="minutes at least"):
+    with pytest.raises(UnknownScenarioError, match="minutes: use --minutes"):
         stage(replace(made("gossip-covert-flash"), duration_ms=180_000))
 
 
@@ -137,7 +137,7 @@ def test_a_siege_is_run_reported_and_its_tape_runs_again(
     assert main([*words, "--out", str(tmp_path)]) == 0
     said = capsys.readouterr().out
     assert "12 honest nodes, 12 Sybils" in said
-    assert "published: 205 ms (p99), 1,200 ms (last)" in said
+    assert "published: 205 ms (p99), 1,200 ms (max)" in said
     numbers = json.loads((tmp_path / "result.json").read_text())
     assert (numbers["deliveries_lost"], numbers["ok"], numbers["sybils"]) == (0, True, 12)
     assert {one.name for one in tmp_path.iterdir()} == {

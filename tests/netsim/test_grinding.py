@@ -11,9 +11,10 @@ from random import Random
 import pytest
 
 from consensus.ids import Digest, Network, NodeId
-from consensus.replicas.placement import REPLICAS, REVEALED, Registrant, first_holders, opening, order, placement_key
+from consensus.replicas.placement import REPLICAS, REVEALED, Registrant, opening, order, placement_key
 from netsim.engine.seeds import derive
 from node.overlay.replicas.custody import ReplicateLimits
+from tests.consensus.reference import first_holders
 
 NETWORK = Network(b"n" * 32)
 NODES, OWN = 100, 20

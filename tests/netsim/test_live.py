@@ -15,9 +15,9 @@ from netsim.results.live import BARS, POINTS, Curve, spoken
 from tests.netsim.test_cli import ROOT
 
 RUNS = {
-    "bootstrap": ("--nodes 20 --minutes 20", "entries that a directory has in the mean", " %"),
-    "agree-steady": ("--nodes 12 --minutes 300", "HOURs that finality is behind", ""),
-    "gossip-cold-boot": ("--nodes 20", "places in honest meshes that Sybils hold", " %"),
+    "bootstrap": ("--nodes 20 --minutes 20", "mean peer directory completeness", " %"),
+    "agree-steady": ("--nodes 12 --minutes 300", "finality lag in epochs", ""),
+    "gossip-cold-boot": ("--nodes 20", "Sybil share of honest meshes", " %"),
 }
 
 

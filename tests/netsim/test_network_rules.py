@@ -64,9 +64,9 @@ def test_a_file_says_the_same_law_as_to_the_daemon(slot_s: int, tmp_path: Path) 
 
 def test_what_contradicts_itself_is_told() -> None:
     assert broken_by({"slot_ms": 60_000, "vote_ms": 45_000}) == [
-        "vote_ms has to be below two thirds of a slot (docs/protocol.md)"
+        "vote_ms must be below two thirds of a slot (docs/protocol.md)"
     ]
-    assert "and not 7" in broken_by({"rule": 7})[0]
+    assert ", not 7" in broken_by({"rule": 7})[0]
 
 
 @pytest.mark.component
@@ -103,9 +103,9 @@ def test_a_world_without_slots_takes_no_rules_and_no_file_that_is_none(
 ) -> None:
     file = network_file(tmp_path / "ours.network")
     assert main(["run", "bootstrap", "--network", str(file)]) == USAGE
-    assert "has no slots" in capsys.readouterr().err
+    assert "does not simulate consensus" in capsys.readouterr().err
     assert main(["run", str(file)]) == USAGE
-    assert "stands behind --network" in capsys.readouterr().err
+    assert "is passed with --network" in capsys.readouterr().err
     file.write_text("lucid-network 1\nAAAA\n")
     assert main(["run", "agree-steady", "--network", str(file)]) == USAGE
     assert "no network file" in capsys.readouterr().err

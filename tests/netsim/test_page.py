@@ -83,19 +83,19 @@ async def test_the_page_of_a_run_stands_by_itself(tmp_path: Path, capsys: pytest
     assert (seen["loaded"], seen["twice"], seen["fits"]) == (0, 0, True)
     assert (seen["held"] > 3, seen["open"]) == (True, 0)
     pointed, right, left = seen["pointed"]
-    assert re.fullmatch(r"seconds until a node holds the entry \S+: arrived \S+ \(% of deliveries\)", pointed)
+    assert re.fullmatch(r"seconds until a node has the entry \S+: arrived \S+ \(% of deliveries\)", pointed)
     assert pointed == left != right
     known = dict(leaves(numbers))
     assert seen["cards"] == {name: spell(known[name]) for name in KINDS["overlay"].decides}
     *_, on, back, end, node = seen["played"]
     assert on != back
     last = f"directory entry {numbers['messages']} has reached {numbers['up']} nodes"
-    assert f"{numbers['up']} of 8 nodes up · {last}" in end
-    assert re.fullmatch(r"node \d+: up, (where it began|got it from node \d+ .* after the first)", node)
+    assert f"{numbers['up']} of 8 nodes online · {last}" in end
+    assert re.fullmatch(r"node \d+: online, (the origin|received it from node \d+ .* after the first)", node)
     assert numbers["command"] in seen["text"]
     assert numbers["digest"] in seen["text"]
-    assert f"{numbers['look_ups_found']} of {numbers['look_ups']} look-ups find their node." in seen["text"]
-    assert "What this models" in seen["text"]
+    assert f"{numbers['look_ups_found']} of {numbers['look_ups']} lookups find their node." in seen["text"]
+    assert "Model" in seen["text"]
 
 
 async def test_the_page_of_several_seeds_tells_their_intervals(
@@ -132,9 +132,9 @@ async def test_two_runs_stand_side_by_side_on_the_same_axes(tmp_path: Path, caps
     assert main(["compare", *map(str, runs), "--out", str(tmp_path / "both")]) == 0
     (runs[1] / "spread.svg").write_text('<svg><metadata>{"name": "spread"}</metadata></svg>')
     assert main(["compare", *map(str, runs), "--out", str(tmp_path / "both")]) == 3
-    assert f"a figure in {runs[1]} is damaged" in capsys.readouterr().err
+    assert f"a chart in {runs[1]} is damaged" in capsys.readouterr().err
     assert main(["compare", *map(str, runs), "--out", str(runs[0])]) == 2
-    assert "has the report of another run" in capsys.readouterr().err
+    assert "contains the report of another run" in capsys.readouterr().err
 
 
 def test_what_broke_and_what_was_interrupted_is_said_first_and_all_is_escaped(
@@ -150,7 +150,7 @@ def test_what_broke_and_what_was_interrupted_is_said_first_and_all_is_escaped(
     assert 'class="open"' in made
     assert "<figure" not in made
     assert "interrupted" in page({**base, "partial": True}, [])
-    assert "was not kept" in page({**base, "broken": None}, [])
+    assert "A target was missed" in page({**base, "broken": None}, [])
     many = {**base, "runs": [base], "seeds": [1], "figures": {}, "broken": {"1": "LookUps"}}
     assert "Broken: LookUps with seed 1" in page(many, [])
     hostile = Series("</metadata><script>", "line", [(0, 1)])
@@ -195,4 +195,4 @@ def test_every_kind_of_run_writes_its_page(kind: str, tmp_path: Path, capsys: py
     }[kind]
     main(["run", *words, "--out", str(tmp_path)])
     assert f"report: {tmp_path / NAME}" in capsys.readouterr().out
-    assert "<h2>What had to hold</h2>" in (tmp_path / NAME).read_text()
+    assert "<h2>Invariants</h2>" in (tmp_path / NAME).read_text()

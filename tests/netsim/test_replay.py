@@ -11,26 +11,30 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.ids import Millis
+from consensus.encoding import encode
+from consensus.ids import Millis, NodeId
 from netsim.engine.checks import Broken, Check
 from netsim.engine.fault_types import Churn, Crash, Cut, Fault, Restart
 from netsim.engine.faults import Plan
+from netsim.engine.nodes import Make
 from netsim.engine.replay import (
     Build,
     InvalidReplayError,
+    LifeOnTape,
     Recipe,
     ReplayDivergedError,
     Tape,
+    _pack,
     capture,
     code_digest,
     perform,
     read,
     replay,
-    replay_life,
     shrink,
     sources,
     write,
 )
+from netsim.engine.seeds import derive
 from netsim.engine.world import World
 from node.overlay.machine import Action, Event, TimerFired
 from tests.netsim.toys import Gossiper, Heard, Publish, gossip_world, gossipers
@@ -39,6 +43,16 @@ PLAN = Plan(
     (Crash(2, 30_000, 20_000, "half"), Cut("x", 4000, (0, 1), (3,), 30_000), Churn(0, 60_000, 9000, 9000, (4,)))
 )
 RECIPE = Recipe("gossip", 5, 6, 200_000, (("flavour", "plain"), ("fanout", 3)), PLAN)
+
+
+def replay_life(life: LifeOnTape, node_id: NodeId, seed: int, make: Make) -> int | None:
+    """Feed a new state machine the recorded events, and return the first step whose actions differ, or None."""
+    again = make(node_id, derive(seed, "node", node_id, life.number), dict(life.records))
+    for number, (now, event, actions) in enumerate(life.moments):
+        got = again.start(Millis(now)) if event is None else again.handle(Millis(now), event)
+        if encode(_pack(tuple(got))) != actions:
+            return number
+    return None
 
 
 class Forgetful:
@@ -129,34 +143,34 @@ def test_a_run_that_depends_on_more_than_its_recipe_is_noticed(tape: Tape) -> No
     [
         (
             lambda data: data.replace(b'"lucid_tape": 1', b'"lucid_tape": 2', 1),
-            "a tape of version 2 and this code reads 1",
+            "a replay file of version 2, but this program reads version 1",
         ),
         (
             lambda data: re.sub(b'"commit": "[^"]*"', b'"commit": ""', data, count=1).replace(
                 code_digest().encode(), bytes(64).hex()[:64].encode(), 1
             ),
-            "made by other code (00000000)",
+            "written by different code (00000000)",
         ),
         (
             lambda data: re.sub(
                 b'"code": "[^"]*", "commit": "[^"]*"', b'"code": "00", "commit": "abc1234"', data, count=1
             ),
-            "made by other code (00, commit abc1234): check out abc1234, or run",
+            "written by different code (00, commit abc1234): check out abc1234, or run",
         ),
         (
             lambda data: re.sub(
                 b'"code": "[^"]*", "commit": "[^"]*"', b'"code": "00", "commit": "abc1234+"', data, count=1
             ),
-            "made by other code (00, commit abc1234+): check that out, or run",
+            "written by different code (00, commit abc1234+): check out that code, or run",
         ),
         (
             lambda data: re.sub(b'"code": "[^"]*", "commit": "[^"]*"', b'"code": "00"', data, count=1),
-            "made by other code (00): check that out, or run",
+            "written by different code (00): check out that code, or run",
         ),
-        (lambda data: b"not a tape", "tape is not a tape"),
-        (lambda data: b"[]\n" + data, "tape is not a tape"),
+        (lambda data: b"not a tape", "tape is not a replay file"),
+        (lambda data: b"[]\n" + data, "tape is not a replay file"),
         (lambda data: data[:-1], "tape is damaged"),
-        (lambda data: data.replace(b"Publish", b"Perform"), "name its class among the orders"),
+        (lambda data: data.replace(b"Publish", b"Perform"), "add it to the command types"),
     ],
 )
 def test_a_tape_that_cannot_be_used_is_refused_with_a_sentence(

@@ -124,8 +124,8 @@ def test_a_run_in_which_nothing_happened_has_a_report_that_says_so(
     assert "None" not in capsys.readouterr().out
     text = (tmp_path / "report.md").read_text()
     assert "None" not in text
-    assert "| delivery, 50, 90 and 99 % | nothing was delivered |" in text
-    assert "no look-up found its node in this run" in (tmp_path / "hops.svg").read_text()
+    assert "| delivery time: p50, p90, p99 | nothing was delivered |" in text
+    assert "no lookup found its node in this run" in (tmp_path / "hops.svg").read_text()
 
 
 @pytest.mark.component
@@ -156,7 +156,7 @@ def test_a_finished_run_is_reported_where_only_the_nodes_packages_are(words: lis
         command, check=False, capture_output=True, text=True, env={**os.environ, "PYTHONPATH": str(tmp_path)}
     )
     assert done.returncode == 0, done.stderr
-    assert "without PNG files, for matplotlib is not installed" in done.stdout
+    assert "no PNG files because matplotlib is not installed" in done.stdout
     assert (tmp_path / "out" / "report.html").exists()
     assert list((tmp_path / "out").rglob("*.svg"))
     assert not list((tmp_path / "out").rglob("*.png"))

@@ -16,7 +16,7 @@ from netsim.engine.fault_types import Crash, Cut, MassRestart, StepClock
 from netsim.engine.faults import InvalidPlanError, Plan
 from netsim.engine.links import LOSSY
 from netsim.engine.world import World
-from netsim.peers.desktops import HostsFound
+from netsim.peers.desktops import Desktops, HostsFound
 from netsim.peers.expectations import LinksTook, Trust
 from netsim.peers.metrics import Measures
 from netsim.peers.setup import Stage, stage
@@ -79,15 +79,15 @@ def test_guests_find_hosts_that_moved_and_a_world_in_which_they_do_not_breaks() 
     made, broken = play("desktops", nodes=12, seed=6)
     desktops = made.measures.desktops
     assert broken is None
-    assert desktops is not None
-    told = desktops.told()
+    assert isinstance(desktops, Desktops)
+    told = desktops.to_json()
     assert (told["sessions"], told["came_again_known"]) == (30, told["came_again"])
     assert told["found"] >= 27
     assert told["found_again"] > 0
     desktops.counted.told -= desktops.counted.settled // 10
     found = judge(made.world, made.world.now, [HostsFound(desktops)])
     assert found is not None
-    assert "told where its host is" in found.sentence
+    assert "returned the host's address" in found.sentence
 
 
 @pytest.mark.component
@@ -165,7 +165,7 @@ def test_links_that_did_nothing_and_honest_nodes_that_are_shut_out_are_told() ->
     world.at(world.now + 5, lambda: world.note(0, Blocked(node_id(1), -90.0, Millis(0))))
     broken = judge(world, world.now + 3, [Trust([node_id(1)]), LinksTook()])
     assert broken is not None
-    assert broken.sentence == "no frame was lost, and 50 in 1,000 were to be"
+    assert broken.sentence == "no frame was lost, although 50 per 1,000 should have been"
     assert judge(world, world.now + 9, [Trust([node_id(2)])]) is None
     world.at(world.now, lambda: world.note(0, Blocked(node_id(1), -90.0, Millis(0))))
     broken = judge(world, world.now + 9, [Trust([node_id(1)])])
@@ -223,13 +223,13 @@ def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) ->
     [
         ("nodes = ", "is not TOML"),
         ('base = "bootstrp"', "there is no scenario bootstrp: there are bootstrap, "),
-        ("node = 3", "node is unknown; there are base, "),
+        ("node = 3", "node is unknown: the valid keys are base, "),
         ('nodes = "ten"', "nodes is a whole number above 0"),
         ("minutes = 0", "minutes is a whole number above 0"),
         ("seed = 1.5", "seed is a whole number"),
-        ("options = 3", "options are a table"),
-        ("faults = 3", "faults are tables in double brackets"),
-        ("[faults.crash]\nnode = 1\nat = 1", "faults are tables in double brackets"),
+        ("options = 3", "options must be a table"),
+        ("faults = 3", "faults must be tables in double brackets"),
+        ("[faults.crash]\nnode = 1\nat = 1", "faults must be tables in double brackets"),
         ("[[faults.crash]]\nnode = 1", "lacks at"),
         ("[[faults.quake]]\nat = 1", "there is no fault"),
     ],
@@ -245,12 +245,12 @@ def test_a_scenario_that_cannot_be_read_is_refused_with_a_sentence(tmp_path: Pat
     ("name", "nodes", "minutes", "options", "sentence"),
     [
         ("bootstrap", 1, None, {}, "at least 2 nodes"),
-        ("bootstrap", 9, None, {"rate": "5"}, "has no option rate; it has join_s=60"),
-        ("churn", 9, None, {"rate": "²"}, "the option rate is a number, and ² is none"),
-        ("bootstrap", 9, 13, {}, "takes 14 minutes at least"),
-        ("partition", 9, 30, {}, "takes 36 minutes at least"),
+        ("bootstrap", 9, None, {"rate": "5"}, "has no option rate: its options are join_s=60"),
+        ("churn", 9, None, {"rate": "²"}, "the option rate must be a number, not ²"),
+        ("bootstrap", 9, 13, {}, "requires at least 14 minutes"),
+        ("partition", 9, 30, {}, "requires at least 36 minutes"),
         ("eclipse", 9, None, {"adversaries": "501"}, "at most 500"),
-        ("lossy", 9, None, {"loss": "1001"}, "loss is 1001 thousandths: a share lies between 0 and 1000"),
+        ("lossy", 9, None, {"loss": "1001"}, "loss is 1001 thousandths: it must be between 0 and 1000"),
     ],
 )
 def test_what_makes_no_sense_is_refused(

@@ -104,7 +104,7 @@ def test_where_too_many_are_dead_finality_stops_and_the_run_says_so(
     said = json.loads(capsys.readouterr().out.splitlines()[-1])
     assert said["broken"]["check"] == "Finalises"
     assert said["blocks"] > 0
-    assert "nothing became final" in report.say(said)
+    assert "no checkpoint was finalised" in report.say(said)
     assert [*tmp_path.iterdir()] == [tmp_path / "agree-dead-1.tape"]
 
 
@@ -124,7 +124,9 @@ def test_one_seed_is_one_trace(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_what_makes_no_world_is_told() -> None:
-    with pytest.raises(UnknownScenarioError, match="an agreement takes 5 HOURs at least: --minutes 300"):
+    with pytest.raises(
+        UnknownScenarioError, match="a consensus scenario requires at least 5 epochs: use --minutes 300"
+    ):
         stage(Recipe("agree-steady", 1, 5, hour_ms({})))
-    with pytest.raises(UnknownScenarioError, match="crooked is 100: per cent, below 100"):
+    with pytest.raises(UnknownScenarioError, match="crooked is 100: must be a percentage below 100"):
         stage(replace(Recipe("agree-equivocate", 1, 5, 9 * hour_ms({})), options=(("crooked", 100),)))

@@ -34,10 +34,10 @@ def test_the_example_says_what_stands_for_a_line_that_is_left_out() -> None:
         ('nodes = "many"', "nodes is 'many'"),
         ("nodes = 50.5", "nodes is 50.5"),
         ("departure = true", "departure is True"),
-        ("availabilty = 95", "availabilty is unknown; there are nodes"),
+        ("availabilty = 95", "availabilty is unknown: the valid keys are nodes"),
         ('leader_rule = "lottery"', "leader_rule is 'lottery': sortition, rank, bands"),
         ("slot_timeout_ms = 8000", "from 1,000 to 7,400"),
-        ("challenge_hours = 20", "two challenges have to fit into the 24 of repair_hours"),
+        ("challenge_hours = 20", "two challenges must fit into repair_hours (24)"),
         ("nodes 9", "is not TOML"),
         ("nodes = 9\nreplicas = 9", "replicas is 9"),
     ],
@@ -133,7 +133,7 @@ def test_the_command_answers_with_confidence_and_says_what_is_short(
     assert found["traffic in all"]["value"]["mean"] == pytest.approx(sum(moved))
     kb_s = found["traffic in all, in the mean"]
     assert kb_s["value"]["mean"] == pytest.approx(sum(moved) * 1e6 / (365 * 86_400))
-    assert kb_s["verdict"] == "above the 1 kB/s of its line"
+    assert kb_s["verdict"] == "above a node's bandwidth of 1 kB/s"
     assert all(one["value"]["seeds"] <= 2 and one["value"]["low"] >= 0 for one in told["answers"])
     assert found["finality behind"]["value"]["mean"] <= 3
     blocks = 365 * 86_400 / 120 * BLOCK_BYTES / 1e9
@@ -143,7 +143,7 @@ def test_the_command_answers_with_confidence_and_says_what_is_short(
     assert all(len(set(part["digests"])) == 2 for part in told["parts"])
     page = whatif_report.write(tmp_path / "out", told).read_text()
     assert json.loads((tmp_path / "out" / "what-if.json").read_text()) == told
-    assert "Short of what is asked" in page
+    assert "Warnings" in page
     assert all(command in page for part in told["parts"] for command in part["commands"])
 
 
@@ -176,7 +176,7 @@ def test_a_networks_own_file_says_what_the_description_does_not(tmp_path: Path) 
         read(file)
     file.write_text("slot_s = 20\nslot_timeout_ms = 1500\n")
     assert assumed(read(file)) == [
-        "chunks are watched by mainnet's HOURs: with those of 600 s three months would take days"
+        "durability uses mainnet's epoch length: with epochs of 600 s, simulating three months would take days"
     ]
 
 

@@ -273,9 +273,9 @@ def test_a_world_refuses_nonsense() -> None:
     with pytest.raises(ValueError, match="set lossy"):
         World(1, Puppet, LinkModel(loss=5))
     stage = Stage(1)
-    with pytest.raises(ValueError, match="own id"):
+    with pytest.raises(ValueError, match="own ID"):
         stage.world.add(node_id(0))
-    with pytest.raises(ValueError, match="a millisecond"):
+    with pytest.raises(ValueError, match="one millisecond"):
         stage.world.every(0, print)
 
 

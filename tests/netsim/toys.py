@@ -5,7 +5,7 @@ from random import Random
 from typing import NamedTuple
 
 from consensus.ids import Millis, NodeId
-from netsim.engine.checks import Check, Converges
+from netsim.engine.checks import Check, Report
 from netsim.engine.faults import Plan, apply
 from netsim.engine.links import TOR, LinkModel
 from netsim.engine.nodes import Make
@@ -33,6 +33,38 @@ STEADY = LinkModel(
 """A network without chance: 100 ms there, 1 s to dial, nothing breaks by itself."""
 
 Given = Mapping[tuple[str, tuple[int | str | bytes, ...]], bytes]
+
+
+class Converges(Check):
+    """Checks that a goal is reached within a bound after the last fault, and then holds for the rest of the run."""
+
+    def __init__(self, goal: str, reached: Callable[[World], bool], after: int, within_ms: int, every_ms: int) -> None:
+        self.goal = goal
+        self.reached = reached
+        self.after = after  # simulation time at which the last fault ends
+        self.deadline = after + within_ms
+        self.every_ms = every_ms
+        self.at: int | None = None  # the time since which the goal has held
+
+    def watch(self, world: World, report: Report) -> None:
+        """Poll periodically once the faults are over."""
+        world.every(self.every_ms, lambda: self._look(world, report), start=self.after)
+
+    def end(self, world: World, report: Report) -> None:
+        """Check the goal. A run that ends before the deadline fails, because it proves nothing."""
+        if world.now < self.deadline:
+            report(-1, f"the run ended {self.deadline - world.now} ms before {self.goal} was due")
+        else:
+            self._look(world, report)
+
+    def _look(self, world: World, report: Report) -> None:
+        if self.reached(world):
+            if self.at is None:
+                self.at = world.now
+        elif self.at is not None:
+            report(-1, f"{self.goal} held from {self.at}, but no longer holds")
+        elif world.now >= self.deadline:
+            report(-1, f"{self.goal} was not reached {self.deadline - self.after} ms after the last fault")
 
 
 def node_id(index: int) -> NodeId:

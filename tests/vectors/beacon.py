@@ -11,7 +11,6 @@ from consensus.replicas.deposits import Deposit, Receipt, challenge, receipt_id,
 from consensus.replicas.placement import (
     MEMBERS_MAX,
     Registrant,
-    first_holders,
     lots,
     order,
     placement_key,
@@ -19,6 +18,7 @@ from consensus.replicas.placement import (
     watcher,
 )
 from consensus.signing import KeyPair
+from tests.consensus.reference import first_holders
 
 NETWORK = Network(bytes(range(32)))
 SECRET = bytes(range(0x40, 0x60))

@@ -63,7 +63,7 @@ def test_a_row_is_a_version_a_hash_and_cbor() -> None:
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_checkpoint_file_of_before_is_told_apart(version: int) -> None:
     """Of before accounts came with it; of before it said who stores and who votes."""
-    with pytest.raises(MalformedError, match="of another version"):
+    with pytest.raises(MalformedError, match="unsupported checkpoint file version"):
         split(bytes.fromhex(vector(f"checkpoint_v{version}")["file"]))
 
 
