@@ -362,7 +362,10 @@ def test_what_breaks_no_rule_is_taken_in(place: Place) -> None:
 
 SHAMED: dict[str, tuple[str, Callable[[Place, State], BlockBody]]] = {
     "vote": ("not a voter", lambda p, state: BlockBody(votes=(p.village.vote(state, 6),))),
-    "report": ("nobody registered", lambda p, state: BlockBody(reports=(p.village.report(state, 2, 6),))),
+    "report": (
+        "report from an unregistered node",
+        lambda p, state: BlockBody(reports=(p.village.report(state, 2, 6),)),
+    ),
     "registration": (
         "from an expelled node",
         lambda p, state: BlockBody(registrations=(p.village.registration(state, 6),)),

@@ -85,14 +85,14 @@ def test_a_run_that_holds_says_so_and_shows_no_progress_in_a_pipe(capsys: pytest
         (["run", "bootstrap", "--option", "messages=many"], 2, "messages must be a number, not many"),
         (["run", "bootstrap", "--nodes", "1"], 2, "at least 2 nodes, not 1"),
         (["run", "bootstrap", "--seed", str(1 << 63)], 2, "must be a signed 64-bit integer"),
-        (["compare", "nowhere", "nowhere"], 3, "nowhere cannot be read: there is no such file"),
+        (["compare", "nowhere", "nowhere"], 3, "nowhere cannot be read: no such file or directory"),
         (["compare", "README.md", "README.md"], 3, "README.md is not JSON"),
-        (["run", "nowhere.toml"], 3, "nowhere.toml cannot be read: there is no such file"),
-        (["replay", "/dev/zero"], 3, "/dev/zero is a device, and no tape"),
+        (["run", "nowhere.toml"], 3, "nowhere.toml cannot be read: no such file or directory"),
+        (["replay", "/dev/zero"], 3, "/dev/zero is a device, not a valid replay file"),
         (["compare", "/dev/zero", "/dev/zero"], 3, "/dev/zero is a device"),
         (["what-if", "/dev/zero"], 3, "/dev/zero is a device"),
         (["run", "/dev/zero.toml"], 3, "/dev/zero.toml cannot be read"),
-        (["replay", "nowhere.tape"], 3, "nowhere.tape cannot be read: there is no such file"),
+        (["replay", "nowhere.tape"], 3, "nowhere.tape cannot be read: no such file or directory"),
     ],
 )
 def test_what_cannot_be_run_is_one_sentence_on_stderr(
@@ -152,7 +152,7 @@ def test_where_nothing_can_be_written_nothing_is_run(
     out, err = capsys.readouterr()
     assert out == ""
     assert err.count("\n") == 1
-    assert "what should be a folder in its name is a file" in err
+    assert "a part of the path is a file, not a directory" in err
 
 
 @pytest.mark.component

@@ -87,7 +87,7 @@ def test_what_was_run_differently_is_said() -> None:
         "option rate: none and 20",
         "virtual seconds: 3600 and 60.5",
         "B was interrupted",
-        "in B LookUps broke",
+        "in B, LookUps failed",
     ]
 
 

@@ -66,12 +66,12 @@ def test_a_plan_is_read_from_toml() -> None:
         ("[[crash]", "the plan is not valid TOML"),
         ("[[meteor]]", "there is no fault [[meteor]]"),
         ("[crash]\nnode = 1", "in double brackets"),
-        ("[[crash]]\nnode = 1", "[[crash]] lacks at"),
+        ("[[crash]]\nnode = 1", "[[crash]] is missing at"),
         ("[[crash]]\nnode = 1\nat = 1\nwhy = 1", "[[crash]] has no field why"),
-        ("[[crash]]\nnode = 1.5\nat = 1", "[[crash]] node is a whole number"),
-        ("[[crash]]\nnode = true\nat = 1", "[[crash]] node is a whole number"),
-        ("[[heal]]\nname = 1\nat = 1", "[[heal]] name is text"),
-        ("[[gone]]\nnodes = 1\nat = 1", "[[gone]] nodes is a list"),
+        ("[[crash]]\nnode = 1.5\nat = 1", "[[crash]] node must be a whole number"),
+        ("[[crash]]\nnode = true\nat = 1", "[[crash]] node must be a whole number"),
+        ("[[heal]]\nname = 1\nat = 1", "[[heal]] name must be text"),
+        ("[[gone]]\nnodes = 1\nat = 1", "[[gone]] nodes must be a list"),
     ],
 )
 def test_what_is_no_plan_is_refused_with_a_sentence(text: str, sentence: str) -> None:

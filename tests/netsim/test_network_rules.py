@@ -108,7 +108,7 @@ def test_a_world_without_slots_takes_no_rules_and_no_file_that_is_none(
     assert "is passed with --network" in capsys.readouterr().err
     file.write_text("lucid-network 1\nAAAA\n")
     assert main(["run", "agree-steady", "--network", str(file)]) == USAGE
-    assert "no network file" in capsys.readouterr().err
+    assert "not a valid network file" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.has_slots])

@@ -5,6 +5,7 @@ import re
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -227,6 +228,7 @@ def test_shrinking_keeps_its_budget_and_tries_no_contradiction() -> None:
 
 
 def test_a_tape_tells_the_code_by_every_module_that_a_run_is_made_of() -> None:
+    import_module("netsim.__main__")  # do not rely on other tests to load the scenarios
     made_of = ("consensus", "netsim", "node.overlay")
     loaded = {
         Path(module.__file__ or "")
