@@ -1,4 +1,4 @@
-"""One session on one machine: captured, cut, sealed, listed; no network."""
+"""The recording pipeline: captures, chunks, seals and lists one session on one machine, without any network."""
 
 from consensus.module_aliases import install
 

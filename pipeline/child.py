@@ -1,9 +1,9 @@
-"""Child processes that never outlive us, not even when we are killed.
+"""Child processes that never outlive their parent, even if the parent is killed.
 
-Linux sends a child its parent-death signal when the *thread* that forked it ends, not the process. trio's own
-`open_process` forks in a worker thread which ends after ten idle seconds and would take the child with it, so children
-are started here, inline, by the thread that runs trio (a fork takes 1-3 ms). util-linux' `setpriv` arms the signal and
-then becomes the program, so the pid is the program's own and no Python code runs between fork and exec.
+Linux sends the parent-death signal when the *thread* that forked the child exits, not the process. trio's
+`open_process` forks in a worker thread, which exits after ten idle seconds and would take the child with it. Children
+are therefore started inline, by the thread that runs trio (a fork takes 1-3 ms). `setpriv` from util-linux sets the
+signal and then execs the program, so the PID is the program's own and no Python code runs between fork and exec.
 """
 
 import os
@@ -17,12 +17,12 @@ from typing import Final
 import trio
 
 GRACE_S: Final = 2.0
-"""How long a child may take to end by itself before it is killed."""
+"""Time that a child gets to exit before it is killed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """A running process of ours; `pidfd` becomes readable when it ends."""
+    """A running child process. `pidfd` becomes readable when it exits."""
 
     process: "subprocess.Popen[bytes]"
     pidfd: int
@@ -32,11 +32,13 @@ class Child:
         return self.process.pid
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal; a child that is already gone takes no notice."""
+        """Send a signal. This does nothing if the child has already exited."""
         self.process.send_signal(number)
 
     async def wait(self) -> int:
-        """The exit status, negative for the signal that killed it; for one waiting task at a time."""
+        """Wait for the exit status, which is negative if a signal killed the child. Only one task may wait at a
+        time.
+        """
         if self.process.returncode is None:
             await trio.lowlevel.wait_readable(self.pidfd)
         return self.process.wait()
@@ -51,10 +53,12 @@ async def child(
     pass_fds: Sequence[int] = (),
     ending: signal.Signals = signal.SIGKILL,
 ) -> AsyncIterator[Child]:
-    """The command, running in a session of its own (a terminal's ctrl-C is ours to translate) until the context is left.
+    """Run a command until the context exits.
 
-    It gets `ending` on the way out and when we die, SIGKILL GRACE_S later, and is reaped. Raises FileNotFoundError when
-    `setpriv` is missing; a missing program shows as status 127.
+    The child gets its own session, so Ctrl-C in a terminal reaches only the parent. It receives `ending` when the
+    context exits or the parent dies. On exit it is also sent SIGKILL after GRACE_S, and is reaped.
+
+    Raises FileNotFoundError if `setpriv` is missing. A missing program results in exit status 127.
     """
     process = subprocess.Popen(  # noqa: ASYNC220 - forked by this thread on purpose, see above
         ["setpriv", "--pdeathsig", ending.name.removeprefix("SIG"), "--", *command],

@@ -1,9 +1,10 @@
-"""The time within a session: the wall clock at its opening, and from then on what has passed, a suspend included.
+"""The session clock: the wall-clock time at the start of the session plus the elapsed time, including suspends.
 
-The rule: it never goes back and never leaps, whoever sets the wall clock meanwhile (NTP after boot, a VM's host, a person).
-The kernel counts three ways, and what is between them tells what happened: BOOTTIME runs on through a suspend and MONOTONIC
-stands still in it; the wall clock is moved against both. They are read one after the other, so the reading counts between
-which the least time passed: a busy machine, which may let us wait there, is not taken for a change.
+It never goes backwards or jumps when the wall clock is set (by NTP after boot, a VM's host or a user).
+
+Comparing the kernel's three clocks shows what happened: BOOTTIME advances during a suspend, MONOTONIC does not, and
+setting the wall clock moves it relative to both. The clocks cannot be read atomically, so they are sampled several
+times and the quickest sample is used. This keeps a scheduling delay from being mistaken for a clock change.
 """
 
 import time
@@ -13,23 +14,27 @@ from typing import Final, NamedTuple
 from consensus.ids import Millis
 
 LOOK_S: Final = 1.0
-"""How often to look at least: a suspend is told from the last look before it to the first one after."""
+"""Maximum polling interval. A suspend is reported as lasting from the last poll before it to the first poll after
+it.
+"""
 NOTABLE_MS: Final = 100
-"""What clocks may differ by unnoticed; NTP slews what is less, and that moves all three alike."""
+"""Smallest difference between clocks that is reported. NTP slews smaller offsets, which moves all three clocks
+alike.
+"""
 
 _MS: Final = 1_000_000
 _TRIES: Final = 3
 
 
 class Suspended(NamedTuple):
-    """The machine slept somewhere between two moments of the session, in which it was awake."""
+    """A suspend that occurred between two session times at which the machine was awake."""
 
     first: Millis
     last: Millis
 
 
 class ClockSet(NamedTuple):
-    """The wall clock was moved: what it says now, and what it would have said."""
+    """A change of the wall clock: it now reads `shows`, and would otherwise have read `was`."""
 
     at: Millis
     was: Millis
@@ -37,23 +42,23 @@ class ClockSet(NamedTuple):
 
 
 class SessionClock:
-    """One session's clock, which starts with it; `look` may be called from one thread, `now` from any."""
+    """The clock of one session. Poll it from one thread only; `now` is thread-safe."""
 
     def __init__(self, read: Callable[[int], int] = time.clock_gettime_ns) -> None:
         self._read = read
         self._begun = read(time.CLOCK_BOOTTIME)
         self._opened = read(time.CLOCK_REALTIME) // _MS
         self._ahead = 0
-        """Of the session's time: the wall clock, as far as it was told."""
+        """Offset of the wall clock from the session time, as last reported."""
         self._asleep = self._difference(time.CLOCK_MONOTONIC)
         self._seen = self.now()
 
     def now(self) -> Millis:
-        """The session's time in Unix milliseconds, if the wall clock was right at the opening."""
+        """Return the session time: Unix milliseconds, provided that the wall clock was correct at the start."""
         return Millis(self._opened + (self._read(time.CLOCK_BOOTTIME) - self._begun) // _MS)
 
     def look(self) -> tuple[Suspended | ClockSet, ...]:
-        """What happened to the clocks since the last look, in the order in which it is to be told."""
+        """Return the clock events since the last poll, in the order in which to report them."""
         found: list[Suspended | ClockSet] = []
         asleep, now = self._difference(time.CLOCK_MONOTONIC), self.now()
         if asleep - self._asleep >= NOTABLE_MS * _MS:
@@ -67,7 +72,7 @@ class SessionClock:
         return tuple(found)
 
     def _difference(self, clock: int) -> int:
-        """How far BOOTTIME is ahead of another clock, in ns."""
+        """Return how far BOOTTIME is ahead of another clock, in nanoseconds."""
         readings = [
             (self._read(time.CLOCK_BOOTTIME), self._read(clock), self._read(time.CLOCK_BOOTTIME)) for _ in range(_TRIES)
         ]

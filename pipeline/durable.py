@@ -1,10 +1,10 @@
-"""Putting a file into its place: whole, durable and under a name that was free, or not there at all; what every writer ends with.
+"""Atomic, durable file creation and replacement.
 
-    new file:  unnamed, or hidden beside its place → written, synced → named, where no other file is → the folder synced
+    new file:  unnamed or hidden in the target directory → written, synced → linked to a free name → directory synced
 
-USB sticks, network shares and other programs' filesystems lack some of it: hard links, files without a name, a sync of folders.
-Each step takes the best way that the filesystem has. Only where it can neither link nor rename to a free name alone, a kill in the
-instant between claiming the name and taking it leaves an empty file.
+USB sticks, network shares and FUSE filesystems may not support hard links, unnamed files or syncing a directory, so
+each step uses the best method available. On a filesystem that supports neither hard links nor a rename without
+replacement, a kill between reserving the name and renaming to it leaves an empty file.
 """
 
 import errno
@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 _UNSYNCED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
-"""What filesystems say that do not sync folders."""
+"""Errors returned by filesystems that cannot sync a directory."""
 _HERE: Final = -100
 _NOREPLACE: Final = 1
 
 
 def sync(path: Path) -> None:
-    """Wait until a folder's names, or a file's content, are on the disk; raises OSError."""
+    """Flush a directory's entries or a file's content to disk. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -34,12 +34,12 @@ def sync(path: Path) -> None:
 
 @contextmanager
 def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path] | None = None) -> Iterator[BinaryIO]:
-    """A new file to be written, which has its name when the block has ended well, and is gone otherwise.
+    """Open a new file for writing. It gets its name if the block succeeds, and is removed otherwise.
 
-    When its name was taken meanwhile, it gets the one that `instead` gives, or the next.
+    If the name has been taken in the meantime, `instead` is called for another one until a free name is found.
 
-    Refuses before the block what would fail after it: raises FileExistsError for a name that is taken, and OSError where no
-    file can be made, or none of so many bytes.
+    Predictable failures are raised before the block runs: FileExistsError if the name is taken, and OSError if no file
+    of `size` bytes can be created.
     """
     if os.path.lexists(file):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(file))
@@ -53,7 +53,7 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
             while True:
                 try:
                     if hidden is None:
-                        # A folder's descriptor makes Python call linkat, the only way to give an unnamed file its name.
+                        # Passing a dir_fd makes Python call linkat, the only way to name an unnamed file.
                         os.link(f"/proc/self/fd/{fd}", file, src_dir_fd=fd, follow_symlinks=True)
                     else:
                         _name(hidden, file)
@@ -65,21 +65,21 @@ def new(file: Path, mode: int = 0o600, size: int = 0, instead: Callable[[], Path
     finally:
         if hidden is not None:
             hidden.unlink(missing_ok=True)
-    with suppress(PermissionError):  # a folder that takes files and shows none
+    with suppress(PermissionError):  # a directory that is writable but not readable
         sync(file.parent)
 
 
 def create(file: Path, data: bytes, mode: int = 0o600) -> None:
-    """A new file, whole and durable or not there at all; raises FileExistsError where there is one, OSError."""
+    """Create a file atomically and durably. Raises FileExistsError if it exists, or another OSError."""
     with new(file, mode, len(data)) as out:
         out.write(data)
 
 
 def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
-    """The file with other content: at every moment, and after a kill or a power cut, it is the old one or the new one.
+    """Replace a file's content atomically: even after a kill or a power cut, it is either the old or the new content.
 
-    One writer at a time; what a killed one left beside the file is removed. Behind a symbolic link it is the file that changes.
-    Raises OSError.
+    Only one writer may run at a time, because temporary files left by a killed writer are removed. If `file` is a
+    symbolic link, its target is replaced. Raises OSError.
     """
     file = Path(os.path.realpath(file))
     for left in file.parent.glob(f".{file.name}.*.tmp"):
@@ -99,7 +99,7 @@ def replace(file: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 def _hidden(folder: Path, mode: int) -> tuple[int, Path | None]:
-    """A file without a name, so that a killed writer leaves nothing; where there is no such thing, under a hidden one."""
+    """Open an unnamed file, so that a killed writer leaves nothing behind. Fall back to a hidden name."""
     if os.path.exists("/proc/self/fd"):
         with suppress(OSError):
             return os.open(folder, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, mode), None
@@ -108,19 +108,19 @@ def _hidden(folder: Path, mode: int) -> tuple[int, Path | None]:
 
 
 def _check_room(fd: int, size: int) -> None:
-    """Raises OSError where the file cannot become so large: FAT32 has files below 4 GiB alone."""
+    """Raise OSError if the file cannot grow to `size` bytes. FAT32, for example, limits files to less than 4 GiB."""
     try:
         os.lseek(fd, size, os.SEEK_SET)
         os.lseek(fd, 0, os.SEEK_SET)
     except OSError as error:
         raise OSError(errno.EFBIG, os.strerror(errno.EFBIG)) from error
     disk = os.fstatvfs(fd)
-    if disk.f_blocks and disk.f_bavail * disk.f_frsize < size:  # some network shares do not tell
+    if disk.f_blocks and disk.f_bavail * disk.f_frsize < size:  # some network shares report no size
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 def _name(hidden: Path, file: Path) -> None:
-    """Give a hidden file its name; unlike a plain rename this never replaces what is there. Raises FileExistsError, OSError."""
+    """Name a hidden file. Unlike a plain rename, this never overwrites. Raises FileExistsError or another OSError."""
     try:
         os.link(hidden, file)
     except FileExistsError:
@@ -136,8 +136,8 @@ def _name(hidden: Path, file: Path) -> None:
 
 
 def _renamed(hidden: Path, file: Path) -> bool:
-    """Whether the kernel renamed it to a name that was free; raises FileExistsError for one that was not."""
-    import ctypes  # takes longer than the rename, and few need it
+    """Try renameat2 with RENAME_NOREPLACE and return whether it worked. Raises FileExistsError if the name is taken."""
+    import ctypes  # imported late: it takes longer than the rename and is rarely needed
 
     libc = ctypes.CDLL(None, use_errno=True)
     if not hasattr(libc, "renameat2"):

@@ -1,10 +1,10 @@
-"""What interrupts a session without ending it: a pause that its owner asked for, and the sleep of its machine.
+"""Interruptions that do not end a session: a pause requested by the owner, and a suspend of the machine.
 
-    source ──→ Breaks.source ──→ writer        one for each stream; every stream gets a gap of its own
+    source ──→ PauseController.source ──→ writer        one per stream; each stream records its own gap
 
-A pause ends the sources: what captures is not running, so nothing can slip through. They begin anew when it is over, and the
-gap lasts until the first of them has something again. A suspend is noticed with the next piece of any stream, or within a
-second, and the gap stands before that piece. Whatever else a source tells as a gap at that time is the same gap.
+A pause stops the sources, so nothing can be captured by accident. They restart on resume, and the gap lasts until they
+deliver data again. A suspend is detected with the next piece of any stream, or within a second, and its gap is placed
+before that piece. A gap that a source reports for the same period is merged with it.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -23,11 +23,11 @@ GRACE_MS: Final = 2_000
 NOTABLE_MS: Final = 1_000
 
 Capturing = Callable[[trio.MemorySendChannel[Piece], trio.Event], Awaitable[None]]
-"""A source that ends soon after its event is set, with everything sent, and may be called again."""
+"""A source that sends its remaining data and returns soon after its event is set. It can be called again."""
 
 
 class Breaks:
-    """The breaks of one session; `stop` ends it."""
+    """Handles the pauses and suspends of one session. `stop` is set when the session ends."""
 
     def __init__(self, clock: SessionClock, stop: trio.Event, was_set: Callable[[ClockSet], None]) -> None:
         self._clock, self._stop, self._was_set = clock, stop, was_set
@@ -38,20 +38,20 @@ class Breaks:
 
     @property
     def paused(self) -> str:
-        """Why the session is paused; empty when it is not."""
+        """The reason for the current pause, or an empty string if the session is not paused."""
         return self._pause
 
     @property
     def is_quiet(self) -> bool:
-        """Whether nothing is being captured any more: a pause has taken hold."""
+        """Whether a pause has taken effect, so that no source is capturing."""
         return bool(self._pause) and not any(line.capturing for line in self._lines)
 
     def pause(self, reason: str) -> None:
-        """Capture nothing until `resume`."""
+        """Stop all capture until `resume` is called."""
         self._change(self._pause or reason)
 
     def resume(self) -> None:
-        """Go on."""
+        """Resume capture."""
         self._change("")
 
     def _change(self, reason: str) -> None:
@@ -63,22 +63,22 @@ class Breaks:
         self._changed = trio.Event()
 
     async def settled(self) -> None:
-        """Wait until a pause has taken hold, is over again, or the session ends."""
+        """Wait until the pause has taken effect or is over, or the session ends."""
         await self._while(lambda: bool(self._pause) and not self.is_quiet)
 
     async def watch(self) -> None:
-        """Look at the clocks often enough, until cancelled."""
+        """Poll the clocks and report suspends until cancelled."""
         while True:
             await trio.sleep(LOOK_S)
             self.look()
             for line in tuple(self._lines):
                 with suppress(
                     trio.BrokenResourceError, trio.ClosedResourceError
-                ):  # its writer is gone, which is told elsewhere
+                ):  # the writer has exited, which is reported elsewhere
                     await line.tell()
 
     def look(self) -> Sequence[Suspended]:
-        """All suspends up to now."""
+        """Poll the clock and return all suspends so far."""
         for found in self._clock.look():
             match found:
                 case Suspended():
@@ -88,7 +88,7 @@ class Breaks:
         return self._suspends
 
     def source(self, capturing: Capturing, passed: Callable[[Fragment], None] = lambda _fragment: None) -> Source:
-        """The same source, going on after each break; `passed` hears of each fragment on its way out."""
+        """Wrap a source so that it restarts after each pause. `passed` is called with each outgoing fragment."""
 
         async def going_on(send: trio.MemorySendChannel[Piece]) -> None:
             line = _Line(send, self.look, self._clock.now, passed)
@@ -109,7 +109,7 @@ class Breaks:
         return going_on
 
     async def _capture(self, capturing: Capturing, line: "_Line") -> str:
-        """One run of the source; the reason of the pause that ended it, empty when it ended by itself or with the session."""
+        """Run the source once. Return the reason for the pause that stopped it, or "" if it was not paused."""
         ending, reason = trio.Event(), ""
         send, receive = trio.open_memory_channel[Piece](0)
 
@@ -137,7 +137,7 @@ class Breaks:
         return reason
 
     async def _while(self, holds: Callable[[], bool]) -> None:
-        """Wait until something no longer holds, or the session ends."""
+        """Wait until `holds` returns False or the session ends."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cancel_at_stop, nursery.cancel_scope)
             while holds():
@@ -150,7 +150,7 @@ class Breaks:
 
 
 class _Line:
-    """A stream's pieces with the gaps that breaks left in it."""
+    """Forwards the pieces of one stream and inserts the gaps caused by pauses and suspends."""
 
     def __init__(
         self,
@@ -161,18 +161,18 @@ class _Line:
     ) -> None:
         self._send, self._look, self._now, self._passed = send, look, now, passed
         self._lock = trio.Lock()
-        self._last = now()  # up to when the stream has something
-        self._missed = Millis(0)  # up to when it was told to have nothing
+        self._last = now()  # end of the last piece
+        self._missed = Millis(0)  # end of the last reported gap
         self._told = len(look())
         self._away: Gap | None = None
         self.capturing = False
 
     def away(self, reason: str) -> None:
-        """The source rests from now on, until its next piece."""
+        """Start a gap that lasts until the source's next piece."""
         self._away = self._away or Gap(self._now(), self._now(), reason)
 
     async def take(self, piece: Piece) -> None:
-        """Send a piece, and before it what was missing."""
+        """Send a piece, preceded by any pending gap."""
         async with self._lock:
             match piece:
                 case Fragment():
@@ -180,26 +180,27 @@ class _Line:
                     self._passed(piece)
                     await self._send.send(piece)
                 case Gap():
-                    # A picture from before may come first after a suspend: then the source tells again what has been told.
+                    # The first frame after a suspend may have been captured before it. The source then reports a gap
+                    # that has already been sent.
                     rest = Gap(max(piece.first, self._missed), piece.last, piece.reason)
                     is_new = rest.first == piece.first or rest.last - rest.first >= NOTABLE_MS
                     await self._gap(piece.last, rest if is_new else None)
             self._last = max(self._last, piece.last)
 
     async def tell(self) -> None:
-        """Send the gap of a suspend though the stream has nothing new, once its source had the time to say what it missed."""
+        """Send the gap of a suspend on an idle stream, after giving the source time to report a gap itself."""
         async with self._lock:
             slept = self._look()[self._told :]
             if self._away is None and slept and self._now() - slept[-1].last >= GRACE_MS:
                 await self._gap(self._now(), None)
 
     async def close(self) -> None:
-        """Send the gap that nothing has ended."""
+        """Send the gap that is still open, if any."""
         async with self._lock:
             await self._gap(self._now(), None)
 
     async def _gap(self, until: Millis, other: Gap | None) -> None:
-        """One gap for all that was missing since the last piece; `other` is what the source itself tells."""
+        """Send one gap for everything missing since the last piece. `other` is a gap reported by the source."""
         slept = self._look()[self._told :]
         self._told += len(slept)
         missing = [Gap(max(self._last, one.first), one.last, SUSPENDED) for one in slept]

@@ -1,11 +1,11 @@
-"""One session from its opening to its manifest: the stages joined by bounded channels.
+"""Records one session from its opening to its manifest, connecting the stages with bounded channels.
 
-    sources ─→ channel (16) ─→ writer ─→ bench of workers ─→ sink, ledger        one line a stream
-    every 30 s: head over what was sealed and what is safe in the journals ─→ ledger
-    all streams ended ─→ last head ─→ manifest ─→ ledger; the ephemeral key is dropped
+    sources ─→ channel (16) ─→ writer ─→ worker pool ─→ sink, ledger        once per stream
+    every 30 s: a head over the sealed chunks and the synced journals ─→ ledger
+    all streams ended ─→ last head ─→ manifest ─→ ledger; the ephemeral key is discarded
 
-The session is in the ledger before its first byte is taken. Whatever fails on the way (a source that cannot go on, a
-full disk) ends it early, with everything sealed and an incident in the manifest. Source: docs/architecture.md.
+The opening is in the ledger before the first byte is accepted. Any failure, such as a lost source or a full disk, ends
+the session early, with all data sealed and an incident in the manifest. Source: docs/architecture.md.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -46,23 +46,23 @@ HEAD_SECONDS: Final = 30.0
 CHANNEL_PIECES: Final = 16
 WORKERS: Final = 2
 LAST_CHUNKS: Final = 256
-"""A session stops this many chunks before CHUNKS_MAX: what its sources have sent by then is still sealed."""
+"""A session stops this many chunks before CHUNKS_MAX, so that data already sent by its sources can still be sealed."""
 
 Source = Callable[[trio.MemorySendChannel[Piece]], Awaitable[None]]
-"""Sends a stream's pieces and returns when there are no more, or when its `stop` event says so."""
+"""Sends a stream's pieces, and returns when there are no more or its `stop` event is set."""
 
 
 class SourceLostError(LucidError):
-    """A source cannot go on; the sentence becomes the session's reason."""
+    """A source cannot continue. The message is recorded in the manifest as the reason for the session's end."""
 
 
 class SessionNotClosedError(LucidError):
-    """The session could not be closed: what was taken is in its journals, and `lucid-node recover` closes it."""
+    """The session could not be closed. Its data is in the journals, and `lucid-node recover` closes it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What a session is recorded under."""
+    """The opening and the keys with which a session is recorded."""
 
     opening: Opening
     identity: KeyPair
@@ -71,13 +71,13 @@ class Terms:
 
     @property
     def bounds(self) -> Bounds:
-        """The chunk bounds that the opening states."""
+        """The chunk bounds specified in the opening."""
         return Bounds(self.opening.chunk_low, self.opening.chunk_high, self.opening.chunk_age_ms)
 
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """Where a session is kept: sealed bytes, records, and the folder of its journals."""
+    """The storage of a session: the chunk store, the ledger for its records, and the directory for its journals."""
 
     sink: ChunkKeeper
     ledger: Ledger
@@ -86,7 +86,7 @@ class Places:
 
 @dataclass(slots=True)
 class _Heads:
-    """The chain of heads as it grows."""
+    """The state of a session's chain of heads."""
 
     opening: Opening
     key: KeyPair
@@ -96,7 +96,7 @@ class _Heads:
     leaves: list[Digest] = field(default_factory=list)
 
     def next(self, at: Millis, writers: Sequence[Writer]) -> tuple[Signed, Digest]:
-        """The next head, signed, and its identity; never earlier than the one before it, if the clock was set back."""
+        """Return the next signed head and its digest. Its time never precedes the previous head's."""
         self.at = max(self.at, at)
         tails = tuple(writer.tail for writer in writers if writer.tail is not None)
         network = self.opening.network
@@ -104,7 +104,7 @@ class _Heads:
         return sign(head, self.key, network), identity(head, network)
 
     def advance(self, digest: Digest, leaves: int) -> None:
-        """The head is in the ledger: the next one follows it."""
+        """Advance the chain after a head has been stored in the ledger."""
         self.number, self.previous = self.number + 1, digest
         del self.leaves[:leaves]
 
@@ -123,11 +123,14 @@ async def record(
     participants: Sequence[Participant] = (),
     begun: Callable[[], None] = lambda: None,
 ) -> Manifest:
-    """Record until the sources end or `stop` is set, and return the manifest that is then in the ledger.
+    """Record until the sources end or `stop` is set, then store the manifest in the ledger and return it.
 
-    A source may be the descriptor of a regular file instead. When one source ends or fails, `stop` is set for the
-    others. `exact`: the video stream is bytes without structure. `notes` and `participants` may grow until the end. Raises
-    NotClosed, NoRoom and OSError when not even the manifest could be kept; the session then stays open for recovery.
+    A source may also be the descriptor of a regular file. When one source ends or fails, `stop` is set for the others.
+    `exact` means that the video stream is unstructured data. The caller may append to `notes` and `participants` until
+    the end.
+
+    Raises SessionNotClosedError, NoSpaceError or OSError if the manifest cannot be stored. The session then stays open
+    for recovery.
     """
     opening = terms.opening
     await places.ledger.opened(sign(opening, terms.identity, opening.network))
@@ -173,7 +176,7 @@ async def _line(
     now: Callable[[], Millis],
     failed: Callable[[Exception], None],
 ) -> None:
-    """One stream from its source to its writer; whatever ends it ends the session."""
+    """Connect one stream's source to its writer. When the stream ends for any reason, the session ends."""
     try:
         if isinstance(source, int):
             if not await writer.run_file(source, now, stop):
@@ -194,13 +197,13 @@ async def _feed(source: Source, send: trio.MemorySendChannel[Piece], failed: Cal
         try:
             await source(send)
         except* trio.BrokenResourceError:
-            pass  # the writer is gone, and its line tells why
+            pass  # the writer has exited, and its task reports the cause
         except* (SourceLostError, OSError) as errors:
             failed(cause(errors))
 
 
 def cause(errors: BaseException) -> Exception:
-    """The first exception inside a group, however deep; raises it again if it is none to be handled."""
+    """Return the first exception in a possibly nested group. Re-raise it if it is not an Exception."""
     first: BaseException = errors
     while isinstance(first, BaseExceptionGroup):
         first = first.exceptions[0]
@@ -220,7 +223,7 @@ async def _beat(
     with scope:
         while True:
             await trio.sleep(HEAD_SECONDS)
-            with trio.CancelScope(shield=True):  # a head that is in the ledger has to be in the chain
+            with trio.CancelScope(shield=True):  # a head stored in the ledger must also advance the chain
                 try:
                     await _head(heads, writers, ledger, now)
                 except (OSError, NoSpaceError) as error:
@@ -246,7 +249,7 @@ async def _close(
 ) -> Manifest:
     if unstored := sum(writer.unstored for writer in writers):
         raise SessionNotClosedError(
-            f"{unstored} bytes could not be stored ({failures[0]}); what is journalled waits for recovery"
+            f"{unstored} bytes could not be stored ({failures[0]}); the journalled data is kept for recovery"
         )
     opening = terms.opening
     for writer in writers:

@@ -1,4 +1,4 @@
-"""What a recording needs of the place that keeps it: the seams that node/store implements."""
+"""The storage interfaces that a recording needs. node.store implements them."""
 
 import errno
 import os
@@ -14,7 +14,7 @@ from pipeline.proofs.manifest import Chunk, GapNote, Opening, Signed
 
 
 class NoSpaceError(LucidError):
-    """The disk is full, or the quota for sealed chunks is used up; free space or raise the quota."""
+    """The disk is full, or the quota for sealed chunks is exhausted. Free some space or raise the quota."""
 
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT)
@@ -22,7 +22,7 @@ FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 @contextmanager
 def said_full(place: Path) -> Iterator[None]:
-    """A write that the disk of a place has no room for raises NoRoom."""
+    """Convert a disk-full error in the block to a NoSpaceError that names `place`."""
     try:
         yield
     except OSError as error:
@@ -32,7 +32,7 @@ def said_full(place: Path) -> Iterator[None]:
 
 
 def free_bytes(folder: Path) -> int:
-    """What is free on the disk where a folder lies, or would."""
+    """Return the free space on the disk that holds a directory, which need not exist yet."""
     while not folder.exists():
         folder = folder.parent
     disk = os.statvfs(folder)
@@ -40,34 +40,34 @@ def free_bytes(folder: Path) -> int:
 
 
 class ChunkSink(Protocol):
-    """Takes sealed chunks; blocking, called from worker threads."""
+    """Stores sealed chunks. Its methods block and are called from worker threads."""
 
     def put(self, digest: Digest, sealed: memoryview, *, reserve: bool = False) -> None:
-        """Keep the bytes under their BLAKE3; once it returns they survive a power cut. Raises NoRoom, OSError.
+        """Store a chunk durably under its BLAKE3 digest. Raises NoSpaceError or OSError.
 
-        With `reserve` the space that is kept free for winding up may be used, and the quota is passed over.
+        With `reserve`, the space reserved for closing a session may be used, and the quota is ignored.
         """
 
 
 class Ledger(Protocol):
-    """Keeps a session's records as they come about; each call is durable when it returns, and raises NoRoom, OSError."""
+    """Stores a session's records. Each call is durable when it returns, and may raise NoSpaceError or OSError."""
 
     async def opened(self, opening: Signed) -> None:
-        """Keep the opening; called once, before the first frame."""
+        """Store the opening. Called once, before the first frame."""
 
     async def sealed(self, chunk: Chunk, gaps: Sequence[GapNote]) -> None:
-        """Keep a chunk whose bytes are durable, with the gaps that lie in it; in order for each stream."""
+        """Store the entry and the gaps of a chunk whose file is durable. Called in order for each stream."""
 
     async def headed(self, head: Signed) -> None:
-        """Keep a head."""
+        """Store a head."""
 
     async def closed(self, manifest: Signed) -> None:
-        """Keep the manifest: the session is over."""
+        """Store the manifest, which closes the session."""
 
 
 @dataclass(frozen=True, slots=True)
 class Interrupted:
-    """What the ledger holds of a session that has no manifest."""
+    """The ledger's records of a session that has no manifest."""
 
     opening: Opening
     chunks: Sequence[Chunk]
@@ -76,15 +76,15 @@ class Interrupted:
 
 
 class ChunkSource(Protocol):
-    """Gives sealed chunks back; blocking."""
+    """Reads sealed chunks. Its methods block."""
 
     def read(self, digest: Digest) -> bytes:
-        """The bytes kept under the digest, unchecked: whoever reads verifies. Raises KeyError when absent."""
+        """Return the bytes stored under a digest, which the caller must verify. Raises KeyError if there are none."""
 
 
 class ChunkKeeper(ChunkSink, ChunkSource, Protocol):
-    """Both: what recovery needs, which reads what no head vouches for before it signs it."""
+    """Stores and reads chunks. Recovery needs both, because it checks the chunks that no head covers before signing."""
 
 
-# Names of earlier releases.
+# Aliases from earlier releases.
 NoRoom = NoSpaceError

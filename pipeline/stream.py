@@ -1,7 +1,7 @@
-"""What flows from a source into the recording: fragments, the gaps between them, and the streams they make.
+"""The data that sources send to a recording: streams, their fragments, and the gaps between fragments.
 
-A session has a video stream, and may have an audit trail and sound; a fragment is the smallest piece that a reader can use by itself (one fMP4
-fragment, some whole audit lines), so chunks are cut between fragments wherever their size allows it.
+A session has a video stream, and optionally an audit trail and sound. A fragment is the smallest independently readable
+unit (one fMP4 fragment, or some complete audit lines), so chunks are cut between fragments whenever their size allows.
 """
 
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ from consensus.ids import Millis
 
 
 class Stream(IntEnum):
-    """The streams of a session; the number is part of every format."""
+    """The streams of a session. The numbers are part of the stored formats."""
 
     VIDEO = 0
     AUDIT = 1
@@ -20,7 +20,7 @@ class Stream(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Fragment:
-    """Consecutive bytes of a stream and when their source delivered the first and the last of them."""
+    """Consecutive bytes of a stream, with the times at which the source delivered the first and the last."""
 
     data: bytes
     first: Millis
@@ -29,7 +29,7 @@ class Fragment:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """A stretch of time in which a source delivered nothing: it had died, was paused, or its machine slept."""
+    """A period in which a source delivered nothing because of a crash, a pause or a suspend."""
 
     first: Millis
     last: Millis

@@ -1,1 +1,1 @@
-"""Somebody else at this desktop: who may come, what he sees, and what he may do."""
+"""Live desktop sharing: who may connect, what guests see, and what they may do."""

@@ -1,4 +1,4 @@
-"""What a guest needs in order to enter: a valid invitation, and a signature under the notice of the recording."""
+"""Admission of guests, which requires a valid invitation and a signature on the recording notice."""
 
 import json
 import secrets
@@ -41,19 +41,19 @@ class Invitations:
         self._entries[secret].node = node
 
     def redeem(self, secret: bytes, node: NodeId, now: Millis, objection: str) -> bool:
-        """Bind an invitation to a node, and return whether it is for an observer. Raises NotLetIn.
+        """Bind an invitation to a node, and return whether it is for an observer. Raises GuestRefusedError.
 
-        `objection` is what the policy has against this node. Only the holder of a valid secret learns it.
+        `objection` is the policy's reason to refuse this node, if any. It is disclosed only if the secret is valid.
         """
         entry = self._entries.get(secret)
         if entry is None or entry.node not in {None, node}:
             raise GuestRefusedError(
-                "this invitation was used already, or is not for this desktop: ask its owner for another one"
+                "this invitation was already used, or is not for this desktop: ask the owner for a new one"
             )
         if objection:
             raise GuestRefusedError(objection)
         if entry.node is None and now > entry.expires:
-            raise GuestRefusedError("this invitation has expired: ask the desktop's owner for another one")
+            raise GuestRefusedError("this invitation has expired: ask the desktop's owner for a new one")
         entry.node = node
         return entry.watches
 
@@ -63,7 +63,7 @@ class Invitations:
         return [{"watches": one.watches, "expires": one.expires} for one in entries]
 
     def is_guest(self, node: NodeId) -> bool:
-        """Return whether a node has redeemed an invitation to work here, whether or not it is connected now."""
+        """Return whether a node has redeemed an invitation as a non-observer, whether or not it is connected now."""
         return any(entry.node == node and not entry.watches for entry in self._entries.values())
 
     def revoke(self, node: NodeId) -> None:
@@ -76,7 +76,10 @@ class Invitations:
 
 
 async def ask_consent(node: NodeId, stream: trio.abc.Stream, said: DeskMessages, of: Opening, policy: bytes) -> bytes:
-    """Send the notice with the signed policy, and return the guest's signature under it. Raises NotLetIn, Nonsense."""
+    """Send the recording notice and the signed policy, and return the guest's signature.
+
+    Raises GuestRefusedError or BadMessageError.
+    """
     facts = {
         "session": of.session.hex(),
         "network": of.network.hex(),
@@ -87,5 +90,5 @@ async def ask_consent(node: NodeId, stream: trio.abc.Stream, said: DeskMessages,
     await stream.send_all(DeskMessage(Said.TERMS, json.dumps(facts).encode()).pack())
     signature = await said.expect(Said.CONSENT)
     if not verify(node, signature, "consent", of.network, consent(of.session, of.policy, of.started)):
-        raise GuestRefusedError("your node has not signed the notice of the recording, which every guest must")
+        raise GuestRefusedError("your node has not signed the recording notice, which is required of every guest")
     return signature

@@ -1,4 +1,4 @@
-"""Distributes the recorded frames to everyone who watches, and adapts the capture to their connections."""
+"""Distributes the recorded frames to all viewers, and adapts the capture to their connections."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
@@ -14,17 +14,17 @@ FPS_MIN: Final = 2
 
 
 class Pacing(Protocol):
-    """What a shared desktop asks of the capture."""
+    """The controls that a shared desktop needs from the capture."""
 
     def keyframe(self) -> None:
-        """Make the next frame a keyframe, and take it at once."""
+        """Request an immediate keyframe."""
 
     def pace(self, fps: int) -> None:
-        """Take at most so many frames a second."""
+        """Limit the frame rate to `fps`."""
 
 
 class Broadcast:
-    """`guests` is the desktop's own list, which changes as they come and go."""
+    """Sends frames to viewers. `guests` is the desktop's own list, which changes as guests connect and leave."""
 
     def __init__(self, guests: list[Guest], pacing: Pacing, fps: int) -> None:
         self._guests, self._pacing, self._fps_max, self._fps = guests, pacing, fps, fps
@@ -33,12 +33,12 @@ class Broadcast:
         self._epoch, self._number, self._slowed_at = b"", 0, 0.0
 
     def join(self, guest: Guest) -> None:
-        """Start the picture for a new guest."""
+        """Start the video for a new guest."""
         guest.expect(self._epoch)
         self._pacing.keyframe()
 
     def show(self, fragment: Fragment) -> bool:
-        """Offer a recorded frame to everyone; return whether it starts an epoch."""
+        """Offer a recorded frame to all viewers, and return whether it starts a segment."""
         epoch, frame, is_key = parts_of(fragment.data)
         self._epoch, self._number = epoch or self._epoch, self._number + 1
         for guest in (*self._guests, *self._owners):
@@ -48,7 +48,7 @@ class Broadcast:
         return bool(epoch)
 
     async def look_on(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
-        """Send the picture to the owner until cancelled; `send` takes as long as the connection does."""
+        """Send the video to the owner until cancelled. `send` must block while the connection is busy."""
 
         async def send_and_acknowledge(data: bytes) -> None:
             await send(data)
@@ -62,11 +62,11 @@ class Broadcast:
             self._owners.remove(viewer)
 
     def adapt(self) -> None:
-        """Record only as many frames as the working guests can follow. Call it a few times a second."""
+        """Limit the frame rate to what the non-observers can keep up with. Call this a few times a second."""
         wanted, now = min(self._fps + 1, self._fps_max), trio.current_time()
         if slow := [guest.lag_ms / 1000 for guest in self._guests if guest.slows]:
             wanted = self._fps
-            if now - self._slowed_at > max(slow):  # the last reduction shows no sooner
+            if now - self._slowed_at > max(slow):  # the last reduction takes this long to show an effect
                 wanted, self._slowed_at = max(FPS_MIN, self._fps * 3 // 4), now
         if wanted != self._fps:
             self._fps = wanted

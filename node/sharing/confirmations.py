@@ -1,8 +1,8 @@
-"""The second step of a grant that was typed or clicked, which a guest with the keyboard or the mouse could have done.
+"""Confirmation of grants that were typed or clicked, which a guest with keyboard or mouse access could have done.
 
     grant ──→ guests' input is dropped ──→ input in transit drains ──→ the question appears ──→ answer, or timeout
 
-The question's code is drawn after guests have lost control, so it cannot have been typed ahead.
+The confirmation code is generated after guests have lost control, so it cannot have been typed ahead.
 """
 
 import secrets
@@ -15,7 +15,7 @@ from node.sharing.desktop import SharedDesktop
 
 T = TypeVar("T")
 DRAIN_S: Final = 0.3
-"""Time for keys and clicks that were already played to reach their program."""
+"""Time for keys and clicks that were already injected to reach their application."""
 ANSWER_S: Final = 60.0
 CODE_DIGITS: Final = 4
 
@@ -29,7 +29,7 @@ class Confirmation(NamedTuple):
 
 
 class Confirmations(Generic[T]):
-    """At most one open question per desktop, about an order of type T."""
+    """Holds at most one open question per desktop, about a command of type T."""
 
     def __init__(self, desk: SharedDesktop) -> None:
         self._desk, self._lock = desk, trio.Lock()
@@ -55,7 +55,7 @@ class Confirmations(Generic[T]):
             return self.pending
 
     def answer(self, code: str) -> T | None:
-        """Close the open question; return its order if the code is right."""
+        """Close the open question, and return its command if the code is right."""
         pending, self.pending = self.pending, None
         if pending is None:
             return None
@@ -66,7 +66,7 @@ class Confirmations(Generic[T]):
         return self._order
 
     async def expire(self, say: Callable[[str], None]) -> None:
-        """Decline questions that nobody answers, until cancelled."""
+        """Decline questions that time out, until cancelled."""
         while True:
             await trio.sleep(1)
             if self.pending is not None and trio.current_time() >= self._deadline:

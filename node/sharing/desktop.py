@@ -1,11 +1,11 @@
-"""A desktop while it is recorded, and everybody who sees it.
+"""A shared desktop during its recording, and its connected guests.
 
-    recorder ── each frame, as it is sealed ──→ SharedDesktop ──→ guest: what he lacks, while his line bears it
-             ←── pace, keyframes ──                 ←── what he did ──→ Hands, as far as the owner allows it now
+    recorder ── each recorded frame ──────→ SharedDesktop ──→ guest: frames, as fast as the connection allows
+             ←── frame rate, keyframes ──                 ←── guest: input ──→ injected if the owner allows it
 
-A guest sees the very bytes of the recording. Before the first of them its node signs a notice of the recording, which goes into
-the manifest. A slow connection lowers the recorded frame rate; an observer's does not, and skips to the next keyframe instead.
-Guests' input is played only while a picture is being recorded (grants.py).
+A guest sees exactly the bytes that are recorded. Before the first frame, the guest's node signs a recording notice, and
+the signature goes into the manifest. A guest's slow connection lowers the recorded frame rate. An observer's does not:
+the observer skips to the next keyframe instead. Input is injected only while video is being recorded (grants.py).
 """
 
 import json
@@ -37,21 +37,23 @@ from pipeline.stream import Fragment
 T = TypeVar("T")
 
 PARTICIPANTS_MAX: Final = 64
-"""Of a manifest."""
+"""The maximum number of participants in a manifest."""
 HELLO_S: Final = 60.0
 READ_S: Final = 600.0
-"""So long may a guest read what he agrees to."""
+"""Time allowed for a guest to read and accept the policy."""
 LAST_WORD_S: Final = 2.0
-"""So long may a guest who has to leave take to sign for what he saw."""
+"""Time allowed for a guest who is being disconnected to send a last view receipt."""
 PACE_S: Final = 0.25
 LINE_S: Final = 5.0
-"""How often each is told how slow his line is."""
+"""Interval at which guests are sent their connection's latency."""
 GAP_PATIENCE_S: Final = 3.0
-"""Input waits so long for the picture to return, so that a hiccup of the capture loses no key."""
+"""How long input waits for the video to resume, so that a brief capture gap loses no keys."""
 
 
 class SharedDesktop:
-    """Who may come, who is here, and what they may do: nothing, until the owner allows it."""
+    """Tracks the invitations, the connected guests and their rights. Guests may do nothing until the owner allows
+    it.
+    """
 
     def __init__(
         self,
@@ -67,9 +69,11 @@ class SharedDesktop:
         signed: bytes = b"",
         breach: Callable[[str], None] = lambda _what: None,
     ) -> None:
-        """`told` hears what happens: a word for the audit trail, and its fields. Who comes is added to `participants`.
+        """Create the desktop of one session.
 
-        `signed` is the policy as guests get it. `breach` ends the session for what it forbids and happens all the same.
+        `told` is called with the kind and the fields of each audit event. Admitted guests are appended to
+        `participants`. `signed` is the signed policy, as sent to guests. `breach` is called to end the session if the
+        policy is violated.
         """
         self.opening, self.participants, self.policy = opening, participants, policy
         self.grants, self.guests = Grants(policy, told), list[Guest]()
@@ -81,32 +85,32 @@ class SharedDesktop:
         self.invitations = Invitations()
         self._gap_patience = 0.0
         self._received = dict[NodeId, dict[str, int]]()
-        """Each node's last connection that delivered input, and how many messages: its viewer sends the rest again."""
+        """Each node's last connection that delivered input, and its message count. The viewer resends the rest."""
         self._monitors: list[Monitor] | None = None
-        """None when they may be others than before."""
+        """The monitors, or None if they must be queried again."""
         self.changed = trio.Event()
         """Set, and replaced, when guests, rights or requests change."""
         self.streams = dict[Said, Callable[[NodeId, Line, DeskMessage], Awaitable[None]]]()
-        """What a guest may begin a stream with, beside the one for the picture."""
+        """Handlers for streams other than the main one, by the type of their first message."""
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.by_rdp: Callable[..., Guest] | None = None
-        """Makes one of who comes with an RDP client; raises NotLetIn."""
+        """Creates the Guest for an RDP client. Raises GuestRefusedError."""
         self.used_up: Callable[[str], None] = lambda _right: None
         """Called when a right that was allowed once has ended."""
         self.refused_guest: Callable[[], None] = lambda: None
-        """Hears of each who was not let in."""
+        """Called whenever a guest is refused."""
         self.keep_participants: Callable[[Sequence[Participant]], None] | None = None
-        """Writes down who took part, before he sees anything; blocks, raises OSError."""
+        """Persists the participants before a new guest sees anything. Blocks, and raises OSError."""
 
-    # ------------------------------------------------------------------ what the owner says
+    # ------------------------------------------------------------------ the owner's commands
 
     def invite(self, lasts_ms: int, *, watches: bool = False) -> tuple[bytes, Millis]:
-        """A secret for the first who comes with it, and until when he may."""
+        """Create an invitation for the first node that presents it. Return its secret and its expiry time."""
         expires = Millis(self._now() + lasts_ms)
         return self.invitations.add(expires, watches=watches), expires
 
     def allow(self, right: str, *, yes: bool = True, once: bool = False) -> None:
-        """Allow something, also for one time alone, or no longer: it holds from this moment. Raises Forbidden."""
+        """Allow or deny a right with immediate effect, optionally for one use. Raises PolicyViolationError."""
         if self.grants.change(self.policy, right, yes=yes, once=once):
             self._tell_all()
 
@@ -116,9 +120,9 @@ class SharedDesktop:
         self._tell_all()
 
     def recording(self, *, is_paused: bool, missing: str) -> None:
-        """Follow the recorder: guests work only on a desktop that is being recorded."""
+        """Update the recorder's state. Guests may use the desktop only while it is being recorded."""
         if (is_paused, missing) != (self.grants.is_paused, self.grants.missing):
-            if is_paused or self.grants.is_paused:  # what was typed during a pause is never played
+            if is_paused or self.grants.is_paused:  # input typed during a pause is never injected
                 self._gap_patience = trio.current_time()
             elif not self.grants.missing:
                 self._gap_patience = trio.current_time() + GAP_PATIENCE_S
@@ -126,7 +130,7 @@ class SharedDesktop:
             self._tell_all()
 
     def facts(self) -> dict[str, Any]:
-        """How it stands now, for its owner."""
+        """Describe the current state for the owner."""
         now, guests = self._now(), sorted(self.guests, key=lambda one: one.since)
         return {
             "guests": [one.facts() for one in guests],
@@ -140,31 +144,31 @@ class SharedDesktop:
         }
 
     def is_guest(self, node: NodeId) -> bool:
-        """Whether somebody has come to work here, and is welcome still, even if his line is broken now."""
+        """Return whether a node is an admitted non-observer whose visit has not ended, even if it is disconnected."""
         return self.invitations.is_guest(node)
 
     def refusal(self, node: NodeId, right: str) -> str:
-        """Why somebody may not do something now; empty while he may."""
+        """Return why a node may not use a right now, or an empty string if it may."""
         if not self.is_guest(node):
-            return "only a guest who works at this desktop may do that, and as long as he is welcome"
+            return "only a current guest of this desktop may do that, and not an observer"
         if right not in self.allowed:
-            return f"the owner of the desktop does not allow it ({right})"
+            return f"the desktop's owner has not allowed this ({right})"
         return "" if self.grants.may(right) else self.grants.suspension
 
     async def refused(self, node: NodeId, right: str) -> str:
-        """Wait until he may no longer, and say why."""
+        """Wait until a node may no longer use a right, and return the reason."""
         while not (why := self.refusal(node, right)):
             await self.changed.wait()
         return why
 
     def used(self, right: str) -> None:
-        """A guest did something: what was allowed for one time is over."""
+        """Note that a guest has used a right, and revoke it if it was allowed once."""
         if right in self.grants.once:
             self.allow(right, yes=False)
             self.used_up(right)
 
     def notice(self, trail: bytes) -> None:
-        """Hear what the audit trail tells: an application that comes to the front may end the session."""
+        """Process audit lines. The session may end if a forbidden application gets the focus."""
         for self._front in fronts(trail):
             self._judge_front()
 
@@ -173,7 +177,7 @@ class SharedDesktop:
             self._breach(f"{self._front} came to the front, which the session's policy does not allow")
 
     async def keep_time(self) -> None:
-        """Send guests away when they may be here no longer, until cancelled."""
+        """Disconnect guests when the policy no longer admits them, until cancelled."""
         while True:
             await trio.sleep(1)
             for guest in tuple(self.guests):
@@ -185,12 +189,12 @@ class SharedDesktop:
         return unwelcome(self.policy, node, self._came.get(node, now), now)
 
     async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
-        """Tell everybody that the session is over; nobody does anything here from this moment on."""
+        """Revoke all invitations, and disconnect all guests with immediate effect."""
         self.invitations.clear()
         await self._send_away(self.guests, why)
 
     async def end(self, node: NodeId) -> None:
-        """Have a guest leave, and not come back: he does nothing here from this moment on."""
+        """End a guest's visit with immediate effect, and revoke the guest's invitations."""
         self.invitations.revoke(node)
         his = [one for one in self.guests if one.node == node]
         await self._send_away(his, "the owner of the desktop has ended your visit")
@@ -199,28 +203,33 @@ class SharedDesktop:
         for guest in tuple(guests):
             guest.say(Said.NO, why)
             self._leave(guest)
-        self._tell_all()  # whose line is broken may have files under way
+        self._tell_all()  # a disconnected guest may still have file transfers
         await self.release()
 
-    # ------------------------------------------------------------------ the picture
+    # ------------------------------------------------------------------ video, sound and clipboard
 
     def show(self, fragment: Fragment) -> None:
-        """A frame that is being recorded."""
+        """Send a recorded frame to the viewers."""
         if self._broadcast.show(fragment):
             self._monitors = None
 
     async def look_on(self, send: Callable[[bytes], Awaitable[None]]) -> None:
-        """Show the desktop to its owner, who is elsewhere, until cancelled; `send` takes as long as his line does."""
+        """Send the video to the owner's remote viewer until cancelled. `send` must block while the connection is
+        busy.
+        """
         await self._broadcast.look_on(self.opening.identity, self._now(), send)
 
     def sound(self, fragment: Fragment) -> None:
-        """A piece of sound that is being recorded."""
+        """Send a recorded sound fragment to the guests, if sound is allowed."""
         if self.grants.may(SOUND):
             for guest in self.guests:
                 guest.hear(fragment.data)
 
     async def share_clipboard(self, keep: Callable[[bytes], None]) -> None:
-        """Have guests get what is copied here, while they may, until cancelled; `keep` holds a picture that they can fetch."""
+        """Send clipboard content to guests while copying is allowed, until cancelled.
+
+        `keep` stores a copied image for guests to download.
+        """
 
         def copied(text: str) -> None:
             if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
@@ -242,14 +251,14 @@ class SharedDesktop:
         await self._clipboard.watch(may_leave, copied, pictured, lambda most: tell({"most": most}), self._tell_all)
 
     async def steer(self) -> None:
-        """Follow the guests' connections and keep them informed, until cancelled."""
+        """Monitor the guests' connections and send them status updates, until cancelled."""
         told, input_state = trio.current_time(), self._input_state()
         silent, suspension = set[Guest](), ""
         while True:
             await trio.sleep(PACE_S)
             before, silent = silent, {guest for guest in self.guests if guest.is_silent and not guest.watches}
             was_suspended, suspension = suspension, self.grants.suspension
-            if silent - before or (suspension and not was_suspended):  # the release of a button would not arrive
+            if silent - before or (suspension and not was_suspended):  # a button's release would not arrive
                 await self.release()
             if self._monitors is None:
                 self._monitors = await self._by_hand(self._hands.monitors)
@@ -261,7 +270,7 @@ class SharedDesktop:
             self._broadcast.adapt()
 
     def _input_state(self) -> dict[str, Any]:
-        """Return what a guest who types or points needs to know about the desktop."""
+        """Return the desktop state needed by a guest who has keyboard or mouse access."""
         hands = self._hands
         return {
             "copies": self._clipboard.copies,
@@ -272,12 +281,12 @@ class SharedDesktop:
     # ------------------------------------------------------------------ guests
 
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
-        """One who comes, from the first word to the last; his node is proven."""
+        """Serve one stream from an authenticated node until it ends."""
         async with stream:
             said = DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
             with suppress(
                 BadMessageError, ValueError, trio.BrokenResourceError
-            ):  # he went away, or spoke another language
+            ):  # the guest disconnected or violated the protocol
                 try:
                     with trio.fail_after(HELLO_S):
                         first = await said.next()
@@ -285,19 +294,19 @@ class SharedDesktop:
                         await serve(node, Line(stream, said), first)
                         return
                     if first.kind is not Said.HELLO:
-                        raise BadMessageError("hello was to come")
+                        raise BadMessageError("expected a hello message")
                     with trio.fail_after(READ_S if self._signed else HELLO_S):
                         guest = await self._enter(node, stream, said, first.content)
                 except (GuestRefusedError, trio.TooSlowError) as error:
                     self.refused_guest()
-                    why = str(error) or "the desktop has waited too long for your answer: connect again"
+                    why = str(error) or "the desktop timed out waiting for your answer: connect again"
                     await stream.send_all(DeskMessage(Said.NO, json.dumps(why).encode()).pack())
                     return
                 if guest is not None:
                     await self._host(guest, said)
 
     async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest | None:
-        """Admit a guest; return None for an RDP client that has to try again after a pause. Raises NotLetIn."""
+        """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
         watches = self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
         guest = self._made(hello)(node, self._now(), stream.send_all, watches=watches)
@@ -308,21 +317,24 @@ class SharedDesktop:
         if all((one.role, one.key) != (role, node) for one in self.participants):
             if len(self.participants) >= PARTICIPANTS_MAX:
                 raise GuestRefusedError(
-                    "as many have come as a recording can have: ask the desktop's owner for another session"
+                    "this recording has reached its maximum number of participants: "
+                    "ask the owner to start a new session"
                 )
             signature = await self._consent(node, stream, said)
-            self._check_entry(secret, node)  # only a guest who gets in is named in the manifest
+            self._check_entry(secret, node)  # only a guest who is admitted is named in the manifest
             self.participants.append(Participant(role, node, signature))
             try:
                 if self.keep_participants:
                     await trio.to_thread.run_sync(self.keep_participants, tuple(self.participants))
             except OSError as error:
-                raise GuestRefusedError(f"the owner's disk takes nothing more ({error.strerror}): tell him") from error
+                raise GuestRefusedError(
+                    f"the owner's disk cannot be written to ({error.strerror}): contact the owner"
+                ) from error
         self._check_entry(secret, node)
         for former in [one for one in self.guests if one.node == node]:
             former.say(
-                Said.NO, "you came to this desktop again, from elsewhere"
-            )  # or his line broke, and he never hears it
+                Said.NO, "you have connected to this desktop again from somewhere else"
+            )  # not delivered if that connection is broken
             self._leave(former)
         of = self.opening
         received = self._received.get(node, {"since": 0, "count": 0})
@@ -343,21 +355,23 @@ class SharedDesktop:
         """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
         self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
         if sum(one.node != node for one in self.guests) >= GUESTS_MAX:
-            raise GuestRefusedError(f"{GUESTS_MAX} are here, which is the most: try again later")
+            raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
 
     def _made(self, hello: bytes) -> Callable[..., Guest]:
         if len(hello) == SECRET_BYTES:
             return Guest
         if self.by_rdp is None:
-            raise GuestRefusedError("this desktop is shown to browsers alone: type the same without --rdp")
+            raise GuestRefusedError("this desktop is available only in a browser: run the command again without --rdp")
         return self.by_rdp
 
     async def _consent(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages) -> bytes:
-        """His node's signature that it knows of the recording."""
+        """Obtain the node's signature on the recording notice."""
         of = self.opening
         if of.policy != (policy_digest(self.policy, of.network) if self._signed else bytes(32)):
             self._breach("the policy at work is not the one that the session was opened under")
-            raise GuestRefusedError("this desktop's policy is not the one that it was opened under: the session ends")
+            raise GuestRefusedError(
+                "this desktop's policy differs from the one that the session started with, so the session is ending"
+            )
         return await ask_consent(node, stream, said, of, self._signed)
 
     async def _host(self, guest: Guest, said: DeskMessages) -> None:
@@ -387,7 +401,7 @@ class SharedDesktop:
         self._tell_all()
 
     async def hear(self, guest: Guest, message: DeskMessage) -> None:
-        """Do what a guest says, as far as its rights go."""
+        """Handle a guest's message, as far as the guest's rights allow."""
         if message.kind in {Said.INPUT, Said.PASTE} and self.grants.missing:
             with trio.move_on_at(self._gap_patience):
                 while self.grants.missing:
@@ -428,7 +442,7 @@ class SharedDesktop:
 
     async def _play(self, guest: Guest, done: list[Any]) -> None:
         if self.grants.missing:
-            done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # which wakes a blanked screen
+            done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # wakes a blanked screen
         await self._by_hand(
             partial(self._hands.play, done, lambda right: self.grants.may_play(right) and guest in self.guests)
         )
@@ -445,13 +459,13 @@ class SharedDesktop:
             self._tell_all()
 
     def _note(self, guest: Guest, kind: str, **fields: object) -> None:
-        """Have the trail say what a guest did; one who fills it is sent away."""
+        """Write a guest's action to the audit trail. Raises BadMessageError if the guest exceeds the rate limit."""
         if not guest.may_be_noted():
-            raise BadMessageError("more than a person does")
+            raise BadMessageError("too many audit events from one guest")
         self._told(kind, node=guest.node.hex(), **fields)
 
     async def release(self) -> None:
-        """Let go of what a guest holds, who may do so no longer."""
+        """Release the mouse buttons that guests are holding, for example after a right has been revoked."""
         await self._by_hand(self._hands.release)
 
     async def _by_hand(self, act: Callable[[], T]) -> T:
@@ -464,7 +478,7 @@ class SharedDesktop:
             facts = self._rights_of(guest)
             self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
             guest.say(Said.RIGHTS, facts)
-            if self.grants.is_paused and not guest.gets_frames:  # xrdp would go on showing the desktop
+            if self.grants.is_paused and not guest.gets_frames:  # xrdp would keep showing the desktop
                 guest.hang_up()
 
     def _rights_of(self, guest: Guest) -> dict[str, Any]:

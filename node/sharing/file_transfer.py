@@ -1,9 +1,9 @@
-"""A file on its way between a guest's node and a desktop, on a stream of its own.
+"""File transfer between a guest's node and a desktop, on a separate stream for each file.
 
-    giver ── piece, piece, … BLAKE3 ──→ taker          ←── so many bytes are there … the same BLAKE3
+    sender ── data, data, …, BLAKE3 ──→ receiver        sender ←── bytes received, …, the same BLAKE3 ── receiver
 
-A file gives way to keys, pictures and sound, which share the line with it: as soon as its pieces take longer than they have
-to, fewer are under way. Source: RFC 6817 (LEDBAT); Wei, Jin, Low, Hegde: FAST TCP, 2006.
+A transfer yields to input, video and sound on the same connection: its send window shrinks as soon as queueing delay
+builds up. Source: RFC 6817 (LEDBAT); Wei, Jin, Low, Hegde: FAST TCP, 2006.
 """
 
 import json
@@ -19,64 +19,64 @@ from node.net.nursery import bare_nursery
 from node.sharing.protocol import PIECE_BYTES, BadMessageError, DeskMessage, DeskMessages, Said
 
 UNDER_WAY_MAX: Final = 4 << 20
-"""Carries 6 MB/s over a round trip of 700 ms."""
+"""The maximum send window, enough for 6 MB/s with a round trip of 700 ms."""
 QUEUE_S: Final = 0.2
-"""So much longer than at best may a piece take."""
+"""The target queueing delay above the best round trip."""
 UNEVEN_S: Final = 0.6
-"""What is slow for a shorter time than this is the line's own doing: over Tor nothing takes the same time twice."""
+"""Delays that last less than this are treated as jitter, which is constant over Tor."""
 LOOK_S: Final = 30.0
-"""So often fewer are under way for a moment, to see how quick the line is by itself."""
+"""Interval at which the window is briefly reduced in order to measure the base round trip."""
 QUIET_S: Final = 60.0
-"""A stream on which nothing moves for so long is broken: Tor hides dead ends."""
+"""A stream that is idle for this long counts as broken, because Tor does not report dead connections."""
 LAST_WORD_S: Final = 2.0
-"""So long may the other side take to hear why it ends."""
+"""Time allowed for the peer to receive the reason why a transfer ends."""
 
 
 class FileRefusedError(LucidError):
-    """The other side does not want it, or no longer; the sentence is its own."""
+    """A transfer was refused or cancelled. The message gives the reason."""
 
 
 class ConnectionLostError(LucidError):
-    """The line broke before the end: it can be tried again."""
+    """The connection broke before the transfer was complete. It can be retried."""
 
 
 class Giving(Protocol):
-    """What is given: read in order, and a part of it again after a line broke."""
+    """The data to send. It is read sequentially, and a part is read again after a reconnect."""
 
     async def read(self, at: int) -> bytes:
-        """Some bytes from there, none at the end."""
+        """Return some bytes from offset `at`, or none at the end."""
 
     def taken(self, end: int) -> None:
-        """All before that is on the other side."""
+        """Note that the peer has received everything before `end`."""
 
     def digest(self) -> str:
-        """BLAKE3 of all that was read, as hex."""
+        """Return the hex BLAKE3 of everything read."""
 
 
 class Courtesy:
-    """How many bytes may be under way: as many as a line carries at once, and few that wait before it."""
+    """A delay-based send window: enough bytes in flight to fill the connection, but few enough to keep queues short."""
 
     def __init__(self, at: int) -> None:
         self.room = 2.0 * PIECE_BYTES
         self._at, self._begins = at, True
         self._sent = deque[tuple[int, float]]()
         self._last, self._lately = deque[float](maxlen=4), deque[tuple[float, float]]()
-        """How long pieces took: the last ones, and of the last moment when and how long, each shorter than all after it."""
+        """Round trips: the last four, and (time, round trip) pairs that give the minimum over the last UNEVEN_S."""
         self._best, self._next_best, self._looked = 9e9, 9e9, trio.current_time()
 
     @property
     def under_way(self) -> int:
-        """Bytes that went and are not there yet."""
+        """The number of bytes sent but not yet acknowledged."""
         return self._sent[-1][0] - self._at if self._sent else 0
 
     def went(self, end: int) -> None:
-        """A piece is on its way; it ends there."""
+        """Record that data up to offset `end` has been sent."""
         self._sent.append((end, trio.current_time()))
 
     def came(self, end: int) -> None:
-        """All before that has come; raises Nonsense where so much never went."""
+        """Record an acknowledgement up to offset `end`. Raises BadMessageError if that much was not sent."""
         if not self._sent or not self._at <= end <= self._sent[-1][0]:
-            raise BadMessageError("more has come than went")
+            raise BadMessageError("the peer acknowledged data that was not sent")
         now, is_full = trio.current_time(), self.under_way + PIECE_BYTES > self.room
         took, come, self._at = 0.0, end - self._at, end
         while self._sent and self._sent[0][0] <= end:
@@ -87,7 +87,7 @@ class Courtesy:
         self._lately.append((now, took))
         while self._lately[0][0] < now - UNEVEN_S:
             self._lately.popleft()
-        if now - self._looked > LOOK_S:  # what waits by our own doing hides how quick the line is
+        if now - self._looked > LOOK_S:  # our own queue hides the base round trip
             self._best, self._next_best, self._looked, self.room = self._next_best, took, now, self.room / 2
         self._next_best = min(self._next_best, took)
         best = min(self._best, self._next_best)
@@ -99,61 +99,61 @@ class Courtesy:
 
 
 def facts(message: DeskMessage, **kinds: type) -> dict[str, Any]:
-    """What a message says, with these fields of these types at least; raises Nonsense."""
+    """Parse a JSON message that must have at least these fields with these types. Raises BadMessageError."""
     try:
         found = json.loads(message.content)
     except (ValueError, RecursionError):
         found = None
     if not isinstance(found, dict) or any(type(found.get(name)) is not kind for name, kind in kinds.items()):
-        raise BadMessageError(f"{message.kind.name.lower()} says {', '.join(kinds)}")
+        raise BadMessageError(f"the {message.kind.name.lower()} message must contain {', '.join(kinds)}")
     return found
 
 
 class Line:
-    """One stream, on which both sides may say at any moment that it ends, and why."""
+    """The stream of one transfer. Either side can end it at any time, with a reason."""
 
     def __init__(self, stream: trio.abc.Stream, said: DeskMessages) -> None:
         self._stream, self._said = stream, said
         self._telling = trio.Lock()
 
     async def say(self, kind: Said, content: bytes) -> None:
-        """Send a message; raises LineBroke."""
+        """Send a message. Raises ConnectionLostError."""
         try:
             with trio.fail_after(QUIET_S):
                 async with self._telling:
                     await self._stream.send_all(DeskMessage(kind, content).pack())
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
-            raise ConnectionLostError("the line broke") from error
+            raise ConnectionLostError("the connection was lost") from error
 
     async def tell(self, kind: Said, facts: Any) -> None:
-        """Say something as JSON; raises LineBroke."""
+        """Send a JSON message. Raises ConnectionLostError."""
         await self.say(kind, json.dumps(facts).encode())
 
     async def next(self) -> DeskMessage:
-        """What the other side says; raises FileRefused, LineBroke, Nonsense."""
+        """Receive the next message. Raises FileRefusedError, ConnectionLostError or BadMessageError."""
         try:
             with trio.fail_after(QUIET_S):
                 message = await self._said.next()
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
-            raise ConnectionLostError("the line broke") from error
+            raise ConnectionLostError("the connection was lost") from error
         if message.kind is not Said.NO:
             return message
         if not message.content:
-            raise ConnectionLostError("the line broke")
+            raise ConnectionLostError("the connection was lost")
         try:
             raise FileRefusedError(str(json.loads(message.content)))
         except ValueError as error:
-            raise BadMessageError("no says why") from error
+            raise BadMessageError("the reason for the refusal is not valid JSON") from error
 
     async def hear(self, kind: Said, **kinds: type) -> dict[str, Any]:
-        """The facts that the other side says next; raises as `next`."""
+        """Receive a JSON message of the given type and return its fields. Raises the same errors as `next`."""
         message = await self.next()
         if message.kind is not kind:
-            raise BadMessageError(f"{kind.name.lower()} was to come")
+            raise BadMessageError(f"expected a {kind.name.lower()} message")
         return facts(message, **kinds)
 
     async def refuse(self, why: str) -> None:
-        """Say that it ends, and wait a moment until that was heard."""
+        """End the transfer with a reason, and wait briefly for the peer to receive it."""
         with (
             trio.move_on_after(LAST_WORD_S) as waiting,
             suppress(ConnectionLostError, FileRefusedError, BadMessageError),
@@ -165,7 +165,10 @@ class Line:
 
 
 async def give(line: Line, what: Giving, at: int) -> dict[str, Any]:
-    """Send everything from there on, and hear what became of it; raises FileRefused, LineBroke, Nonsense."""
+    """Send everything from offset `at`, and return the receiver's final message.
+
+    Raises FileRefusedError, ConnectionLostError or BadMessageError.
+    """
     pace, moved, answer = Courtesy(at), trio.Event(), dict[str, Any]()
 
     async def send() -> None:
@@ -193,17 +196,20 @@ async def give(line: Line, what: Giving, at: int) -> dict[str, Any]:
                 case Said.WHOLE:
                     answer = facts(message, digest=str)
                 case _:
-                    raise BadMessageError("a file is on its way, and nothing else")
+                    raise BadMessageError("unexpected message during a file transfer")
         nursery.cancel_scope.cancel()
     return answer
 
 
 async def take(line: Line, put: Callable[[bytes], Awaitable[None]], at: int) -> str:
-    """Put every piece in its order, and the BLAKE3 that the giver names; raises FileRefused, LineBroke, Nonsense."""
+    """Pass each received piece to `put` in order, and return the BLAKE3 that the sender states.
+
+    Raises FileRefusedError, ConnectionLostError or BadMessageError.
+    """
     while (message := await line.next()).kind is Said.DATA:
         await put(message.content)
         at += len(message.content)
         await line.say(Said.TOOK, at.to_bytes(8, "big"))
     if message.kind is not Said.WHOLE:
-        raise BadMessageError("a file is on its way, and nothing else")
+        raise BadMessageError("unexpected message during a file transfer")
     return str(facts(message, digest=str)["digest"])

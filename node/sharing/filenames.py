@@ -1,4 +1,4 @@
-"""Names that others give their files, made fit for a folder here."""
+"""Sanitises untrusted file names for use in a local directory."""
 
 import re
 import unicodedata
@@ -6,17 +6,19 @@ from collections.abc import Iterator
 from typing import Final
 
 NAME_BYTES_MAX: Final = 200
-"""Filesystems take 255; a number may follow."""
+"""Filesystems allow 255 bytes. The rest is left for a numeric suffix."""
 NAMELESS: Final = "file"
 _RESERVED: Final = re.compile(r"(?i)(con|prn|aux|nul|com[0-9¹²³]|lpt[0-9¹²³])(?=\.|$)")
-"""Devices of Windows, whatever follows the dot: the folder may be on a stick or a share."""
+"""Windows device names, with any extension. The directory may be on a USB stick or a network share."""
 
 
 def clean(name: str) -> str:
-    """A name as one component that shows, starts nothing and fits everywhere; what is clean stays as it is."""
+    """Reduce a name to one portable path component that is neither hidden nor option-like. A clean name is
+    unchanged.
+    """
     name = unicodedata.normalize("NFC", name.encode(errors="replace").decode())
     name = re.split(r"[/\\]", name.rstrip("/\\ "))[-1]
-    # Controls have no picture, and marks of direction let `exe.txt` look like `txt.exe`.
+    # Control characters are invisible, and direction marks can make `exe.txt` look like `txt.exe`.
     name = "".join(
         " " if one in "\t\n\r" else one for one in name if one in "\t\n\r" or unicodedata.category(one)[0] != "C"
     )
@@ -30,7 +32,7 @@ def clean(name: str) -> str:
 
 
 def free_names(name: str) -> Iterator[str]:
-    """A clean name, and what to take in its place while there is such a file: `a.txt`, `a (1).txt`, …"""
+    """Yield a clean name, then alternatives for use if it is taken: `a.txt`, `a (1).txt`, …"""
     yield name
     stem, dot, ending = name.rpartition(".")
     if not stem:

@@ -1,4 +1,4 @@
-"""What the owner has allowed guests to do, what they have asked for, and what suspends those rights."""
+"""The rights granted to guests, their open requests, and the conditions that suspend those rights."""
 
 from collections.abc import Callable
 from typing import Final
@@ -24,7 +24,7 @@ class Grants:
         """Open requests, and when each was made."""
         self.is_paused = self.is_confirming = False
         self.missing = ""
-        """Why no picture is being recorded; empty while one is."""
+        """Why no video is being recorded, or an empty string while it is."""
         self.had_control = False
         """Whether a guest has had the keyboard or the mouse in this session."""
         self._note = note
@@ -35,7 +35,7 @@ class Grants:
         if self.is_paused:
             return PAUSED
         if self.missing:
-            return f"there is no picture: {self.missing}"
+            return f"there is no video: {self.missing}"
         return CONFIRMING if self.is_confirming else ""
 
     def may(self, right: str) -> bool:
@@ -43,7 +43,7 @@ class Grants:
         return right in self.allowed and not self.is_paused and not (right in INPUT and self.suspension)
 
     def may_play(self, right: str) -> bool:
-        """Return whether to go on with input that was accepted; the thread that plays it asks before each event."""
+        """Return whether input that was accepted may still be injected. Checked before each event."""
         return right in self.allowed and not self.is_paused and not self.is_confirming
 
     def usable(self) -> list[str]:
@@ -51,9 +51,12 @@ class Grants:
         return sorted(filter(self.may, RIGHTS))
 
     def change(self, policy: Policy, right: str, *, yes: bool, once: bool) -> bool:
-        """Allow or deny a right, which answers the requests for it; return whether anything changed. Raises Forbidden."""
+        """Allow or deny a right, closing any requests for it, and return whether anything changed.
+
+        Raises PolicyViolationError.
+        """
         if yes and right not in policy.rights:
-            raise PolicyViolationError(f"the policy that this session was opened under never allows {right}")
+            raise PolicyViolationError(f"the policy of this session never allows {right}")
         before = right in self.allowed, right in self.once
         (self.once.add if yes and once else self.once.discard)(right)
         (self.allowed.add if yes else self.allowed.discard)(right)

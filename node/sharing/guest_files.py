@@ -1,8 +1,8 @@
-"""The guest's files: between his browser, which speaks HTTP with this machine, and the desktop's owner.
+"""The guest's side of file transfers: bridges the browser's local HTTP requests to the remote desktop.
 
-    browser ── PUT, GET files/… ──→ GuestFiles ── a stream for each file ──→ desktop
+    browser ── PUT, GET files/… ──→ GuestFiles ── one stream per file ──→ desktop
 
-Neither side holds more than what is under way. A line that breaks is made anew here: the browser notices nothing.
+Neither side buffers more than the data in flight. A broken connection is re-established here, unnoticed by the browser.
 """
 
 import json
@@ -23,10 +23,10 @@ from node.sharing.protocol import GUEST_BYTES_MAX, BadMessageError, DeskMessages
 
 FILES: Final = "files/"
 STATE: Final = b"b"
-"""Begins what the page is told of a file: {id, at}, at last {id, name}, or {id, error}."""
+"""The message type for a transfer's status on the viewer page: {id, at}, and finally {id, name} or {id, error}."""
 AT_ONCE: Final = 2
 PATIENCE_S: Final = 240.0
-"""So long after its last piece a file is given up."""
+"""A transfer is abandoned after this long without progress."""
 AGAIN_S: Final = 1.0
 REPORT_S: Final = 0.25
 CANCELLED: Final = "cancelled by the guest"
@@ -36,7 +36,7 @@ _Result = TypeVar("_Result")
 
 
 class _Body:
-    """What a browser sends, kept until it has arrived: a line that breaks needs a part of it again."""
+    """An upload from the browser. Data is buffered until it is acknowledged, so that it can be resent."""
 
     def __init__(self, connection: HttpConnection) -> None:
         self._connection = connection
@@ -46,9 +46,9 @@ class _Body:
         self.at, self.moved = 0, trio.current_time()
 
     async def read(self, at: int) -> bytes:
-        """Raises FileRefused where the guest cancels it."""
+        """Return some bytes from offset `at`. Raises FileRefusedError if the guest cancels the upload."""
         if at < self.at:
-            raise FileRefusedError("the line was broken for too long: send it again")
+            raise FileRefusedError("the connection was down for too long: send the file again")
         for start, piece in self._kept:
             if start <= at < start + len(piece):
                 return piece[at - start :]
@@ -75,7 +75,7 @@ class _Body:
 
 
 class _Page:
-    """A file on its way into the browser, which gets the last piece once all of it is known to be right."""
+    """A download to the browser. The last piece is withheld until the whole file has been verified."""
 
     def __init__(self, connection: HttpConnection, name: str) -> None:
         self._connection, self._name, self._last, self._digest = connection, name, b"", blake3()
@@ -83,7 +83,7 @@ class _Page:
         self.at, self.moved = 0, trio.current_time()
 
     async def begin(self, size: int, version: str) -> None:
-        """Once, however many lines it takes."""
+        """Send the response headers, only once even if the transfer is resumed."""
         if not self.version:
             self.version = version
             headers = [
@@ -96,13 +96,13 @@ class _Page:
             await self._connection.begin(200, headers)
 
     async def put(self, piece: bytes) -> None:
-        """Raises FileRefused where the guest cancels it."""
+        """Add a received piece. Raises FileRefusedError if the guest cancels the download."""
         await self._pass_on(piece)
         self._digest.update(piece)
         self.at, self.moved = self.at + len(piece), trio.current_time()
 
     async def end(self) -> bool:
-        """The last piece; whether another request may follow."""
+        """Send the last piece, and return whether the connection can be reused."""
         await self._pass_on(b"")
         return await self._connection.end()
 
@@ -114,24 +114,24 @@ class _Page:
             raise FileRefusedError(CANCELLED) from None
 
     def digest(self) -> str:
-        """BLAKE3 of what has come, as hex."""
+        """Return the hex BLAKE3 of the data received."""
         return self._digest.hexdigest()
 
 
 class GuestFiles:
-    """What the page asks of files."""
+    """Serves the viewer page's upload and download requests."""
 
     def __init__(
         self,
         way: Callable[[], AbstractAsyncContextManager[trio.SocketStream]],
         tell: Callable[[bytes, dict[str, Any]], Awaitable[None]],
     ) -> None:
-        """`way` is a new stream to the desktop; `tell` has the page know how far a file is."""
+        """Create the handler. `way` opens a new stream to the desktop, and `tell` reports progress to the page."""
         self._way, self._tell = way, tell
         self._room = trio.CapacityLimiter(AT_ONCE)
 
     async def serve(self, connection: HttpConnection, asked: HttpRequest, name: str) -> bool:
-        """One request; whether another may follow."""
+        """Serve one request, and return whether the connection can be reused."""
         path, _, query = name.partition("?")
         ident, _, rest = path.partition("/")
         more = {key: json.loads(value) for key, value in parse_qsl(query)}
@@ -165,7 +165,7 @@ class GuestFiles:
                 became = {"id": offer["id"], "error": str(error)}
             nursery.cancel_scope.cancel()
         await self._tell(STATE, became)
-        # A browser that got no answer would send it all again.
+        # Without a response, the browser would send the whole file again.
         more = () if body.has_ended else ((b"connection", b"close"),)
         return await connection.answer(409 if "error" in became else 200, json.dumps(became).encode(), more)
 
@@ -178,7 +178,7 @@ class GuestFiles:
             await page.begin(given["size"], given["version"])
             digest = await take(line, page.put, page.at)
             if digest != page.digest():
-                raise FileRefusedError("it arrived damaged: fetch it again")
+                raise FileRefusedError("the file was corrupted in transit: download it again")
             await line.tell(Said.WHOLE, {"digest": digest})
 
         try:
@@ -189,7 +189,7 @@ class GuestFiles:
             return not page.version and await connection.answer(409, f"{error}\n".encode())
 
     async def _persist(self, attempt: Callable[[Line], Awaitable[_Result]], moved: Callable[[], float]) -> _Result:
-        """Try it over as many lines as it takes; raises FileRefused."""
+        """Run a transfer, reconnecting as often as needed. Raises FileRefusedError."""
         while True:
             try:
                 async with self._way() as stream:
@@ -201,7 +201,7 @@ class GuestFiles:
                         raise
             except (ConnectionLostError, UnavailableError) as error:
                 if trio.current_time() - moved() > PATIENCE_S:
-                    raise FileRefusedError(f"the line is broken: {error}") from error
+                    raise FileRefusedError(f"cannot reach the desktop: {error}") from error
             except (CommandError, BadMessageError) as error:
                 raise FileRefusedError(str(error)) from error
             await trio.sleep(AGAIN_S)

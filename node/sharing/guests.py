@@ -1,4 +1,4 @@
-"""One connected guest: the messages that wait for its connection, and how well that connection keeps up."""
+"""A connected guest: its queue of outgoing messages, and how well its connection keeps up."""
 
 import json
 import unicodedata
@@ -14,18 +14,18 @@ from node.sharing.pacing import FramePacer
 from node.sharing.protocol import DeskMessage, Said
 
 NOTES_BURST, NOTES_A_SECOND = 30, 2
-"""How much the trail notes of one guest: more than a person does, and no disk full."""
+"""The rate limit for one guest's audit events: more than a person causes, and too few to fill a disk."""
 GONE_S: Final = 5.0
-"""Who confirms nothing for so long slows nobody."""
+"""A guest who has acknowledged nothing for this long no longer slows the others down."""
 SOUNDS_MAX: Final = 5
-"""Pieces of sound that wait for a guest; the oldest go first."""
+"""Maximum sound fragments queued for a guest. The oldest are dropped first."""
 OBSERVER_KEYFRAME_S: Final = 10.0
-"""The least time between the keyframes that an observer causes; they cost every other guest bandwidth."""
+"""The minimum time between keyframes requested for an observer, because they cost every other guest bandwidth."""
 NAME_CHARACTERS_MAX: Final = 40
 
 
 class GuestRefusedError(LucidError):
-    """Somebody may not come in; the sentence is told to him."""
+    """A guest is not admitted. The message is sent to the guest."""
 
 
 def display_name(text: str) -> str:
@@ -35,7 +35,7 @@ def display_name(text: str) -> str:
 
 
 class Guest:
-    """One who is here."""
+    """A connected guest or observer."""
 
     def __init__(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> None:
         self.node, self.since, self.watches = node, since, watches
@@ -48,14 +48,14 @@ class Guest:
         self._more = trio.Event()
         self._notes, self._noted = float(NOTES_BURST), self._heard
         self.gets_frames = True
-        """Whether the guest is sent the recorded frames; an RDP client's picture comes from another encoder."""
+        """Whether the guest is sent the recorded frames. An RDP client's video comes from another encoder."""
         self.inputs = 0
         """The input messages that this connection has delivered."""
         self.signed = 0
-        """Frames that he signed for, since he came."""
+        """The number of frames that the guest has signed receipts for on this connection."""
 
     def may_be_noted(self) -> bool:
-        """Whether the trail takes another line about him."""
+        """Count one audit event for this guest, and return whether it is within the rate limit."""
         now = trio.current_time()
         self._notes = min(NOTES_BURST, self._notes + NOTES_A_SECOND * (now - self._noted)) - 1
         self._noted = now
@@ -63,17 +63,17 @@ class Guest:
 
     @property
     def lag_ms(self) -> int:
-        """From the owner's screen to the guest's and back, at best; 0 before it is known."""
+        """The best recent round trip from the owner's screen to the guest's, or 0 until it is known."""
         return self._pacer.round_trip_ms
 
     @property
     def title(self) -> str:
-        """How messages refer to the guest."""
+        """The name by which messages refer to the guest."""
         return f"{self.node.hex()[:12]} “{self.name}” (unverified)" if self.name else self.node.hex()[:12]
 
     @property
     def line(self) -> str:
-        """How he is there, in a few words."""
+        """A short description of the connection."""
         return f"{self.lag_ms} ms  signed for {self.signed} frames"
 
     def facts(self) -> dict[str, Any]:
@@ -82,12 +82,12 @@ class Guest:
         return {"node": self.node, "name": self.name, "since": self.since, "watches": self.watches, **connection}
 
     def say(self, kind: Said, facts: Any) -> None:
-        """Tell him something, before all frames that wait."""
+        """Queue a JSON message ahead of all waiting frames."""
         self._said.append(DeskMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
         self._more.set()
 
     def expect(self, epoch: bytes) -> None:
-        """Send the current epoch ahead of the first frame, so that the viewer knows that it lacks the picture."""
+        """Send the current segment header before the first frame, so that the viewer knows that video is pending."""
         if epoch and self.gets_frames:
             self._said.append(DeskMessage(Said.EPOCH, epoch))
 
@@ -115,7 +115,7 @@ class Guest:
         return True
 
     def hear(self, sound: bytes) -> None:
-        """A new piece of sound."""
+        """Queue a sound fragment."""
         self._sounds.append(sound)
         self._more.set()
 
@@ -127,19 +127,19 @@ class Guest:
 
     @property
     def slows(self) -> bool:
-        """Whether the desktop is recorded with fewer frames for his sake."""
+        """Whether the frame rate should be lowered for this guest."""
         return not self.watches and self._pacer.is_behind(trio.current_time()) and not self.is_silent
 
     @property
     def is_silent(self) -> bool:
-        """Whether his line stands still."""
+        """Whether the connection has stalled."""
         return trio.current_time() - self._heard >= GONE_S
 
     async def by_rdp(self, data: bytes) -> None:
-        """A piece of what his RDP client says, if he has one."""
+        """Handle data from an RDP client. Ignored for other guests."""
 
     async def serve(self) -> None:
-        """Send what there is, until he is told that he has to leave."""
+        """Send queued messages, sound and frames until the guest is disconnected."""
         ended = False
         while not ended:
             self._more, out, ended = trio.Event(), bytearray(), self._is_ending

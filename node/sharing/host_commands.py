@@ -1,7 +1,7 @@
-"""What an owner tells the desktop that he shares: what he types beside it and what his node's page sends do the same, here.
+"""The owner's commands for a shared desktop. The terminal and the web UI use the same implementation.
 
-terminal ── `typed` ────────────────────────────────┐
-page ─→ daemon ─→ journals/SESSION/owner ── `sent` ─┴─→ `obey` ─→ desktop, door; what was done is told at the terminal
+terminal ── `parse_command` ─────────────────────────────────────┐
+web UI ─→ daemon ─→ journals/SESSION/owner ── `command_from_args` ┴─→ `execute` ─→ result shown in the terminal
 """
 
 from collections.abc import Callable, Mapping
@@ -28,25 +28,25 @@ _LISTS: Final = {"rights": RIGHTS, "do": WORDS}
 
 
 class DeskOrder(NamedTuple):
-    """One of them: a word, and what goes with it."""
+    """A command of the owner, with its arguments."""
 
     do: str
     rights: tuple[str, ...] = ()
-    """None: keyboard and mouse to allow, all to deny."""
+    """The rights to change. If empty, `allow` means keyboard and mouse, and `deny` means all rights."""
     once: bool = False
     watch: bool = False
-    """Invite somebody who only looks."""
+    """Whether to invite an observer."""
     node: str = ""
-    """Of a guest who is here, or the beginning of its id."""
+    """The node ID of a connected guest, or a prefix of it."""
     days: int = DAYS
     interactive: bool = False
-    """It was typed or clicked where a guest could have done so; a grant then needs a confirmation."""
+    """Whether it was typed or clicked where a guest could have done so. A grant then needs a confirmation."""
     code: str = ""
-    """Of the question that `confirm` answers."""
+    """The confirmation code, for `confirm`."""
 
 
 def typed(line: str) -> DeskOrder | None:
-    """What the words of a line mean; None where they mean nothing."""
+    """Parse a line typed in the terminal. Return None if it is not a command."""
     match line.lower().split():
         case ["allow" | "deny" as do, *named] if {*named} <= {*RIGHTS, ONCE}:
             return DeskOrder(do, tuple(one for one in named if one != ONCE), once=ONCE in named)
@@ -61,20 +61,20 @@ def typed(line: str) -> DeskOrder | None:
 
 
 def sent(args: Mapping[str, Any]) -> DeskOrder:
-    """The order in the arguments of a call; raises Usage."""
+    """Build a command from the arguments of a daemon call. Raises UsageError."""
     usual = DeskOrder("")._asdict() | {"rights": []}
     found = usual | {name: value for name, value in args.items() if name in usual}
     for name, value in found.items():
         if type(value) is not type(usual[name]):
-            raise UsageError(f"the argument {name} is {type(usual[name]).__name__}, and not {type(value).__name__}")
+            raise UsageError(f"the argument {name} must be {type(usual[name]).__name__}, not {type(value).__name__}")
     for name, named in (("do", [found["do"]]), ("rights", found["rights"])):
         if wrong := [one for one in named if one not in _LISTS[name]]:
-            raise UsageError(f"{name} knows no {str(wrong[0])[:40]!r}: there are {', '.join(_LISTS[name])}")
+            raise UsageError(f"invalid value {str(wrong[0])[:40]!r} for {name}: choose from {', '.join(_LISTS[name])}")
     return DeskOrder(**found | {"rights": tuple(found["rights"])})
 
 
 class DeskOrders:
-    """Carries them out at one desktop."""
+    """Executes the owner's commands on one desktop."""
 
     def __init__(
         self,
@@ -85,13 +85,16 @@ class DeskOrders:
         invite: Callable[[Role], str],
         say: Callable[[str], None],
     ) -> None:
-        """`invite` makes an invitation and shows it at the terminal, as `say` does with a sentence."""
+        """Create the handler. `invite` creates an invitation and prints it, and `say` prints a message."""
         self.desk, self._door, self._files, self._recorder = desk, door, files, recorder
         self._invite, self._say = invite, say
         self.confirmations = Confirmations[DeskOrder](desk)
 
     async def obey(self, order: DeskOrder) -> dict[str, Any]:
-        """Carry out an order; return an invitation or a confirmation if it leads to one. Raises Refuted, Usage."""
+        """Execute a command, and return any resulting invitation or confirmation.
+
+        Raises CheckFailedError or UsageError.
+        """
         if order.interactive and order.do in GRANTS:
             question = await self.confirmations.open(order._replace(interactive=False), self._question(order))
             return {"confirmation": {"text": question.text, "code": question.code}}
@@ -120,25 +123,28 @@ class DeskOrders:
         return {}
 
     def _question(self, order: DeskOrder) -> str:
-        """Put a grant into words. Raises Refuted, Usage for one that could not be carried out."""
+        """Return the confirmation question for a grant. Raises CheckFailedError or UsageError if it is invalid."""
         if order.do == "invite":
             seen = " Everyone who is connected can read and use it if it appears on the shared screen."
-            return f"Create an invitation for {'an observer' if order.watch else 'a guest'}?{seen * bool(self.desk.guests)}"
+            return (
+                "Create an invitation for "
+                f"{'an observer' if order.watch else 'a guest'}?{seen * bool(self.desk.guests)}"
+            )
         if order.do == "again":
             return f"Let {self._returning(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (KEYBOARD, MOUSE)
         possible = [right for right in rights if right in self.desk.policy.rights]
         if not possible:
-            raise CheckFailedError(f"the policy that this session was opened under never allows {' or '.join(rights)}")
+            raise CheckFailedError(f"the policy of this session never allows {' or '.join(rights)}")
         return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
 
     def _returning(self, order: DeskOrder) -> Guest:
         if not 0 < order.days <= DAYS_MAX:
-            raise UsageError(f"a guest may come again for 1 to {DAYS_MAX} days")
+            raise UsageError(f"a guest can be allowed to reconnect for 1 to {DAYS_MAX} days")
         return self._here(order.node)
 
     def rights_sentence(self) -> str:
-        """Say what guests are allowed, and whether that is suspended."""
+        """Describe the guests' rights, and whether they are suspended."""
         grants = self.desk.grants
         suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
         return f"Guests may use: {grants.in_words()}.{suspended}"
@@ -163,20 +169,20 @@ class DeskOrders:
         if len(found) == 1:
             return found[0]
         raise UsageError(
-            f"the ids of {len(found)} guests begin with {node}: type more of it"
+            f"the IDs of {len(found)} guests start with {node}: type more of the ID"
             if found
-            else f"nobody is here whose id begins with {node[:64] or 'nothing'}: perhaps he has just gone"
+            else f"no connected guest has an ID that starts with {node[:64] or 'nothing'}: the guest may have just left"
         )
 
     def tell_more(self) -> None:
-        """What the owner has to know about what he allowed."""
+        """Print the hints that apply to the current rights."""
         if SOUND in self.desk.allowed and Stream.SOUND not in self.desk.opening.streams:
-            self._say("But no sound is recorded: end this session, and type `lucid-node share --sound`.")
+            self._say("Sound is not being recorded: end this session and run `lucid-node share --sound`.")
         if self.desk.allowed & {UPLOAD, DOWNLOAD}:
-            self._say(f"Files between you and them lie in {self._files.ready()}")
+            self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
 
     def facts(self) -> dict[str, Any]:
-        """How the desktop stands, as the daemon's call `desks` tells it."""
+        """Describe the desktop for the daemon's `desks` call."""
         of = self.desk.opening
         return {
             "session": of.session,

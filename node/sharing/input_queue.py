@@ -1,7 +1,7 @@
 """Deliver a guest's input in order, and only while it is allowed.
 
-Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a busy program has not read the
-spare keys that it was sent. A thread then delivers them, so that the caller is not held up.
+Input is normally delivered at once. Keys wait while the owner uses the desktop, and while a busy program has not read
+the spare keys that it was sent. A thread then delivers them, so that the caller is not held up.
 """
 
 import threading
@@ -19,15 +19,15 @@ from node.sharing.permissions import KEYBOARD, MOUSE
 from pipeline.sources.display import NoDisplayError
 
 STEPS_MAX: Final = 20
-"""Of the wheel, at once."""
+"""Maximum wheel steps in one event."""
 BUTTONS_MAX: Final = 9
 WAITING_MAX: Final = 300_000
-"""Events in the queue; more than the longest message has."""
+"""Maximum events in the queue, which is more than the longest message contains."""
 BUSY_MAX_S: Final = 60.0
-"""How long keys wait for a program that reads none."""
+"""How long keys wait for a program that is not reading them."""
 RETRY_S: Final = 0.02
 LOOKAHEAD: Final = 500
-"""The number of coming keys that a change of the keymap provides for."""
+"""The number of upcoming keys that one keymap change provides for."""
 
 OWNER_MOVED_ON: Final = "the owner switched to another window while they were waiting"
 NOT_RESPONDING: Final = "the program is not responding, or the owner's keyboard layout has no spare key for them"
@@ -39,9 +39,9 @@ class LostKeys(NamedTuple):
     """The keys that were accepted but could not be typed."""
 
     total: int = 0
-    """Since the session started."""
+    """The number lost since the session started."""
     reason: str = ""
-    """Of the most recent loss."""
+    """The reason for the most recent loss."""
 
 
 class _Event(NamedTuple):
@@ -55,7 +55,7 @@ class _Event(NamedTuple):
 
 
 class InputQueue(ABC):
-    """The part of input injection that does not depend on the window system. Its methods may be called from any thread."""
+    """The part of input injection that is independent of the window system. Its methods are thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
@@ -78,10 +78,13 @@ class InputQueue(ABC):
         return self._worker is not None
 
     def play(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
-        """Deliver what a guest did, and ignore what is malformed.
+        """Deliver a list of input events, ignoring malformed ones.
 
-        [m, x, y] the mouse position     [b, number, is down, modifiers]     [w, steps, steps] the wheel; down and right are positive
-        [t, text] characters     [k, key, modifiers] one stroke of a shortcut, or of a key that types no character
+            [m, x, y]                        move the mouse
+            [b, number, is down, modifiers]  press or release a button
+            [w, steps, steps]                turn the wheel; down and right are positive
+            [t, text]                        type characters
+            [k, key, modifiers]              one stroke of a shortcut, or of a key that types no character
 
         `allowed` is called immediately before each event is delivered, which may be after this method has returned.
         """
@@ -89,12 +92,12 @@ class InputQueue(ABC):
             if not self._is_visible():
                 return
             for event in (_Event(kind, values, allowed) for kind, values in _parse(done)):
-                if self._worker and not allowed(event.right):  # it must not be delivered if the right comes later
+                if self._worker and not allowed(event.right):  # must not be delivered if the right is granted later
                     continue
                 if event.kind == "m" and self._waiting and self._waiting[-1].kind == "m":
                     self._waiting.pop()
                 if event.right == MOUSE and self.owner_is_active:
-                    self._release_buttons()  # the guest's drag must not continue under the owner's hand
+                    self._release_buttons()  # the guest's drag must not continue with the owner's mouse
                 elif len(self._waiting) < WAITING_MAX:
                     self._waiting.append(event)
                 else:
@@ -160,14 +163,14 @@ class InputQueue(ABC):
                     error.ConnectionClosedError,
                     OSError,
                     NoDisplayError,
-                ):  # the next call of `play` raises it again
+                ):  # the next call to inject input raises it again
                     self._waiting.clear()
                 if not self._waiting:
                     self._worker = self._busy_since = self._aimed_at = None
                     return
 
     def _make_room(self, event: _Event) -> bool:
-        """Put a keysym on a spare key, or give up on it; return False if it has to wait."""
+        """Map a keysym to a spare key, or give up on it. Return False if it has to wait."""
         self._busy_since = self._busy_since or time.monotonic()
         waited = time.monotonic() - self._busy_since
         keysym, modifiers = event.values

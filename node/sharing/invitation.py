@@ -1,8 +1,9 @@
-"""An invitation: what a guest's program needs to come to a desktop, in a text that its owner hands over.
+"""Invitations: the text that the owner gives to a guest, with everything needed to connect to a desktop.
 
     "lucid-visit:" ‖ base32 of CBOR {host, addresses, session, secret 16, expires ms}
 
-Whoever comes with it first is the guest, and may come back while the session lasts; nobody else gets in with it.
+The first node that presents an invitation becomes the guest, and can reconnect with it while the session lasts. No
+other node can use it.
 """
 
 from base64 import b32encode
@@ -21,7 +22,7 @@ TEXT_CHARACTERS_MAX: Final = 4_096
 
 @dataclass(frozen=True, slots=True)
 class Invitation:
-    """Where the desktop is, and what opens it."""
+    """The address of a shared desktop, and the secret that admits a guest."""
 
     VERSION: ClassVar = 1
     host: Annotated[NodeId, Size(32)]
@@ -31,15 +32,16 @@ class Invitation:
     expires: Millis
 
     def text(self) -> str:
-        """As it is handed over."""
+        """Encode the invitation as text."""
         return PREFIX + b32encode(pack(self)).decode().rstrip("=").lower()
 
 
 def read(text: str) -> Invitation:
-    """The invitation in a text, also as a mail broke and quoted it; raises Usage for what is none."""
+    """Parse an invitation, even if an email wrapped or quoted it. Raises UsageError if there is none."""
     try:
         return unpack(Invitation, carried(PREFIX, text, TEXT_CHARACTERS_MAX))
     except (ValueError, MalformedError):
         raise UsageError(
-            f"this is no invitation, or a part of it is missing: it begins with {PREFIX}, as `lucid-node share` shows it"
+            f"this is not a complete invitation: copy all of it, starting with {PREFIX}, "
+            "as `lucid-node share` prints it"
         ) from None

@@ -1,7 +1,7 @@
 """Find out whether X programs have processed the keys that were sent to them.
 
-A program looks up what a key means when it processes the event, which may be long after the key was pressed. A spare key
-must keep its meaning until then. Source: EWMH (_NET_WM_PING); the X-Resource extension 1.2; proc(5).
+A program looks up what a key means when it processes the event, which may be long after the key was pressed. A spare
+key must keep its meaning until then. Source: EWMH (_NET_WM_PING); the X-Resource extension 1.2; proc(5).
 """
 
 import re
@@ -30,7 +30,7 @@ class _Reader:
     pinged: Any = None
     """The top-level window, if it answers pings."""
     stamp: int = 0
-    """Of the ping that is under way."""
+    """The timestamp of the pending ping."""
     process: int | None = None
     """None until the window has been examined, 0 if the process is unknown."""
     idle: int = 0

@@ -31,7 +31,7 @@ _NAMES: Final = {
     "PrintScreen": "Print",
 }
 _LATIN: Final = str.maketrans("йцукенгшщзхъфывапролджэячсмитьбюё", "qwertyuiop[]asdfghjkl;'zxcvbnm,.`")
-"""Pages of release 7bd35fb name a shortcut by its Cyrillic letter, and programs know it by the Latin one on that key."""
+"""The viewer of release 7bd35fb names a shortcut by its Cyrillic letter; programs expect that key's Latin letter."""
 
 
 def of_character(character: str) -> int:
@@ -64,7 +64,7 @@ def is_letter(keysym: int) -> bool:
 
 @cache
 def canonical(keysym: int) -> int:
-    """Return the keysym that `of_character` gives for the same character: layouts use older ones, such as Cyrillic_a."""
+    """Normalise a keysym to the one that `of_character` returns. Layouts use legacy ones, such as Cyrillic_a."""
     if keysym < 256 or keysym in FUNCTION_KEYS:
         return keysym
     point = _to_unicode()(keysym)

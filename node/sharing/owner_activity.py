@@ -1,6 +1,7 @@
-"""Detect when the owner of an X display uses its own mouse or keyboard.
+"""Detects when the owner of an X display uses the physical mouse or keyboard.
 
-Only the time of the last event and the keys that are down at the moment are kept. Source: the X Input Extension 2.2 (raw events).
+Only the time of the last event and the keys that are currently down are stored. Source: the X Input Extension 2.2 (raw
+events).
 """
 
 import socket
@@ -18,7 +19,7 @@ from pipeline.sources.display import open_display
 QUIET_S: Final = 1.0
 """The owner has priority for this long after each event."""
 HELD_S: Final = 10.0
-"""The same while a key or button is down, which repeats without events. After that it counts as stuck."""
+"""The owner's priority while a key or button is held, which produces no events. After that it counts as stuck."""
 GUEST_DEVICES: Final = ("XTEST", "xrdpKeyboard", "xrdpMouse")
 """Parts of the names of the devices through which guests work."""
 _EVENTS: Final = (
@@ -34,7 +35,7 @@ class OwnerActivity:
     """A thread that watches the physical input devices of one display."""
 
     def __init__(self, display: str) -> None:
-        """Raises NoDisplay."""
+        """Connect to the display and start the thread. Raises NoDisplayError."""
         self._display = connection = open_display(display)
         self._until = 0.0
         self._down = set[tuple[int, int]]()

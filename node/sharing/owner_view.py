@@ -1,4 +1,4 @@
-"""Shows a session on the owner's desktop, and carries out what the owner clicks there."""
+"""Shows a session's state on the owner's desktop, and executes the commands that the owner clicks there."""
 
 from collections.abc import Callable
 from functools import partial
@@ -46,7 +46,7 @@ class OwnerView:
             for one in self._desk.guests
         )
         note = (
-            "paused" if grants.is_paused else "no picture" if grants.missing else "input blocked" * grants.is_confirming
+            "paused" if grants.is_paused else "no video" if grants.missing else "input blocked" * grants.is_confirming
         )
         return DesktopView(guests, self._question()[0], note)
 
@@ -81,4 +81,4 @@ class OwnerView:
                 if "confirmation" in await self._orders.obey(order) and self._orders.confirmations.pending:
                     self._chosen, self._chosen_at = order.rights[0], self._orders.confirmations.pending.number
             except CommandError as error:
-                self._say(f"No: {error}.")
+                self._say(f"Failed: {error}.")

@@ -3,8 +3,8 @@
     offer ──→ waiting ── take ──→ in flight ── acknowledge
                  └─ too old: dropped, and the guest continues with a keyframe
 
-A viewer may discard frames without acknowledging them when a new epoch replaces its decoder. An epoch therefore travels only
-together with its keyframe, whose acknowledgement covers every earlier frame.
+A viewer may discard frames without acknowledging them when a new segment replaces its decoder. A segment header is
+therefore sent only together with its keyframe, whose acknowledgement covers every earlier frame.
 """
 
 from collections import deque
@@ -15,15 +15,15 @@ BEHIND_S: Final = 0.3
 LOST_S: Final = 1.5
 """The age at which waiting frames are dropped."""
 RETRY_S: Final = 15.0
-"""After so long without an acknowledgement another keyframe is sent, in case the viewer lost a frame."""
+"""After this long without an acknowledgement another keyframe is sent, in case the viewer lost a frame."""
 HEAVY_BYTES: Final = 40_000
-"""A keyframe, or a completely new picture. It takes longer, and the frames behind it are not late for that."""
+"""The size of a keyframe or a full-screen change. It takes longer, so the frames behind it do not count as late."""
 RATE: Final = 125_000
 """Bytes per second that any usable connection carries."""
 
 
 class OutgoingFrame(NamedTuple):
-    """A frame, and the epoch that must precede it, if any."""
+    """A frame, and the segment header that must precede it, if any."""
 
     epoch: bytes
     number: int
@@ -36,14 +36,14 @@ class _InFlight(NamedTuple):
 
 
 class FramePacer:
-    """The frames of one guest. Times are seconds on a monotonic clock."""
+    """The frame queue of one guest. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
         self._waiting = deque[tuple[float, OutgoingFrame]]()
         self._in_flight = dict[int, _InFlight]()
         self._needs_key = self._needs_epoch = True
         self._sent_at = self._cleared_at = 0.0
-        """When the last frame left, and when the last heavy frame was acknowledged."""
+        """When the last frame was sent, and when the last heavy frame was acknowledged."""
         self._best, self._mean, self._spread = 9.0, 0.0, 0.0
 
     @property
@@ -57,14 +57,14 @@ class FramePacer:
         self._needs_key = self._needs_epoch = True
 
     def offer(self, now: float, epoch: bytes, number: int, data: bytes, *, is_key: bool) -> None:
-        """Queue a recorded frame, unless the guest lacks one that it depends on."""
+        """Queue a recorded frame, unless the guest is missing one that it depends on."""
         self._drop_late(now)
         self._needs_key &= not is_key
         if not self._needs_key:
             self._waiting.append((now, OutgoingFrame(epoch, number, data)))
 
     def take(self, now: float) -> OutgoingFrame | None:
-        """Return the next frame if the connection has room for it."""
+        """Return the next frame if the connection has capacity for it."""
         self._drop_late(now)
         if not self._waiting or self._is_blocked(now):
             return None
@@ -77,7 +77,7 @@ class FramePacer:
         """Note that the viewer is done with this frame and all earlier ones."""
         if (sent := self._in_flight.get(number)) is not None:
             took = now - sent.at
-            self._best = min(self._best * 1.002, took)  # it follows a connection that has become slower for good
+            self._best = min(self._best * 1.002, took)  # creeps up to follow a connection that stays slower
             self._mean += (took - self._mean) / 8 if self._mean else took
             self._spread += (abs(took - self._mean) - self._spread) / 4
             if sent.size > HEAVY_BYTES:

@@ -1,12 +1,12 @@
-"""What a guest may do at a desktop, each by the word that its owner types."""
+"""The rights that a guest can be granted, named as the owner types them."""
 
 from typing import Final
 
 KEYBOARD, MOUSE = "keyboard", "mouse"
 PASTE, COPY = "paste", "copy"
-"""Bring text to the desktop's clipboard; take what is copied there."""
+"""Write to the desktop's clipboard; receive what is copied on the desktop."""
 UPLOAD, DOWNLOAD = "upload", "download"
-"""Send files to the owner's folder for them; fetch what lies there."""
+"""Send files to the owner's shared directory; download files from it."""
 SOUND: Final = "sound"
-"""Hear what is recorded of the desktop's sound."""
+"""Hear the desktop's recorded sound."""
 RIGHTS: Final = (KEYBOARD, MOUSE, PASTE, COPY, UPLOAD, DOWNLOAD, SOUND)

@@ -1,4 +1,4 @@
-"""What a signed policy means at a desktop, and in words: for its owner, his guests and auditors."""
+"""Evaluates a signed policy during a session, and describes it for the owner, guests and auditors."""
 
 import json
 import re
@@ -20,48 +20,48 @@ _MISLEADING: Final = re.compile("[\u201c-\u201f\u202a-\u202e\u2066-\u2069]")
 """Characters that look like the end of a quotation, or reorder the text around them."""
 
 FREE: Final = Policy(RIGHTS, (), (), (), 0, (), (), "UTC", 0, (), (), False, ())
-"""Nothing is forbidden, and nothing is allowed until the owner says so: what holds without a policy."""
+"""The default without a policy: nothing is forbidden, and nothing is allowed until the owner grants it."""
 
 
 class PolicyViolationError(LucidError):
-    """The session's policy excludes it; the sentence is told to the owner."""
+    """The session's policy forbids an action. The message is shown to the owner."""
 
 
 def fits(name: str, patterns: tuple[str, ...]) -> bool:
-    """Whether a name is one of these, whatever its letters' case; * and ? stand for others."""
+    """Return whether a name matches one of the patterns, ignoring case. * and ? are wildcards."""
     return any(fnmatchcase(name.casefold(), pattern.casefold()) for pattern in patterns)
 
 
 def refused_file(policy: Policy, name: str, length: int) -> str:
-    """Why a file may not pass; empty where it may."""
-    bare = name.replace("\\", "/").rpartition("/")[2].strip(" .")  # Windows takes "a.exe. " for "a.exe"
+    """Return why a file may not be transferred, or an empty string if it may."""
+    bare = name.replace("\\", "/").rpartition("/")[2].strip(" .")  # Windows treats "a.exe. " as "a.exe"
     if fits(bare, policy.no_files) or (policy.files and not fits(bare, policy.files)):
-        return f"the policy of this desktop lets no file called {bare} pass"
+        return f"the policy of this desktop does not allow a file named {bare}"
     if policy.file_bytes and length > policy.file_bytes:
-        return f"{bare} has {size(length)}, and the policy of this desktop lets files of {size(policy.file_bytes)} pass"
+        return f"{bare} is {size(length)}, but the policy of this desktop limits files to {size(policy.file_bytes)}"
     return ""
 
 
 def is_open(policy: Policy, now: Millis) -> bool:
-    """Whether guests may be here at this moment."""
+    """Return whether `now` is within the visiting hours."""
     at = datetime.fromtimestamp(now / 1000, ZoneInfo(policy.clock) if policy.clock != "UTC" else UTC)
     minute, today = 60 * at.hour + at.minute, at.weekday()
     return not policy.hours or any(_is_within(one, today, minute) for one in policy.hours)
 
 
 def unwelcome(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
-    """Why a guest, who came first at that moment, may not be here now; empty where he may."""
+    """Return why a guest who first connected at `came` is not allowed now, or an empty string."""
     if policy.guests and node not in policy.guests:
-        return f"the policy of this desktop names who may come, and your node {node.hex()} is not among them"
+        return f"the policy of this desktop admits only listed nodes, and your node {node.hex()} is not listed"
     if not is_open(policy, now):
-        return f"guests may be at this desktop {'; '.join(map(hours_text, policy.hours))} ({policy.clock})"
+        return f"this desktop admits guests only {'; '.join(map(hours_text, policy.hours))} ({policy.clock})"
     if policy.visit_s and now - came >= 1000 * policy.visit_s:
         return f"a visit to this desktop ends after {clock(policy.visit_s)}"
     return ""
 
 
 def fronts(trail: bytes) -> Iterator[str]:
-    """The classes of the windows that came to the front, by lines of the audit trail."""
+    """Yield the class of each window that got the focus, according to lines of the audit trail."""
     for told in map(json.loads, trail.splitlines()):
         if told["k"] == "focus" and told["class"]:
             yield told["class"]
@@ -75,35 +75,35 @@ def _is_within(hours: Hours, today: int, minute: int) -> bool:
 
 
 def in_words(policy: Policy) -> Iterator[str]:
-    """What it allows and what not, a sentence each, and each in one line whatever names its owner chose."""
+    """Describe a policy as sentences. Each is a single line, whatever names the owner chose."""
     return (" ".join(sentence.split()) for sentence in _sentences(policy))
 
 
 def _sentences(policy: Policy) -> Iterator[str]:
     never = [right for right in RIGHTS if right not in policy.rights]
-    yield f"Guests can be allowed: {', '.join(policy.rights) or 'nothing, they only look'}."
+    yield f"Guests can be allowed: {', '.join(policy.rights) or 'nothing (view only)'}."
     if never:
-        yield f"They never get: {', '.join(never)}."
-    yield f"From the start they have: {', '.join(policy.begin) or 'nothing'}."
+        yield f"Never allowed: {', '.join(never)}."
+    yield f"Allowed from the start: {', '.join(policy.begin) or 'nothing'}."
     if policy.files or policy.no_files or policy.file_bytes:
         rules = [f"only {_listed(policy.files)}"] * bool(policy.files)
         rules += [f"never {_listed(policy.no_files)}"] * bool(policy.no_files)
-        rules += [f"{size(policy.file_bytes)} at the most"] * bool(policy.file_bytes)
-        yield f"Files that pass: {'; '.join(rules)}."
+        rules += [f"at most {size(policy.file_bytes)}"] * bool(policy.file_bytes)
+        yield f"File transfers: {'; '.join(rules)}."
     if policy.guests:
-        yield f"Only these nodes may come: {', '.join(one.hex() for one in policy.guests)}."
+        yield f"Only these nodes may connect: {', '.join(one.hex() for one in policy.guests)}."
     if policy.hours:
-        yield f"Guests may be here {'; '.join(map(hours_text, policy.hours))} ({policy.clock})."
+        yield f"Guests may connect {'; '.join(map(hours_text, policy.hours))} ({policy.clock})."
     if policy.visit_s:
         yield f"A visit ends after {clock(policy.visit_s)}."
     if policy.covered:
-        yield f"Windows that nobody sees, but as stripes: {_listed(policy.covered)}."
+        yield f"Windows that are covered with stripes: {_listed(policy.covered)}."
     if policy.applications:
         others = "; the session ends when another one comes to the front" if policy.ends else ""
-        yield f"Only these applications are seen: {_listed(policy.applications)}{others}."
+        yield f"Only these applications are visible: {_listed(policy.applications)}{others}."
     if policy.zones:
         zones = "; ".join([f"{one.width}×{one.height} from {one.x}, {one.y}" for one in policy.zones])
-        yield f"Parts of the screen that nobody sees: {zones}."
+        yield f"Areas of the screen that are covered: {zones}."
 
 
 def quoted(pattern: str) -> str:

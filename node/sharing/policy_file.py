@@ -1,4 +1,4 @@
-"""Read a policy file: sections and settings, with every mistake and warning named by its line."""
+"""Parses a policy file, and reports every error and warning with its line number."""
 
 import re
 from argparse import ArgumentTypeError
@@ -25,7 +25,7 @@ TEXT_BYTES_MAX: Final = 1 << 17
 _ZONE: Final = re.compile(r"(\d{1,5})\s*[x×*]\s*(\d{1,5})\s*\+\s*(\d{1,5})\s*\+\s*(\d{1,5})(?:\s+|$)")
 _OPEN_WHEN_EMPTY: Final = {
     # In the signed record an empty list means "no restriction", the opposite of how it reads.
-    "files": 'remove the line to let all files pass, or write deny = "*" to let none pass',
+    "files": 'remove the line to allow all files, or write deny = "*" to allow none',
     "hours": "remove the line to admit guests at all times, or name the hours",
     "guests": "remove the line to admit anyone you invite, or name the nodes",
     "applications": "remove the line to show all applications, or name those to show",
@@ -37,12 +37,12 @@ def _ignore(_warning: str) -> None:
 
 
 def read_policy(name: str, warn: Warn = _ignore) -> Policy:
-    """Read a policy file and pass each doubtful entry to `warn`; raise Usage with every mistake and its line."""
+    """Read a policy file, passing each doubtful entry to `warn`. Raises UsageError with every error and its line."""
     return policy_in(contents(name, TEXT_BYTES_MAX, "policy"), name, warn)
 
 
 def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
-    """Do the same for the bytes of a file."""
+    """Parse the content of a policy file, like `read_policy`."""
     try:
         text = decoded(data)
         table = settings(text)
@@ -53,15 +53,19 @@ def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
         section = _plain(heading)
         if section not in _SECTIONS or not isinstance(of, dict):
             where, _ = _line(text, heading)
-            wrong.append(f"{where}{heading} is no section; there are {', '.join(f'[{one}]' for one in _SECTIONS)}")
+            wrong.append(
+                f"{where}{heading} is not a section; the sections are {', '.join(f'[{one}]' for one in _SECTIONS)}"
+            )
             continue
         for word, value in of.items():
             where, row = _line(text, word, heading)
             setting = _SECTIONS[section].get(_plain(word))
             if setting is None:
-                wrong.append(f"{where}{word} is no setting of [{section}], which has {', '.join(_SECTIONS[section])}")
+                wrong.append(
+                    f"{where}{word} is not a setting of [{section}], which has {', '.join(_SECTIONS[section])}"
+                )
             elif setting[0] in found:
-                wrong.append(f"{where}{word} is set twice: leave one of the two")
+                wrong.append(f"{where}{word} is set twice: remove one of the two")
             else:
                 warnings = list[str]()
                 try:
@@ -75,10 +79,10 @@ def policy_in(data: bytes, name: str, warn: Warn = _ignore) -> Policy:
     if wrong := wrong or [*_contradictions(found, text)]:
         raise UsageError(f"{name}: " + "; ".join(wrong))
     if "clock" in found and "hours" not in found:
-        warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may come at all times")
+        warn(f"{_line(text, 'clock', 'visits')[0]}clock: without `hours` guests may connect at all times")
     policy = replace(FREE, **found)
     if len(pack(policy)) > BYTES_MAX:
-        raise UsageError(f"{name}: it says more than a session can hold: shorten its lists")
+        raise UsageError(f"{name}: the policy is too large for a session: shorten its lists")
     return policy
 
 
@@ -108,11 +112,11 @@ def _contradictions(found: Mapping[str, Any], text: str) -> Iterator[str]:
         yield f"{_line(text, 'begin', 'rights')[0]}begin: {', '.join(beyond)} is not among the rights that `may` names"
     if "ends" in found and "applications" not in found:
         where, _ = _line(text, "others", "screen")
-        yield f"{where}others: without `applications` there are no others: name the applications to show"
+        yield f"{where}others: this requires `applications`: name the applications to show"
 
 
 def _unwrapped(value: object, row: str) -> object:
-    """Remove the brackets of a list in a file that is not TOML, where every value is a text."""
+    """Remove the brackets of a list in a file that is not TOML, where every value is a string."""
     is_list = isinstance(value, str) and re.match(r"[^=:]*[=:]\s*\[", row)
     return str(value)[1:].removesuffix("]") if is_list else value
 
@@ -146,7 +150,7 @@ def _line(text: str, word: str, heading: str = "") -> tuple[str, str]:
 
 def _one(value: object) -> str:
     if isinstance(value, dict | list | bool):
-        raise PolicyValueError("write one text")
+        raise PolicyValueError("write a single value")
     return line(str(value))
 
 
@@ -157,7 +161,7 @@ def _rights(value: object, _warn: Warn) -> tuple[str, ...]:
     if named == ["all"]:
         return RIGHTS
     if wrong := [word for word in named if word not in RIGHTS]:
-        raise PolicyValueError(f"{', '.join(wrong)} is no right; there are {', '.join(RIGHTS)}")
+        raise PolicyValueError(f"unknown right {', '.join(wrong)}; the rights are {', '.join(RIGHTS)}")
     return tuple(right for right in RIGHTS if right in named)
 
 
@@ -165,7 +169,7 @@ def _largest(value: object, warn: Warn) -> int:
     text = _one(value)
     if len(text) > 30 or not 0 < (count := bytes_of(text)) < 1 << 63:
         raise PolicyValueError(
-            f'{quoted(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to let no file pass'
+            f'{quoted(text)} is not a usable limit: remove the line for no limit, or write deny = "*" to allow no files'
         )
     if text.isdecimal() and count < 1000:
         warn(f"{text} has no unit and means {count} bytes: did you mean {text} MB?")
@@ -198,9 +202,11 @@ def _clock(value: object, warn: Warn) -> str:
     name = _one(value)
     if re.fullmatch(r"Etc/GMT[+-][1-9]\d?", name):
         warn(f"{name} has the opposite sign of the usual UTC offset: name a city, such as Europe/Berlin")
-    with suppress(KeyError, ValueError, OSError):  # it is no name, or none that this machine knows
+    with suppress(KeyError, ValueError, OSError):  # an invalid name, or one unknown to this machine
         return "UTC" if name.upper() == "UTC" else ZoneInfo(name).key
-    raise PolicyValueError(f"{value!r} is no time zone that this machine knows: write it as Europe/Berlin, or UTC")
+    raise PolicyValueError(
+        f"{value!r} is not a time zone known to this machine: write a name such as Europe/Berlin, or UTC"
+    )
 
 
 def _zones(value: object, warn: Warn) -> tuple[Zone, ...]:
@@ -208,7 +214,7 @@ def _zones(value: object, warn: Warn) -> tuple[Zone, ...]:
     for entry in entries(value):
         zones = [tuple(map(int, numbers)) for numbers in _ZONE.findall(entry.lower())]
         if _ZONE.sub("", entry.lower()) or not all(width * height for width, height, _, _ in zones):
-            raise PolicyValueError(f"{entry!r} is no part of a screen: write WIDTHxHEIGHT+X+Y, as 300x40+0+0")
+            raise PolicyValueError(f"{entry!r} is not a screen area: write WIDTHxHEIGHT+X+Y, such as 300x40+0+0")
         if any(max(x, y) >= SCREEN_MAX for _, _, x, y in zones):
             warn(f"{quoted(entry)} starts outside most screens, where it covers nothing: check X and Y")
         found |= {(x, y, width, height) for width, height, x, y in zones}
@@ -219,13 +225,13 @@ def _others(value: object, _warn: Warn) -> bool:
     word = _one(value).lower()
     if word not in {"cover", "end"}:
         raise PolicyValueError(
-            f"{value!r} is neither cover nor end: other applications are covered, or end the session"
+            f"{value!r} is neither cover nor end: write cover to hide other applications, or end to end the session"
         )
     return word == "end"
 
 
 _SECTIONS: Final[Mapping[str, Mapping[str, tuple[str, Callable[[object, Warn], Any]]]]] = {
-    # By section, each setting's name in Policy, and what reads it.
+    # For each section and setting: the field in Policy, and its parser.
     "rights": {"may": ("rights", _rights), "begin": ("begin", _rights)},
     "files": {
         "allow": ("files", file_patterns),

@@ -1,4 +1,4 @@
-"""Read the visiting hours of a policy file. No reading opens the desktop at a time that the text does not clearly name."""
+"""Parses the visiting hours of a policy file. The result never includes a time that the text does not clearly name."""
 
 import re
 from collections.abc import Iterator
@@ -81,7 +81,7 @@ def _tokens(entry: str) -> list[int | _Span]:
     while text or not found:
         token = _TOKEN.match(text)
         if token is None:
-            raise PolicyValueError(f"{entry!r} are no hours: write them as Mon-Fri 08:00-18:00")
+            raise PolicyValueError(f"{entry!r} is not a valid time range: write it like Mon-Fri 08:00-18:00")
         found.append(_days(token[7], token[8]) if token[7] else _span(token, entry))
         text = text[token.end() :]
     return found
@@ -98,7 +98,7 @@ def _day(word: str) -> int:
     for number, name in enumerate(_NAMES):
         if len(word) >= 2 and name.startswith("wed" if word == "weds" else word):
             return number
-    raise PolicyValueError(f"{word!r} is no day: write {', '.join(DAYS)}; a time zone goes into `clock`")
+    raise PolicyValueError(f"{word!r} is not a day: write {', '.join(DAYS)}; a time zone goes into `clock`")
 
 
 def _span(token: re.Match[str], entry: str) -> _Span:
@@ -106,8 +106,8 @@ def _span(token: re.Match[str], entry: str) -> _Span:
     starts, ends = (_minutes(*token.group(at, at + 1, at + 2), either_half=has_half) for at in (1, 4))
     spans = [_Span(first, end) for first in starts for end in ends if first < _DAY and first != end]
     if not spans:
-        raise PolicyValueError(f"{entry!r} are no hours: a day goes from 00:00 to 24:00")
-    # In "9-11pm" the shorter reading lies within the longer one.
+        raise PolicyValueError(f"{entry!r} is not a valid time range: a day goes from 00:00 to 24:00")
+    # For "9-11pm", choose the shorter interpretation, which is contained in the longer one.
     span = min(spans, key=lambda span: (span.end - span.first) % _DAY)
     if not has_half and not token[4].startswith("0") and 1 <= int(token[4]) <= 12:
         is_overnight = span.end < span.first < _NOON + 60 and int(token[1]) > 0

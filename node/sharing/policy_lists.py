@@ -26,9 +26,9 @@ class PolicyValueError(LucidError, ValueError):
 
 
 def texts(value: object) -> Iterator[str]:
-    """Yield a text, or each text of a possibly nested array."""
+    """Yield a string, or each string of a possibly nested array."""
     if isinstance(value, dict | bool):
-        raise PolicyValueError("write one text, or a list of them")
+        raise PolicyValueError("write a string or a list of strings")
     if isinstance(value, list):
         for element in value:
             yield from texts(element)
@@ -75,7 +75,9 @@ def _file_pattern(entry: str, warn: Warn) -> str:
     _check_pattern(entry)
     name = quoted(entry)
     if re.search(r"[/\\]", entry):
-        raise PolicyValueError(f"{name} can never match: write a file name such as *.png, without folders or slashes")
+        raise PolicyValueError(
+            f"{name} can never match: write a file name such as *.png, without directories or slashes"
+        )
     if re.search(r'[<>:"“”„{}]|\.$', entry):
         raise PolicyValueError(f'{name} can never match: remove any final dot, and write ? for < > : " {{ }}')
     if re.search(r"\s[*.#]|(\*|\.\w{1,5})\s", entry):
@@ -130,7 +132,8 @@ def _window_pattern(entry: str, warn: Warn, compared: str) -> str:
     name = quoted(entry)
     if re.search(r"\*\s+\*|\S\|\S", entry):
         raise PolicyValueError(
-            f"{name} could be one pattern or several: separate patterns with commas, or write ? for a space or | in a name"
+            f"{name} could be one pattern or several: separate patterns with commas, "
+            "or write ? for a space or | in a name"
         )
     if re.search(r"^[/~]|://|^www\.|\.(exe|app|desktop|com|org|net)$", entry, re.IGNORECASE):
         warn(f"{name} looks like a file or an address, but is compared with a window's {compared}: `xprop` shows it")

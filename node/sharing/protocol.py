@@ -1,8 +1,9 @@
-"""What a guest's program and an owner's desktop say to each other: messages on one stream, and the same on a page's WebSocket.
+"""The protocol between a guest's node and a shared desktop. The viewer page uses the same messages on its WebSocket.
 
     kind u8 ‖ length u32, big-endian ‖ content            on a WebSocket: kind ‖ content
 
-A guest says hello and hears what he would take part in; with his node's signature under that he is in, and pictures come.
+A guest sends HELLO and receives the session's details. Once the guest's node has signed them, the guest is admitted and
+receives frames.
 """
 
 from collections.abc import Awaitable, Callable
@@ -12,23 +13,23 @@ from typing import Final, NamedTuple
 from consensus.errors import LucidError
 
 GUESTS: Final = "guests"
-"""The socket among a session's journals to which the daemon brings guests."""
+"""The socket in a session's journal directory to which the daemon connects guests."""
 AGAIN: Final = "again"
-"""The one for those who agree on a next time, or come by such an agreement."""
+"""The socket for creating reconnect agreements, and for guests who connect with one."""
 OWNER: Final = "owner"
-"""The one that answers the desktop's owner, as a daemon's control socket does."""
+"""The socket for the owner's commands, with the protocol of the daemon's control socket."""
 GUESTS_MAX: Final = 16
 GUEST_BYTES_MAX: Final = 256 << 10
-"""Of a guest's message; an owner's holds a picture."""
+"""The maximum size of a guest's message. The owner's messages can be larger, because they contain frames."""
 READ_BYTES: Final = 1 << 16
 BY_RDP: Final = b"rdp"
 PIECE_BYTES: Final = 32 << 10
-"""Of a file."""
+"""The size of one piece of a file."""
 
 
 @unique
 class Said(IntEnum):
-    """What a message is, as a letter."""
+    """The type of a message, as one letter. Each description starts with the sender, unless either side can send it."""
 
     HELLO = ord("H")
     """Guest: the secret of the invitation. After WELCOME: a display name."""
@@ -37,75 +38,80 @@ class Said(IntEnum):
     CONSENT = ord("C")
     """Guest: the signature."""
     WELCOME = ord("W")
-    """Owner: {watches, network, began}: he is in."""
+    """Owner: {watches, network, began}. The guest is admitted."""
     NO = ord("N")
-    """Owner: a sentence as JSON, and the end."""
+    """Owner: the reason for ending the connection, as a JSON string."""
     EPOCH = ord("E")
-    """Owner: `ftyp` and `moov`, which the frames after it need."""
+    """Owner: a segment header (`ftyp` and `moov`), which the following frames need."""
     FRAME = ord("F")
-    """Owner: a number u32, and the frame as it is recorded."""
+    """Owner: a u32 frame number, and the frame as it is recorded."""
     RIGHTS = ord("R")
-    """Owner: {allowed, possible, asked, guests, since, ms, missing}: what he may do, could be allowed and has asked for, how many are
-    here, since when he is, how slow his line is, and why there is no picture. While input is dropped, also {suspended, paused}."""
+    """Owner: {allowed, possible, asked, guests, since, ms, missing}.
+
+    These are the guest's current, grantable and requested rights, the number of guests, the time at which the guest
+    connected, the latency, and the reason if there is no video. While input is dropped, also {suspended, paused}.
+    """
     MONITORS = ord("M")
-    """Owner: [{name, x, y, width, height}] of the desktop."""
+    """Owner: the desktop's monitors, as [{name, x, y, width, height}]."""
     SHOWN = ord("S")
-    """Guest: the number of a frame that the viewer is done with. The page appends a byte if it was not fully visible."""
+    """Guest: the number of a frame that the viewer is done with. The page appends a byte if it was not fully
+    visible.
+    """
     INPUT = ord("I")
-    """Guest: a list of what he did, each as Hands.play takes it."""
+    """Guest: a list of input events, in the format of `InputQueue.inject`."""
     RECEIPT = ord("V")
-    """Guest: {first, last, frames, digest, signature} of frames that were on his screen, as node/sharing/receipts has it."""
+    """Guest: a view receipt, as {first, last, frames, digest, signature}. See node.sharing.view_receipts."""
     PASTE = ord("P")
     """Guest: text for the desktop's clipboard."""
     COPIED = ord("X")
     """Owner: text that was copied on the desktop, as JSON."""
     RDP = ord("B")
-    """Both: a piece of what an RDP client and its server say, from a guest whose hello ended with BY_RDP."""
+    """Both: data between an RDP client and its server, for a guest whose HELLO ended with BY_RDP."""
     ASK = ord("A")
-    """Guest: the name of a right that he would like to have."""
+    """Guest: the name of a requested right."""
     AGAIN = ord("G")
-    """Owner: come again; the guest's node asks at the door on what terms (node/sharing/reentry)."""
+    """Owner: an offer to reconnect later. The guest's node then fetches the agreement (node.sharing.reconnect)."""
     SOUND = ord("s")
     """Owner: a fragment of the desktop's sound, as it is recorded."""
     PICTURE = ord("x")
-    """Owner: {size} of a picture that was copied on the desktop, which a guest may fetch; {most} where it is too large."""
+    """Owner: {size} of a copied image that the guest may download, or the limit as {most} if it is too large."""
     # Files:
     LIST = ord("l")
-    """Owner: [{name, size}] of the files that a guest may fetch."""
+    """Owner: the files that a guest may download, as [{name, size}]."""
     OFFER = ord("u")
-    """Guest: {id, name, size} of a file that he sends."""
+    """Guest: {id, name, size} of a file to upload."""
     FETCH = ord("f")
-    """Guest: {name, at, version} of a file that he would like to have, from a place on."""
+    """Guest: {name, at, version} of a file to download, starting at offset `at`."""
     GO = ord("g")
-    """Owner: {at, size, version}: from there on."""
+    """Owner: {at, size, version}. The transfer starts at offset `at`."""
     DATA = ord("d")
     """A piece of the file."""
     TOOK = ord("k")
-    """So many bytes are there, u64."""
+    """The number of bytes received so far, as a u64."""
     WHOLE = ord("w")
-    """{digest}, and from the owner also `name`: all of it has gone, or has come."""
+    """{digest}, and from the owner also `name`. The whole file has been sent or received."""
 
 
 _KINDS: Final = frozenset(int(kind) for kind in Said)
 
 
 class DeskMessage(NamedTuple):
-    """One of them."""
+    """A message between a guest and a desktop."""
 
     kind: Said
     content: bytes
 
     def pack(self) -> bytes:
-        """As it goes over a stream."""
+        """Encode the message for a stream."""
         return bytes((self.kind,)) + len(self.content).to_bytes(4, "big") + self.content
 
 
 class BadMessageError(LucidError):
-    """What came is no message, or too long for one."""
+    """A message is invalid, unexpected or too long."""
 
 
 class DeskMessages:
-    """The messages of a stream, each when it is whole, until it ends; raises Nonsense."""
+    """Reads complete messages from a stream until it ends. Raises BadMessageError."""
 
     def __init__(self, receive: Callable[[int], Awaitable[bytes | bytearray]], bytes_max: int) -> None:
         self._receive, self._most, self._held = receive, bytes_max, bytearray()
@@ -114,7 +120,7 @@ class DeskMessages:
         return self
 
     async def next(self) -> DeskMessage:
-        """The next one; a `no` without a word at the end."""
+        """Return the next message, or an empty NO message at the end of the stream."""
         async for message in self:
             return message
         return DeskMessage(Said.NO, b"")
@@ -123,20 +129,20 @@ class DeskMessages:
         held = self._held
         while len(held) < 5 or len(held) < 5 + int.from_bytes(held[1:5], "big"):
             if held and (held[0] not in _KINDS or int.from_bytes(held[1:5], "big") > self._most):
-                raise BadMessageError("this is no message between a guest and a desktop")
+                raise BadMessageError("invalid message in the desktop sharing protocol")
             if not (data := await self._receive(READ_BYTES)):
                 raise StopAsyncIteration
             held += data
         end = 5 + int.from_bytes(held[1:5], "big")
         if held[0] not in _KINDS or end > 5 + self._most:
-            raise BadMessageError("this is no message between a guest and a desktop")
+            raise BadMessageError("invalid message in the desktop sharing protocol")
         message = DeskMessage(Said(held[0]), bytes(held[5:end]))
         del held[:end]
         return message
 
     async def expect(self, kind: Said) -> bytes:
-        """What the next message holds, which has to be of this kind; raises Nonsense."""
+        """Return the content of the next message. Raises BadMessageError if it has another type."""
         message = await self.next()
         if message.kind is not kind:
-            raise BadMessageError(f"{kind.name.lower()} was to come")
+            raise BadMessageError(f"expected a {kind.name.lower()} message")
         return message.content

@@ -1,8 +1,9 @@
-"""The guest's side for a stock RDP client: a port on this machine's own 127.0.0.1, which leads to xrdp at the desktop.
+"""The guest's side for a standard RDP client: a port on 127.0.0.1 that is tunnelled to xrdp at the desktop.
 
-    xfreerdp, Remmina ── 127.0.0.1:PORT ──→ RdpVisit ── `B` messages, as a page's ──→ the daemon ══→ the desktop
+    xfreerdp, Remmina ── 127.0.0.1:PORT ──→ RdpVisit ── `B` messages ──→ the daemon ══→ the desktop
 
-Other users of this machine can reach the port, too. The kernel tells whose a connection is, and only ours are carried.
+Other users of this machine can reach the port too. The owner of each connection is therefore looked up in the kernel's
+socket table, and only connections of this user or root are forwarded.
 """
 
 import os
@@ -20,23 +21,25 @@ from node.sharing.viewer import DECLINED, NOTICE, Page, Visit
 
 SOCKETS: Final = Path("/proc/net/tcp")
 PATIENCE_S: Final = 8.0
-"""So long is a new connection held while there is no way: clients wait a little longer for the first answer."""
+"""How long a new connection is held while the desktop is unreachable. Clients wait slightly longer for a response."""
 RETRY_S: Final = 0.5
 PAUSED_RETRY_S: Final = 2.0
 
 
 class RdpVisit(Visit):
-    """One guest at one desktop, with a client of his own choice."""
+    """A guest's visit to a desktop with an RDP client."""
 
     way = BY_RDP
     _is_paused = False
     _state = ""
 
     def announce(self) -> None:
-        """Say how to get there."""
+        """Print how to connect."""
         place = f"127.0.0.1:{self._port}"
-        self._told(f"The desktop is at {place} for RDP clients of this machine, under any name and password:", place)
-        freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # as its releases 2 and 3 call it
+        self._told(
+            f"The desktop is at {place} for RDP clients on this machine, with any user name and password:", place
+        )
+        freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # the names in FreeRDP 2 and 3
         self._told(f"  {freerdp} /v:{place} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
         self._told(f"  remmina -c rdp://guest:guest@{place}")
         self._told(NOTICE)
@@ -56,7 +59,7 @@ class RdpVisit(Visit):
         self._state = state
 
     async def consent(self, _words: Sequence[str], _page: Page) -> None:
-        """Ask at the terminal, since a client shows no page."""
+        """Ask for consent in the terminal, because an RDP client cannot show the policy."""
         self._told("Type yes if you agree.")
         answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
         if answer.strip().lower() != "yes":
@@ -76,7 +79,7 @@ class RdpVisit(Visit):
                 return
             except (CommandError, BadMessageError, OSError) as error:
                 if sentence != (sentence := str(error)):
-                    self._told(f"There is no way to the desktop now: {error}. Your client tries again.")
+                    self._told(f"The desktop is unreachable: {error}. Your client will retry.")
                 await trio.sleep(RETRY_S)
             else:
                 if not self._is_paused:
@@ -85,20 +88,20 @@ class RdpVisit(Visit):
 
 
 class _Client:
-    """An RDP client, which takes part as a page does."""
+    """Adapts an RDP client's connection to the interface of a viewer page."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream, self.is_in = stream, trio.Event()
 
     async def get_message(self) -> bytes:
-        """What it says, as soon as the desktop has let it in."""
+        """Return the client's next data, waiting until the desktop has admitted the guest."""
         await self.is_in.wait()
         if data := await self._stream.receive_some(READ_BYTES):
             return bytes((Said.RDP,)) + data
-        raise trio.BrokenResourceError("the client has hung up")
+        raise trio.BrokenResourceError("the client has disconnected")
 
     async def send_message(self, message: bytes) -> None:
-        """What it understands of what the desktop says."""
+        """Forward RDP data from the desktop to the client, and note the admission. Other messages are ignored."""
         if message[0] == Said.WELCOME:
             self.is_in.set()
         elif message[0] == Said.RDP:
@@ -106,7 +109,7 @@ class _Client:
 
 
 def owner_of(there: tuple[str, int], here: tuple[str, int], sockets: str) -> int | None:
-    """The user whose socket is at the other end of a connection within this machine, by the kernel's table."""
+    """Return the user ID of the peer of a local connection, according to the kernel's socket table."""
     wanted = [f"{int.from_bytes(trio.socket.inet_aton(host), 'little'):08X}:{port:04X}" for host, port in (there, here)]
     for row in sockets.splitlines():
         if (fields := row.split())[1:3] == wanted:

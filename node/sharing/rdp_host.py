@@ -1,11 +1,13 @@
-"""Guests who come with a stock RDP client to a fresh desktop: xrdp, beside the recorder.
+"""Serves a virtual desktop to standard RDP clients, by running xrdp alongside the recorder.
 
-    client ══ `B` messages ══→ RdpGuest ── socket ──→ xrdp ── libxup ──→ Xorg with xorgxrdp ←── recorded as any display
+    client ══ `B` messages ══→ RdpGuest ── socket ──→ xrdp ── libxup ──→ Xorg with xorgxrdp ←── recorded as usual
 
-xrdp encodes the picture once more, so such a guest signs for no frames. He types on devices of his own, which move and press
-nothing while they belong to no keyboard and no pointer of the display. There is one pair of them, so one such guest at a time.
-His clipboard ends on a display where nothing else is, the lock; from there text goes on as far as the owner allows it now.
-Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XIChangeHierarchy.
+xrdp encodes the screen separately, so an RDP guest signs no view receipts. The guest's input arrives on dedicated
+devices, which have no effect while they are detached from the display's master keyboard and pointer. There is only one
+pair of devices, so only one RDP guest can be connected at a time.
+
+The guest's clipboard is connected to an otherwise empty display (`lock`). From there, text is forwarded only while the
+owner allows it. Source: xrdp.ini(5), sesman.ini(5); the X Input Extension 2, XIChangeHierarchy.
 """
 
 import os
@@ -39,7 +41,7 @@ PLACES: Final = (XORG, XRDP, LAYOUTS, "/etc/X11/xrdp/xorg.conf", "/usr/bin/bwrap
 PACKAGES: Final = "xrdp xorgxrdp bubblewrap"
 START_S: Final = 15.0
 DEVICES: Final = {KEYBOARD: ("xrdpKeyboard", 3), MOUSE: ("xrdpMouse", 2)}
-"""By right: the device of a guest, and the number of what it belongs to on every X server."""
+"""For each right: the name of the guest's device, and the ID of its master device on any X server."""
 ATTACH, DETACH = 3, 4
 CONFIG: Final = """[Globals]
 ini_version=1
@@ -90,7 +92,7 @@ RestrictInboundClipboard=none
 [Chansrv]
 EnableFuseMount=false
 """
-"""Of xrdp-chansrv, which takes another address for a wish to be reached by the whole network."""
+"""The configuration of xrdp-chansrv. With any other address it would listen on the network."""
 
 
 class _MoveDevice(rq.Request):  # type: ignore[misc]
@@ -110,33 +112,31 @@ class _MoveDevice(rq.Request):  # type: ignore[misc]
 
 
 class RdpServer:
-    """xrdp on a display of its own."""
+    """An xrdp server with its own display."""
 
     def __init__(self, display: str, lock: str, place: Path) -> None:
-        """Raises NoDisplay."""
+        """Connect to both displays and detach the guest's devices. Raises NoDisplayError."""
         self.display, self.door, self.clipboard = display, place / "door", Clipboard(lock)
         self.hear: Callable[[Guest, DeskMessage], Awaitable[None]]
-        """Has the desk do what a guest's message says, as far as he may."""
+        """Passes a guest's message to the desktop, which checks the guest's rights."""
         self.taken, self._guest = trio.Lock(), NodeId(b"")
-        """By the one who is here."""
+        """The lock held by the connected RDP guest, and that guest's node."""
         self._connection = open_display(display)
         self._connection.xinput_query_version()
         self._numbers = {one.name: one.deviceid for one in self._connection.xinput_query_device(0).devices}
         self._moves = dict[str, bool]()
-        """What the devices do, by right."""
+        """Whether the device for each right is attached."""
         self._xkb = Xkb(self._connection)
         self._mover = ThreadPoolExecutor(1, "RDP devices")
-        """Keeps the moves in order, and an X server that does not answer from blocking the session."""
+        """Keeps device changes in order, and keeps an unresponsive X server from blocking the session."""
         for right in DEVICES:
             self._moves[right] = False
             self._move(right, attach=False)
 
     def allow(self, rights: Collection[str]) -> None:
-        """What the guest's devices do from now on; what is pressed on one that is taken away comes up."""
+        """Attach the devices for these rights and detach the others. Detaching releases any held keys or buttons."""
         for right in DEVICES:
-            if (is_allowed := right in rights) is not self._moves.get(
-                right
-            ):  # moving it again would release what is held
+            if (is_allowed := right in rights) is not self._moves.get(right):  # attaching again would release held keys
                 self._moves[right] = is_allowed
                 self._mover.submit(self._move, right, attach=is_allowed)
 
@@ -163,19 +163,19 @@ class RdpServer:
         self._connection.flush()
 
     def admit(self, node: NodeId, since: Millis, send: Callable[[bytes], Any], *, watches: bool) -> Guest:
-        """One who comes with an RDP client. Raises NotLetIn."""
+        """Create the Guest for an RDP client. Raises GuestRefusedError."""
         if watches:
-            raise GuestRefusedError("who only looks comes by browser: type the same without --rdp")
+            raise GuestRefusedError("view-only guests must use a browser: run the command again without --rdp")
         if self.taken.locked() and self._guest != node:
             raise GuestRefusedError(
-                "somebody else is here by RDP, and there is room for one: type the same without --rdp"
+                "another guest is using the only RDP connection: run the command again without --rdp"
             )
         self._guest = node
         return RdpGuest(self, node, since, send)
 
 
 class RdpGuest(Guest):
-    """One whose client speaks to xrdp; from the desk he gets words alone."""
+    """A guest whose client talks to xrdp. The desktop itself sends it only control messages."""
 
     def __init__(self, server: RdpServer, node: NodeId, since: Millis, send: Callable[[bytes], Any]) -> None:
         alone = trio.Lock()
@@ -189,22 +189,22 @@ class RdpGuest(Guest):
         self._server, self._rights = server, list[str]()
         self._copied, self._to_copy = trio.open_memory_channel[str](1)
         self._begun = trio.Event()
-        """Set while he has the display's devices."""
+        """Set while this guest holds the RDP devices."""
         self._xrdp: trio.SocketStream
 
     @property
     def line(self) -> str:
-        """How he is there, in a few words."""
-        return "by RDP, which is not signed for"
+        """A short description of the connection."""
+        return "RDP (no view receipts)"
 
     def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
-        """Nothing: xrdp shows him the desktop."""
+        """Ignore the frame: xrdp sends the video."""
 
     def hear(self, sound: bytes) -> None:
-        """Nothing: his client knows no sound of ours."""
+        """Ignore the sound, which RDP clients cannot play in this format."""
 
     def say(self, kind: Said, facts: Any) -> None:
-        """Tell him something; what he may do holds from this moment."""
+        """Queue a message. A change of rights takes effect immediately."""
         if kind is Said.COPIED:
             with suppress(trio.WouldBlock):
                 self._copied.send_nowait(facts)
@@ -216,12 +216,12 @@ class RdpGuest(Guest):
         super().say(kind, facts)
 
     async def by_rdp(self, data: bytes) -> None:
-        """What his client says."""
+        """Forward the client's data to xrdp."""
         await self._begun.wait()
         await self._xrdp.send_all(data)
 
     async def serve(self) -> None:
-        """Carry what xrdp says, until he is told that he has to leave."""
+        """Forward xrdp's data to the client until the guest is disconnected."""
         async with self._server.taken, await trio.open_unix_socket(str(self._server.door)) as self._xrdp:
             self._begun.set()
             self._server.allow(self._rights)
@@ -238,7 +238,7 @@ class RdpGuest(Guest):
                 self._begun = trio.Event()
                 self._server.allow(())
                 with trio.CancelScope(shield=True):
-                    await self._server.clipboard.put("")  # who comes next finds nothing of his
+                    await self._server.clipboard.put("")  # the next guest must not see this one's clipboard
 
     async def _take_copies(self) -> None:
         async for text in self._to_copy:
@@ -250,16 +250,16 @@ class RdpGuest(Guest):
     async def _pass_on(self) -> None:
         while data := await self._xrdp.receive_some(READ_BYTES):
             await self._send(DeskMessage(Said.RDP, bytes(data)).pack())
-        raise trio.BrokenResourceError("xrdp has ended the connection")
+        raise trio.BrokenResourceError("xrdp has closed the connection")
 
 
 @asynccontextmanager
 async def rdp_server() -> AsyncIterator[RdpServer]:
-    """An empty display that stock clients can see, gone with the context. Raises Unavailable, NoDisplay."""
+    """Run an empty display with an RDP server until the context exits. Raises UnavailableError or NoDisplayError."""
     if missing := [name for name in PLACES if not os.path.exists(name)]:
         raise UnavailableError(
             f"{missing[0]} is missing: apt-get install {PACKAGES}, then systemctl disable --now xrdp xrdp-sesman, "
-            "since Debian starts a server for the whole network with them"
+            "because Debian's packages start a server that is open to the network"
         )
     with tempfile.TemporaryDirectory(prefix="lucid-rdp-") as name:
         place = Path(name)
@@ -300,7 +300,7 @@ def _layouts() -> str:
 
 
 def _last_words(log: Path) -> str:
-    """Why there is no xrdp."""
+    """Return the reason why xrdp did not start."""
     if not log.exists():
         return FORBIDDEN
     return log.read_text(errors="replace").strip().rpartition("\n")[2]

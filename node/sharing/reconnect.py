@@ -1,12 +1,15 @@
-"""Coming again: how a guest and a desktop agree on it, and how he is let in by it later. Both talk at a door beside the desktop.
+"""Reconnect agreements: how a guest and a desktop create one, and how the guest later connects with it.
 
-    `again` is typed     guest ── A entry ──→ host      guest ── H agreement's name ──→ host      a later session
-                               ←─ T record ──                 ←─ T session, nonce ─────
-                               ── C signed ──→                ── C signed by the entry's key ──→
-                               ←─ W ─────────                 ←─ W an invitation ──────
+Both exchanges use a separate socket next to the desktop's:
 
-What is let in by an agreement gets an invitation of that session, and goes on like every other guest. Who recorded his words can
-repeat them to nobody: each nonce is asked once.
+    the owner types `again`              a later session
+    guest ── A entry key ──→ host        guest ── H agreement's name ──────────→ host
+          ←─ T record ──────                   ←─ T session, nonce ─────────────
+          ── C signature ──→                   ── C signed by the entry key ───→
+          ←─ W ─────────────                   ←─ W an invitation ──────────────
+
+A guest who is admitted by an agreement receives an invitation to that session, and continues like any other guest. The
+exchange cannot be replayed, because each nonce is used once.
 """
 
 import json
@@ -40,16 +43,16 @@ from node.sharing.reconnect_grants import (
 from pipeline.proofs.manifest import Opening, Role
 
 ENTRY: Final = "entry"
-"""The domain in which a guest shows that he has both halves of the key."""
+"""The signature domain in which a guest proves possession of both the phrase and the node's half of the key."""
 NONCE_BYTES: Final = 32
 ASK_ANOTHER: Final = "ask the desktop's owner for an invitation"
 ENDED: Final = f"the owner of the desktop has ended this agreement: {ASK_ANOTHER}"
 Sign = Callable[[GuestAgreement], Awaitable[bytes]]
-"""Has this node sign an agreement in which it takes part."""
+"""Signs an agreement to which this node is a party, with the node's key."""
 
 
 class Door:
-    """Where a session's owner and its guests agree on a next time, and where those of earlier sessions come in."""
+    """The host's endpoint for creating reconnect agreements and for admitting guests who have one."""
 
     def __init__(
         self,
@@ -60,25 +63,25 @@ class Door:
         now: Callable[[], Millis],
         told: Callable[..., None],
     ) -> None:
-        """`told` hears what happens, as that of a desktop does."""
+        """Create the endpoint. `told` is called with the kind and the fields of each audit event."""
         self._opening, self._agreements, self._sign, self._invite = opening, agreements, sign, invite
         self._now, self._told = now, told
         self._offers = dict[NodeId, tuple[Role, Millis]]()
         self.refused_guest: Callable[[], None] = lambda: None
-        """Hears of each who was not let in."""
+        """Called whenever a guest is refused."""
         self.reserve: Callable[[bytes, NodeId], None] = lambda _secret, _node: None
         """Ties an invitation to a node, so that ending that node's visit also revokes an invitation not used yet."""
         self._admitted = dict[Digest, NodeId]()
         """The guest of each agreement that was used to enter this session."""
 
     def offer(self, guest: NodeId, role: Role, days: int) -> Millis:
-        """Let a guest's node agree to this, once; until when he may come."""
+        """Offer a guest one agreement, and return its expiry time."""
         until = Millis(self._now() + days * DAY_MS)
         self._offers[guest] = role, until
         return until
 
     async def watch(self, end: Callable[[NodeId], Awaitable[None]]) -> None:
-        """Call `end` for each guest who entered by an agreement that has since been ended or expired, until cancelled."""
+        """Call `end` for each guest who entered by an agreement that has since ended or expired, until cancelled."""
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
             for name in [name for name in self._admitted if not self._agreements.is_valid(name, self._now())]:
@@ -87,7 +90,7 @@ class Door:
                 await end(node)
 
     async def serve(self, node: NodeId, stream: trio.abc.Stream) -> None:
-        """One who comes to the door; his node is proven."""
+        """Serve one stream from an authenticated node."""
         said = DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
         async with stream:
             with suppress(BadMessageError, trio.BrokenResourceError, StopAsyncIteration):
@@ -104,7 +107,7 @@ class Door:
 
     async def _agree(self, node: NodeId, entry: bytes, said: DeskMessages, stream: trio.abc.Stream) -> None:
         if len(entry) != 32 or (offer := self._offers.pop(node, None)) is None:
-            raise GuestRefusedError("the owner of the desktop has not asked you to come again")
+            raise GuestRefusedError("the owner of the desktop has not offered you an agreement to reconnect")
         of, (role, until) = self._opening, offer
         agreement = GuestAgreement(of.network, of.identity, node, of.session, of.policy, role, entry, until)
         ours = SignedAgreement(agreement, await self._sign(agreement), bytes(64))
@@ -123,14 +126,13 @@ class Door:
         await stream.send_all(DeskMessage(Said.TERMS, question).pack())
         answer = await said.expect(Said.CONSENT)
         if not verify(agreement.entry, answer, ENTRY, agreement.network, name + question):
-            raise GuestRefusedError(
-                "the phrase or the key of your node is not that of the agreement: type the phrase again"
-            )
+            raise GuestRefusedError("the phrase or your node's key does not match the agreement: type the phrase again")
         kept = self._holds(node, name)  # the guest can take long to answer
         counts = joined(kept.joined, self._opening.session, self._now())
         if isinstance(counts, int):
             raise GuestRefusedError(
-                f"you have come to {JOINED_MAX} sessions within 24 hours: come after {moment(counts)}, or {ASK_ANOTHER}"
+                f"you have joined {JOINED_MAX} sessions within 24 hours: try again after {moment(counts)}, "
+                f"or {ASK_ANOTHER}"
             )
         if not self._agreements.update(replace(kept, joined=counts), self._now()):
             raise GuestRefusedError(ENDED)
@@ -141,7 +143,7 @@ class Door:
         await stream.send_all(DeskMessage(Said.WELCOME, invitation.text().encode()).pack())
 
     def _holds(self, node: NodeId, name: bytes) -> SignedAgreement:
-        """The agreement of that name, if it lets this node into this session; raises NotLetIn."""
+        """Return the named agreement if it admits this node to this session. Raises GuestRefusedError otherwise."""
         kept = self._agreements.get(name)
         if kept is None or (kept.agreement.host, kept.agreement.guest) != (self._opening.identity, node):
             raise GuestRefusedError(ENDED)
@@ -149,22 +151,23 @@ class Door:
         if self._now() > agreement.until:
             raise GuestRefusedError(f"this agreement ended on {moment(agreement.until)}: {ASK_ANOTHER}")
         if agreement.policy != self._opening.policy:
-            raise GuestRefusedError(
-                f"what guests may do is not what it was when you agreed to come again: {ASK_ANOTHER}"
-            )
+            raise GuestRefusedError(f"the desktop's policy has changed since this agreement was made: {ASK_ANOTHER}")
         return kept
 
 
 async def agree(stream: trio.abc.Stream, host: NodeId, entry: bytes, key: bytes, sign: Sign) -> SignedAgreement:
-    """The guest's side of an agreement, signed by both; raises Refuted with what the host says, Unavailable."""
+    """Create an agreement as the guest, and return it with both signatures.
+
+    Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
+    """
     said = await _ask(stream, Said.ASK, entry)
     try:
         offered = unpack(SignedAgreement, await _answer(said, Said.TERMS))
     except MalformedError as error:
-        raise UnavailableError("the desktop runs a newer program: update this one") from error
+        raise UnavailableError("the desktop runs a newer version of Lucid: update yours") from error
     agreement = offered.agreement
     if (agreement.host, agreement.entry) != (host, entry) or not agreement.is_signed(host, offered.host):
-        raise UnavailableError("the desktop's node has not signed what was agreed")
+        raise UnavailableError("the desktop's node has not signed the agreement")
     signature = await sign(agreement)
     await stream.send_all(DeskMessage(Said.CONSENT, signature).pack())
     await _answer(said, Said.WELCOME)
@@ -172,7 +175,10 @@ async def agree(stream: trio.abc.Stream, host: NodeId, entry: bytes, key: bytes,
 
 
 async def come_again(stream: trio.abc.Stream, agreement: GuestAgreement, pair: KeyPair) -> Invitation:
-    """The invitation that an agreement is worth now; raises Refuted with what the host says, Unavailable."""
+    """Use an agreement to obtain an invitation to the current session.
+
+    Raises CheckFailedError with the host's reason for refusing, or UnavailableError.
+    """
     said = await _ask(stream, Said.HELLO, agreement.name)
     question = await _answer(said, Said.TERMS)
     answer = pair.sign(ENTRY, agreement.network, agreement.name + question)
@@ -186,14 +192,14 @@ async def _ask(stream: trio.abc.Stream, kind: Said, content: bytes) -> DeskMessa
 
 
 async def _answer(said: DeskMessages, kind: Said) -> bytes:
-    """What the host answers, unless that is no; raises Refuted, Unavailable."""
+    """Return the content of the host's response. Raises CheckFailedError for a refusal, or UnavailableError."""
     try:
         message = await anext(said)
     except (StopAsyncIteration, BadMessageError, trio.BrokenResourceError) as error:
-        raise UnavailableError("the line to the desktop broke: try again") from error
+        raise UnavailableError("the connection to the desktop was lost: try again") from error
     with suppress(ValueError, RecursionError):
         if message.kind is Said.NO:
             raise CheckFailedError(str(json.loads(message.content)))
     if message.kind is not kind:
-        raise UnavailableError("the desktop runs another program than this one: update both")
+        raise UnavailableError("the desktop runs an incompatible version of Lucid: update both sides")
     return message.content

@@ -1,7 +1,8 @@
-"""Agreements by which a guest comes to a desktop again without another invitation, as both nodes keep them.
+"""Stored reconnect agreements, which let a guest join later sessions without an invitation.
 
-Host and guest have signed the same record. `entry` is the public half of what the guest's phrase and his node's key make together
-(node/wallet/phrase), so neither the host nor a thief of one half can come in his place. Whoever takes his own copy away ends it.
+The host and the guest sign the same record, and each stores a copy. Deleting either copy ends the agreement. `entry` is
+the public key derived from the guest's phrase together with a key on the guest's node (node.wallet.reconnect_phrase),
+so neither the host nor a thief of one half can impersonate the guest.
 """
 
 import fcntl
@@ -24,40 +25,40 @@ DAYS: Final = 30
 DAYS_MAX: Final = 730
 DAY_MS: Final = 86_400_000
 JOINED_MAX: Final = 2
-"""Sessions in any 24 hours to which one comes uninvited."""
+"""Maximum sessions that a guest can join with an agreement in any 24 hours."""
 CHECK_INTERVAL_S: Final = 0.25
 """How often both sides check that an agreement in use is still valid."""
 
 
 @dataclass(frozen=True, slots=True)
 class GuestAgreement:
-    """Who may come to whose desktop again, under which policy, and until when."""
+    """The terms of an agreement: which guest may reconnect to which host, under which policy, and until when."""
 
     VERSION: ClassVar = 1
     network: Annotated[Network, Size(32)]
     host: Annotated[NodeId, Size(32)]
     guest: Annotated[NodeId, Size(32)]
     session: Annotated[SessionId, Size(32)]
-    """The one in which they met."""
+    """The session in which the agreement was made."""
     policy: Annotated[bytes, Size(32)]
-    """Of that session; every later one needs exactly the same."""
+    """The policy hash of that session. Every later session must have exactly the same."""
     role: Role
     entry: Annotated[bytes, Size(32)]
     until: Millis
 
     @property
     def name(self) -> Digest:
-        """What both call it."""
+        """The agreement's ID, which is the same on both sides."""
         return digest(DOMAIN, self.network, pack(self))
 
     def is_signed(self, by: NodeId, signature: bytes) -> bool:
-        """Whether one of them signed it."""
+        """Return whether `signature` is that node's signature on the agreement."""
         return verify(by, signature, DOMAIN, self.network, pack(self))
 
 
 @dataclass(frozen=True, slots=True)
 class JoinedSession:
-    """One that a guest came to by an agreement, and when he first did."""
+    """A session that a guest joined with an agreement, and the time of the first connection."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -65,9 +66,9 @@ class JoinedSession:
 
 
 def joined(before: Sequence[JoinedSession], session: SessionId, now: Millis) -> tuple[JoinedSession, ...] | Millis:
-    """What counts once a guest has come to this session, too; or, if that are too many, from when on he may come.
+    """Add a session to the recently joined ones. If that exceeds the limit, return when the guest may join instead.
 
-    Each counts for 24 hours, in which he may come back to it as often as he likes.
+    A session counts for 24 hours, during which the guest may reconnect to it any number of times.
     """
     recent = tuple(one for one in before if one.at + DAY_MS > now)
     if any(one.session == session for one in recent):
@@ -79,7 +80,9 @@ def joined(before: Sequence[JoinedSession], session: SessionId, now: Millis) -> 
 
 @dataclass(frozen=True, slots=True)
 class SignedAgreement:
-    """It with both signatures, the node's half of the key on the guest's side, and what counts on the host's."""
+    """An agreement with both signatures. The guest also stores its half of the key, and the host the recent
+    sessions.
+    """
 
     VERSION: ClassVar = 1
     agreement: GuestAgreement
@@ -90,22 +93,22 @@ class SignedAgreement:
 
 
 class Agreements:
-    """Those of one home: a file each, by its name."""
+    """The agreements in a data directory, each in a file named after its ID."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def kept(self, now: Millis) -> Sequence[SignedAgreement]:
-        """Those that still hold, the first to end first."""
+        """Return the unexpired agreements, ordered by expiry time."""
         found = [one for path in self._folder.glob("?" * 64) if (one := _read(path)) and one.agreement.until > now]
         return sorted(found, key=lambda one: (one.agreement.until, one.agreement.name))
 
     def get(self, name: bytes) -> SignedAgreement | None:
-        """One of them, also if its time is over."""
+        """Return the agreement with this ID, even if it has expired."""
         return _read(self._folder / name.hex())
 
     def keep(self, one: SignedAgreement, now: Millis) -> None:
-        """Keep one more, and forget those whose time is over."""
+        """Store an agreement, and delete the expired ones."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for path in self._folder.glob("?" * 64):
             if (
@@ -128,7 +131,7 @@ class Agreements:
             return True
 
     def end(self, one: SignedAgreement) -> None:
-        """Hold to it no longer."""
+        """Delete an agreement, which ends it."""
         with self._locked():
             (self._folder / one.agreement.name.hex()).unlink(missing_ok=True)
 
@@ -145,7 +148,7 @@ class Agreements:
 
 
 def _read(path: Path) -> SignedAgreement | None:
-    """What a file holds; a damaged one holds nothing, and the other side hears that there is no agreement."""
+    """Read an agreement. A damaged file yields None, so the peer is informed that there is no agreement."""
     with suppress(OSError, MalformedError):
         return unpack(SignedAgreement, path.read_bytes())
     return None

@@ -1,10 +1,10 @@
-"""Files between a desktop and its guests: one folder of the owner's, into which theirs come, and from which they fetch.
+"""The shared directory: the one directory of the owner to which guests upload and from which they download.
 
-    guest ── his file ──→ written without a name ──→ whole: in the folder, under a name that was free
-          ←── what the owner put there ──
+    guest ── upload ──→ written as an unnamed file ──→ once complete, linked into the directory under a free name
+          ←── download of a file that the owner put there ──
 
-A guest names a file, never a place: what he sends gets a clean name, and what he fetches has to be in the folder's own list. The
-trail has each file that crossed, and each that did not.
+A guest supplies only a file name, never a path. An upload's name is sanitised, and a download must be an entry of the
+directory. The audit trail records every transfer, whether it succeeds or not.
 """
 
 import errno
@@ -36,30 +36,30 @@ from pipeline.stores import free_bytes
 PNG: Final = b"\x89PNG\r\n\x1a\n"
 FILE_BYTES_MAX: Final = 64 * 10**9
 LEFT_FREE: Final = 10**9
-"""That no guest's file takes: the recording needs room, too."""
+"""Disk space that uploads must leave free, because the recording needs it too."""
 SYNC_BYTES: Final = 32 << 20
-"""So often a file that comes is brought to the disk, so that its end does not take minutes."""
+"""An upload is synced after this many bytes, so that the final sync does not take minutes."""
 BLOCK_BYTES: Final = 1 << 20
-"""That are read from the disk at once."""
+"""The size of one read from disk."""
 LISTED_MAX: Final = 1_000
-"""Files in the list that guests get, which is sent again whenever it changes."""
+"""Maximum files in the list for guests, which is sent again whenever it changes."""
 LOOK_S: Final = 1.0
 KEPT_S: Final = 300.0
-"""So long a part of a file waits for the line to come back."""
+"""How long a partial upload waits for the guest to reconnect."""
 AT_ONCE: Final = 2
 PAUSE_S: Final = 0.2
-"""Between two files of a guest: more than a person sends, and no trail full of them."""
+"""The delay between a guest's transfers: too short for a person to notice, but it limits the audit events."""
 
 
 class KeptFile(NamedTuple):
-    """A file that a guest may fetch."""
+    """A file that a guest may download."""
 
     name: str
     size: int
 
 
 def announced(listing: list[KeptFile]) -> list[dict[str, object]]:
-    """Build the list for guests; where it is cut, `more` in its last entry counts the files that are left out."""
+    """Build the list for guests. If it is truncated, `more` in its last entry counts the omitted files."""
     entries: list[dict[str, object]] = [one._asdict() for one in listing[:LISTED_MAX]]
     if len(listing) > LISTED_MAX:
         entries[-1]["more"] = len(listing) - LISTED_MAX
@@ -67,21 +67,21 @@ def announced(listing: list[KeptFile]) -> list[dict[str, object]]:
 
 
 class Permission(NamedTuple):
-    """What the desk says of a right that a guest needs."""
+    """The desktop's permission checks for file transfers."""
 
     refusal: Callable[[NodeId, str], str]
-    """Why he may not; empty while he may."""
+    """Returns why a node may not use a right, or an empty string if it may."""
     refused: Callable[[NodeId, str], Awaitable[str]]
-    """Waits until he may no longer, and says why."""
+    """Waits until a node may no longer use a right, and returns the reason."""
     file: Callable[[str, int], str] = lambda _name, _size: ""
-    """Why a file of this name and size may not cross; empty where it may."""
+    """Returns why a file of this name and size may not be transferred, or an empty string if it may."""
 
 
 class _Part:
-    """A file that comes: without a name until it is whole. All of it blocks."""
+    """An upload in progress, which has no name until it is complete. All methods block."""
 
     def __init__(self, folder: Path, name: str, size: int) -> None:
-        """Raises OSError."""
+        """Create the unnamed file. Raises OSError."""
         self.size, self.at, self._digest, self._synced = size, 0, blake3(), 0
         names = (folder / one for one in free_names(name))
         self.place = next(place for place in names if not os.path.lexists(place))
@@ -91,14 +91,14 @@ class _Part:
             return self.place
 
         self._stack = ExitStack()
-        mode = 0o644  # nothing that somebody sends can be started
+        mode = 0o644  # uploads are never executable
         self._file: BinaryIO = self._stack.enter_context(durable.new(self.place, mode, size, instead))
 
     def write(self, piece: bytes) -> None:
-        """Raises OSError, Nonsense."""
+        """Append a piece. Raises OSError or BadMessageError."""
         self.at += len(piece)
         if self.at > self.size:
-            raise BadMessageError("more comes than was said")
+            raise BadMessageError("the upload is larger than announced")
         self._file.write(piece)
         self._digest.update(piece)
         if self.at - self._synced >= SYNC_BYTES:
@@ -107,67 +107,67 @@ class _Part:
             os.fdatasync(self._file.fileno())
 
     def digest(self) -> str:
-        """BLAKE3 of what has come."""
+        """Return the hex BLAKE3 of the data received."""
         return self._digest.hexdigest()
 
     def finish(self) -> str:
-        """Give it its name, and say which it got; raises OSError."""
+        """Link the file into the directory and return its final name. Raises OSError."""
         self._stack.close()
         return self.place.name
 
     def forget(self) -> None:
-        """Leave nothing of it."""
-        gone = FileRefusedError("given up")
+        """Discard the partial file."""
+        gone = FileRefusedError("upload abandoned")
         self._stack.__exit__(FileRefusedError, gone, None)
 
 
 class _Picture(_Part):
-    """A picture for the clipboard: it comes into memory, and no file is made of it."""
+    """An uploaded image for the clipboard, which is kept in memory and never written to a file."""
 
     def __init__(self, size: int) -> None:
-        """Raises FileRefused."""
+        """Create the buffer. Raises FileRefusedError if the image is too large."""
         if not 0 <= size <= PICTURE_BYTES_MAX:
             raise FileRefusedError(
-                f"the clipboard takes pictures of up to {PICTURE_BYTES_MAX >> 20} MiB: send it as a file"
+                f"the clipboard accepts images of up to {PICTURE_BYTES_MAX >> 20} MiB: send it as a file"
             )
         self.size, self.at, self._digest, self._synced = size, 0, blake3(), 0
         self._file = self.content = BytesIO()
 
     def finish(self) -> str:
-        """Raises FileRefused for what is none."""
+        """Return the MIME type. Raises FileRefusedError if the data is not a PNG image."""
         if not self.content.getvalue().startswith(PNG):
-            raise FileRefusedError("the clipboard takes pictures as PNG alone")
+            raise FileRefusedError("the clipboard accepts only PNG images")
         return PICTURE
 
     def forget(self) -> None:
-        """Leave nothing of it."""
+        """Discard the image."""
         self.content.close()
 
 
 class _Kept:
-    """A file of the folder, as it is given."""
+    """A file that is being downloaded."""
 
     def __init__(self, file: BinaryIO, size: int) -> None:
         self._file, self._size, self._digest, self._hashed = file, size, blake3(), 0
         self._block, self.passed = b"", 0
-        """What was read last."""
+        """The last block read, and the number of bytes acknowledged."""
 
     async def read(self, at: int) -> bytes:
-        """Raises FileRefused where the file got shorter."""
+        """Return some bytes from offset `at`. Raises FileRefusedError if the file has been truncated."""
         if at >= self._hashed or not self._block:
             self._block = await trio.to_thread.run_sync(self._read, at)
         place = at - self._hashed + len(self._block)
         return self._block[place : place + PIECE_BYTES]
 
     def _read(self, at: int) -> bytes:
-        while self._hashed < at:  # a line broke, and a part of it has passed already
+        while self._hashed < at:  # resuming: hash the part that was already sent
             self._piece(min(SYNC_BYTES, at - self._hashed))
         return self._piece(min(BLOCK_BYTES, self._size - at)) if at < self._size else b""
 
     def _piece(self, count: int) -> bytes:
         piece = os.pread(self._file.fileno(), count, self._hashed)
         if not piece:
-            raise FileRefusedError("the file has changed meanwhile: fetch it again")
+            raise FileRefusedError("the file has changed: download it again")
         self._digest.update(piece)
         self._hashed += len(piece)
         return piece
@@ -180,7 +180,7 @@ class _Kept:
 
 
 class _Coming:
-    """A guest's file on its way, over as many lines as it takes."""
+    """The state of a transfer across reconnects."""
 
     def __init__(self, line: Line) -> None:
         self.line, self._next = line, trio.Event()
@@ -188,27 +188,27 @@ class _Coming:
         self.scope = trio.CancelScope()
 
     def go_on(self, line: Line) -> None:
-        """Another line has come for it; the one before it is dead, whether it knows or not."""
+        """Switch to a new connection. The previous one is abandoned, even if it has not failed yet."""
         self.line = line
         self._next.set()
         self.scope.cancel()
 
     async def another(self) -> None:
-        """Wait for that; raises FileRefused."""
+        """Wait for a new connection. Raises FileRefusedError on timeout."""
         with trio.move_on_after(KEPT_S):
             await self._next.wait()
         if not self._next.is_set():
-            raise FileRefusedError("the line broke, and did not come back")
+            raise FileRefusedError("the connection was lost and not restored")
         self._next = trio.Event()
 
 
 class SharedFiles:
-    """The folder for files, as its owner allows guests to use it."""
+    """Serves uploads and downloads in the shared directory, as far as the owner allows them."""
 
     def __init__(
         self, folder: Path, permission: Permission, told: Callable[..., None], paste: Callable[..., Awaitable[None]]
     ) -> None:
-        """`told` hears what crossed: a word for the audit trail, and its fields. `paste` fills the desktop's clipboard."""
+        """Create the handler. `told` receives the audit events, and `paste` sets the desktop's clipboard."""
         self._paste, self._copied, self._copies = paste, b"", 0
         self.folder, self._permission, self._told = folder, permission, told
         self._coming = dict[tuple[NodeId, str], _Coming]()
@@ -216,19 +216,19 @@ class SharedFiles:
         self._promised = 0
         self._room = defaultdict[NodeId, trio.CapacityLimiter](partial(trio.CapacityLimiter, AT_ONCE))
 
-    # ------------------------------------------------------------------ the folder
+    # ------------------------------------------------------------------ the directory
 
     def ready(self) -> str:
-        """The folder, made if there was none; or why it cannot be."""
+        """Create the directory if needed. Return its path for a message, followed by the error if that failed."""
         try:
             with _said("made"):
                 self.folder.mkdir(parents=True, exist_ok=True)
         except FileRefusedError as error:
-            return f"{self.folder}. But {error}"
+            return f"{self.folder}. However, {error}"
         return str(self.folder)
 
     def listing(self) -> list[KeptFile]:
-        """What a guest may fetch: plain files, the youngest first; what begins with a dot is nobody's business."""
+        """List the downloadable files, newest first: regular files whose names do not start with a dot."""
         found = list[tuple[float, KeptFile]]()
         with _said("read"), os.scandir(self.folder) as entries:
             for one in entries:
@@ -238,13 +238,13 @@ class SharedFiles:
         return [listed for _, listed in sorted(found)]
 
     async def announce(self, guests: list[Guest]) -> None:
-        """Tell guests who may fetch files which there are, whenever that changes, until cancelled."""
+        """Send the file list to guests who may download, whenever it changes, until cancelled."""
         told = dict[Guest, list[dict[str, object]]]()
         while True:
             here = [one for one in guests if not one.watches and not self._permission.refusal(one.node, DOWNLOAD)]
             listing = list[dict[str, object]]()
             if here:
-                with suppress(FileRefusedError):  # there is no folder yet, or no more
+                with suppress(FileRefusedError):  # the directory does not exist
                     listing = announced(await trio.to_thread.run_sync(self.listing))
             for guest in here:
                 if told.get(guest) != listing:
@@ -253,7 +253,7 @@ class SharedFiles:
             await trio.sleep(LOOK_S)
 
     def _open(self, name: str) -> BinaryIO:
-        """A file of the list; no link, no device. Raises FileRefused."""
+        """Open a listed file, never a symbolic link or a device. Raises FileRefusedError."""
         with _said("read"), os.scandir(self.folder) as entries:
             for one in entries:
                 if _shown(one.name) == name and one.name[0] != "." and one.is_file(follow_symlinks=False):
@@ -263,10 +263,10 @@ class SharedFiles:
                     if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                         return file
                     file.close()
-        raise FileRefusedError("there is no such file any more")
+        raise FileRefusedError("the file no longer exists")
 
     def copied(self, picture: bytes) -> None:
-        """A picture is in the desktop's clipboard: guests may fetch it until there is another one."""
+        """Store the image in the desktop's clipboard, which guests may download until the next one replaces it."""
         self._copied, self._copies = picture, self._copies + 1
 
     def _open_copied(self) -> BinaryIO:
@@ -276,12 +276,12 @@ class SharedFiles:
         return file
 
     async def _paste_files(self, node: NodeId, names: Iterable[object]) -> None:
-        """Have programs of the desktop paste files that came."""
+        """Put uploaded files on the desktop's clipboard."""
         places = [self.folder / clean(name) for name in names if isinstance(name, str)]
         if self._permission.refusal(node, PASTE) or not all(map(os.path.isfile, places)):
             return
         uris = [place.as_uri() for place in places]
-        listed = "\n".join(["copy", *uris]).encode()  # as file managers of GNOME, Xfce and MATE want it
+        listed = "\n".join(["copy", *uris]).encode()  # the format of GNOME, Xfce and MATE file managers
         await self._paste(
             {FILES: "".join(f"{one}\r\n" for one in uris).encode(), "x-special/gnome-copied-files": listed}
         )
@@ -290,14 +290,14 @@ class SharedFiles:
     # ------------------------------------------------------------------ guests
 
     async def receive(self, node: NodeId, line: Line, first: DeskMessage) -> None:
-        """A file that a guest sends."""
+        """Receive an upload from a guest."""
         said = facts(first, id=str, name=str, size=int)
         key, size, name = (node, said["id"][:64]), said["size"], clean(said["name"])
         if (coming := self._coming.get(key)) is not None:
             coming.go_on(line)
             await coming.over.wait()
             return
-        if (done := self._finished.get(key)) is not None:  # the line broke just before he was told
+        if (done := self._finished.get(key)) is not None:  # the connection broke just before the confirmation
             with suppress(ConnectionLostError, FileRefusedError):
                 await line.tell(Said.GO, {"at": size})
                 await line.hear(Said.WHOLE)
@@ -325,9 +325,9 @@ class SharedFiles:
         if why := self._permission.file(name, size):
             raise FileRefusedError(why)
         if not 0 <= size <= FILE_BYTES_MAX:
-            raise FileRefusedError(f"files have up to {FILE_BYTES_MAX // 10**9} GB: cut it into parts")
+            raise FileRefusedError(f"files are limited to {FILE_BYTES_MAX // 10**9} GB: split it into parts")
         if free_bytes(self.folder) - self._promised < size + LEFT_FREE:
-            raise FileRefusedError("there is no room for it on the disk of the desktop's owner")
+            raise FileRefusedError("there is not enough space on the owner's disk")
         self._promised += size
         try:
             with _said("written"):
@@ -360,13 +360,13 @@ class SharedFiles:
             if not digest:
                 await coming.another()
         if (part.at, part.digest()) != (part.size, digest):
-            raise FileRefusedError("it arrived damaged: send it again")
+            raise FileRefusedError("the file was corrupted in transit: send it again")
         with _said("written"):
             fields["name"] = await trio.to_thread.run_sync(part.finish)
         fields["digest"] = digest
 
     async def send(self, node: NodeId, line: Line, first: DeskMessage) -> None:
-        """A file that a guest fetches."""
+        """Serve a guest's download."""
         said = facts(first, name=str, at=int, version=str)
         is_copied = said.get("as") == PICTURE
         find = self._open_copied if is_copied else partial(self._open, said["name"])
@@ -379,7 +379,7 @@ class SharedFiles:
                     raise FileRefusedError(why)
                 version = f"{self._copies}" if is_copied else f"{about.st_ino}-{about.st_mtime_ns}-{size}"
                 if said["version"] not in {"", version} or not 0 <= said["at"] <= size:
-                    raise FileRefusedError("the file has changed meanwhile: fetch it again")
+                    raise FileRefusedError("the file has changed: download it again")
                 kept = _Kept(file, size)
                 await line.tell(Said.GO, {"at": said["at"], "size": size, "version": version})
                 try:
@@ -387,7 +387,7 @@ class SharedFiles:
                 finally:
                     fields["passed"] = kept.passed
                 if fields["digest"] != kept.digest():
-                    raise BadMessageError("he has another file than he was given")
+                    raise BadMessageError("the guest's checksum does not match the file that was sent")
 
         await self._account(node, COPY if is_copied else DOWNLOAD, clean(said["name"]), 0, _Coming(line), run)
 
@@ -400,7 +400,10 @@ class SharedFiles:
         coming: _Coming,
         run: Callable[[dict[str, object]], Awaitable[None]],
     ) -> dict[str, object]:
-        """Have a file cross while that is allowed, and the trail say what became of it; nothing where it did not."""
+        """Run a transfer while it is allowed, and write the outcome to the audit trail.
+
+        Return the audit fields, or an empty dict if the transfer failed.
+        """
         fields: dict[str, object] = {"name": name, "size": size, "passed": 0}
         async with self._room[node]:
             try:
@@ -435,16 +438,16 @@ class SharedFiles:
 
 
 def _shown(name: str) -> str:
-    """A name as a guest sees it; a disk may have some that are no text."""
+    """Return a file name as shown to guests. Names on disk need not be valid UTF-8."""
     return name.encode(errors="surrogateescape").decode(errors="replace")
 
 
 @contextmanager
 def _said(what: str) -> Iterator[None]:
-    """What the disk refuses, as a sentence for the guest, who learns of no other place of it."""
+    """Convert an OSError to a FileRefusedError whose message discloses no path to the guest."""
     try:
         yield
     except OSError as error:
         lacks = error.errno in {errno.ENOENT, errno.ENOTDIR}
-        why = "there is none" if lacks else reason(error)
-        raise FileRefusedError(f"the owner's folder for files cannot be {what}: {why}") from error
+        why = "it does not exist" if lacks else reason(error)
+        raise FileRefusedError(f"the owner's shared directory cannot be {what}: {why}") from error

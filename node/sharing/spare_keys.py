@@ -15,7 +15,7 @@ class Slot(NamedTuple):
 
 
 class SpareKeys:
-    """The meanings of spare keys. A meaning is replaced only after every program has processed the strokes that used it."""
+    """The meanings of spare keys. A meaning is replaced only after all programs have processed its strokes."""
 
     def __init__(self, caught_up: Callable[[], bool]) -> None:
         self._caught_up = caught_up

@@ -1,4 +1,4 @@
-"""Of the sessions that share one desktop the newest stays: those before it end, and are sealed like every other."""
+"""Takeover of a display: the newest session that shares it continues, and older ones are ended and sealed normally."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -11,7 +11,7 @@ from node.sharing.protocol import GUESTS
 
 
 def stay(home: Home, folder: Path, display: str, *, alone: bool = False) -> list[SessionId]:
-    """Take over a display from the sessions of this home that share it, or with `alone` from all that share any; their ids."""
+    """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs."""
     display, ended = display.removesuffix(".0"), list[SessionId]()
     (folder / "display").write_text(display)
     for other in home.journal_folders():

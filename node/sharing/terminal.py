@@ -25,7 +25,7 @@ Ctrl-C           end the session"""
 
 
 class OwnerTerminal:
-    """`status` returns the line about the recording that `who` starts with."""
+    """The owner's terminal. `status` returns the recording's status line, which `who` prints first."""
 
     def __init__(self, orders: DeskOrders, console: Console, status: Callable[[], str], now: Callable[[], int]) -> None:
         self._orders, self._console, self._status, self._now = orders, console, status, now
@@ -33,16 +33,16 @@ class OwnerTerminal:
         """The number of the question that `y` confirms, because no guest can have typed it."""
 
     async def run(self) -> None:
-        """Obey standard input until it ends. Only commands from a terminal need a confirmation."""
+        """Execute commands from standard input until it ends. Only commands from a terminal need a confirmation."""
         is_interactive = sys.stdin.isatty()
         while line := await _read_line():
             try:
                 await self._obey(line.strip().lower(), is_interactive=is_interactive)
             except CommandError as error:
-                self._console.say(f"No: {error}.")
+                self._console.say(f"Failed: {error}.")
 
     async def report_pauses(self) -> None:
-        """Say when the recording is paused or resumed from elsewhere, until cancelled."""
+        """Print a message when the recording is paused or resumed from elsewhere, until cancelled."""
         desk, was_paused = self._orders.desk, False
         while True:
             if desk.grants.is_paused != was_paused:
@@ -61,13 +61,13 @@ class OwnerTerminal:
             code = question.code if line in {"y", "yes"} and question.number == self._accepts_yes else line
             await orders.obey(DeskOrder("cancel") if line in {"", "n", "no"} else DeskOrder("confirm", code=code))
         elif line:
-            self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is none of these commands.")
+            self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
 
     def _ask(self) -> None:
         question = self._orders.confirmations.pending
         assert question is not None
         with suppress(termios.error):
-            termios.tcflush(sys.stdin, termios.TCIFLUSH)  # nothing that was typed ahead is an answer
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)  # input that was typed ahead must not count as the answer
         say = self._console.warn if self._console.as_json else self._console.say
         if self._orders.desk.grants.had_control:
             say(f"{question.text} Guests' input is blocked. Type {question.code} to confirm, or press Enter to cancel.")
@@ -99,24 +99,27 @@ def event_sentence(kind: str, fields: Mapping[str, Any]) -> str:
     node = str(fields.get("node", ""))[:12]
     match kind:
         case "guest":
-            return f"{node} is here{', and only looks' if fields['watches'] else ''}."
+            return f"{node} has connected{' as an observer' if fields['watches'] else ''}."
         case "name":
             return f"{node} gives the name “{fields['name']}”, which is not verified."
         case "left":
-            return f"{node} is gone."
+            return f"{node} has disconnected."
         case "ask":
             right = fields["right"]
             what = "clipboard" if right in {PASTE, COPY} else right
             return f"{node} asks for the {what}: `allow {right}`, `allow {right} once`, or do nothing."
         case "agreement":
-            return f"{node} may come again until {moment(int(fields['until']))}; `lucid-node again` ends that."
+            return (
+                f"{node} may reconnect until {moment(int(fields['until']))}; "
+                "use `lucid-node again` to end the agreement."
+            )
         case "again":
-            return f"{node} comes again, as you agreed."
+            return f"{node} is reconnecting under your agreement."
         case "upload":
-            return f"{node} has sent {fields['name']}, {size(fields['size'])}."
+            return f"{node} has uploaded {fields['name']}, {size(fields['size'])}."
         case "download":
-            return f"{node} has fetched {fields['name']}, {size(fields['size'])}."
+            return f"{node} has downloaded {fields['name']}, {size(fields['size'])}."
         case "refused":
-            return f"{fields['name']} has not crossed ({fields['right']} by {node}): {fields['reason']}"
+            return f"{fields['name']} was not transferred ({fields['right']} by {node}): {fields['reason']}"
         case _:
             return ""

@@ -1,4 +1,4 @@
-"""A way through this node's daemon to a desktop elsewhere, as a stream."""
+"""A stream to a remote desktop, tunnelled through this node's daemon."""
 
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -12,20 +12,20 @@ from node.net.nursery import bare_nursery
 from node.sharing.invitation import Invitation
 
 Asked = Callable[[str, dict[str, Any], int | None], dict[str, Any]]
-"""Has this node's daemon do something, with an open file or without; blocking, raises Ended."""
+"""Calls this node's daemon, optionally passing a file descriptor. Blocks, and raises CommandError."""
 REASON_S = 2.0
-"""So long may the daemon take to say why there is no way to the desktop."""
+"""Time allowed for the daemon to report why the desktop is unreachable."""
 
 
 def where(invitation: Invitation) -> dict[str, Any]:
-    """The desktop of an invitation, as the daemon wants it named."""
+    """Return the daemon call's arguments that identify an invitation's desktop."""
     addresses = [one.hex() for one in invitation.addresses]
     return {"node": invitation.host.hex(), "session": invitation.session.hex(), "addresses": addresses}
 
 
 @asynccontextmanager
 async def passage(ask: Asked, place: Mapping[str, Any]) -> AsyncIterator[trio.SocketStream]:
-    """The stream, until the end of the context; raises Ended, as the daemon does, where there is no way."""
+    """Open the stream until the context exits. Raises the daemon's CommandError if the desktop is unreachable."""
     ours, theirs = socket.socketpair()
     failed, carried = list[CommandError](), trio.Event()
 
@@ -48,4 +48,4 @@ async def passage(ask: Asked, place: Mapping[str, Any]) -> AsyncIterator[trio.So
                 await carried.wait()
             nursery.cancel_scope.cancel()
             if failed:
-                raise failed[0]  # which says more than a line that broke
+                raise failed[0]  # more informative than the broken stream

@@ -1,9 +1,9 @@
-"""What a guest signs for: the frames that were on his screen, by the bytes that were recorded.
+"""View receipts: a guest's signed statement of which recorded frames were on the guest's screen.
 
-    each frame as it came ── on the screen ──→ a run without a hole ── every few seconds, signed by his node ──→ the audit trail
+    frames received ── shown ──→ a consecutive run ── signed by the guest's node every few seconds ──→ audit trail
 
-Neither side can say later that something else was shown: the owner lacks the guest's key, and the guest's receipt names bytes
-that the recording has. Whoever may play the recording compares the two.
+Neither side can later claim that something else was shown: the owner does not have the guest's key, and the receipt
+refers to bytes in the recording. Anyone who can play the recording can compare the two.
 """
 
 import json
@@ -25,7 +25,7 @@ from pipeline.video.boxes import time_of
 from pipeline.video.fmp4 import boxes
 
 FRAMES_MAX: Final = 1_000
-"""That wait to be shown; a page that confirms none signs for none."""
+"""Maximum frames waiting to be shown. If a page acknowledges none, none are signed for."""
 RECEIPTS_BURST: Final = 10
 
 
@@ -36,15 +36,15 @@ class SeenFrames:
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
     first: int
-    """When the first was taken, in ms since the session's opening, as it says itself."""
+    """The first frame's own timestamp, in ms since the start of the session."""
     last: int
     frames: int
     digest: Annotated[Digest, Size(32)]
-    """BLAKE3 over the BLAKE3 of each, `moof` and `mdat`."""
+    """BLAKE3 over the BLAKE3 of each frame (`moof` and `mdat`)."""
 
 
 class ShownFrames:
-    """Frames in a row, as they are shown."""
+    """Collects runs of consecutive frames as the viewer shows them."""
 
     def __init__(self, session: SessionId) -> None:
         self._session = session
@@ -53,13 +53,13 @@ class ShownFrames:
         self._digest = blake3()
 
     def came(self, number: int, frame: bytes) -> None:
-        """A frame is on its way to the page."""
+        """Record a frame that is being sent to the page."""
         self._come.append((number, time_of(frame), blake3(frame).digest()))
         if len(self._come) > FRAMES_MAX:
             self._come.popleft()
 
     def shown(self, number: int) -> SeenFrames | None:
-        """A frame is on the screen; what was shown before it, if that ends with a hole."""
+        """Record that a frame was shown. If frames were skipped before it, return the run that this ends."""
         while self._come and self._come[0][0] < number:
             self._come.popleft()
         if not self._come or self._come[0][0] != number:
@@ -72,7 +72,7 @@ class ShownFrames:
         return ended
 
     def end(self) -> SeenFrames | None:
-        """What was shown since the last receipt, if anything; another run begins."""
+        """Return the frames shown since the last receipt, if any, and start a new run."""
         if not self._frames:
             return None
         seen = SeenFrames(self._session, self._first, self._last, self._frames, Digest(self._digest.digest()))
@@ -95,14 +95,14 @@ class ReceiptBudget:
 
 
 class GuestReceipt(NamedTuple):
-    """What a guest's node signed, as the trail has it."""
+    """A receipt signed by a guest's node, as stored in the audit trail."""
 
     node: NodeId
     seen: SeenFrames
     signature: bytes
 
     def is_signed(self, network: Network) -> bool:
-        """Whether it was that node."""
+        """Return whether the node's signature is valid."""
         return verify(self.node, self.signature, "seen", network, pack(self.seen))
 
 
@@ -117,14 +117,14 @@ def checked_receipt(node: NodeId, opening: Opening, said: Any) -> dict[str, Any]
 
 
 class Frame(NamedTuple):
-    """One of a recording: when it was taken, and its BLAKE3."""
+    """A recorded frame's timestamp and BLAKE3."""
 
     at: int
     digest: bytes
 
 
 def frames(video: Iterable[bytes]) -> Iterator[Frame]:
-    """The frames of a recording's video stream."""
+    """Yield the frames of a recording's video stream."""
     head = b""
     for name, _, _, data in boxes(video, {b"moof", b"mdat"}):
         if name == b"mdat" and head:
@@ -133,14 +133,14 @@ def frames(video: Iterable[bytes]) -> Iterator[Frame]:
 
 
 class Sight(NamedTuple):
-    """What one guest signed for, and how many frames of it are those of the recording."""
+    """The number of frames that a guest signed for, and how many of them match the recording."""
 
     signed: int
     same: int
 
 
 def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceipt]:
-    """Those in an audit trail, given in any portions."""
+    """Yield the receipts in an audit trail, which may be split into parts anywhere."""
     rest = b""
     for portion in trail:
         *lines, rest = (rest + portion).split(b"\n")
@@ -154,7 +154,7 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
 
 
 def compared(signed: Iterable[GuestReceipt], recorded: Sequence[Frame], network: Network) -> dict[NodeId, Sight]:
-    """By guest, what he signed for beside what was recorded; a receipt that he did not sign counts as none of the same."""
+    """Compare each guest's receipts with the recorded frames. A receipt with a bad signature matches no frames."""
     found = dict[NodeId, Sight]()
     for one in signed:
         seen, before = one.seen, found.get(one.node, Sight(0, 0))
@@ -166,7 +166,7 @@ def compared(signed: Iterable[GuestReceipt], recorded: Sequence[Frame], network:
 
 
 def guests_sights(recording: Recording) -> dict[NodeId, Sight]:
-    """The same of a recording that can be opened; raises Damaged."""
+    """Compare the receipts and frames of a decryptable recording. Raises DamagedChunkError."""
     opening = recording.opening
     if Stream.AUDIT not in opening.streams:
         return {}

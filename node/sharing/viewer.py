@@ -1,9 +1,10 @@
-"""The guest's side: a page on this machine's own 127.0.0.1, for the desktop that comes through this node.
+"""The guest's side: serves the viewer page on 127.0.0.1 and relays between it and the remote desktop.
 
-    browser ── http://127.0.0.1:PORT/TOKEN/ ──→ page, script       ── WebSocket ──→ Visit ── `visit` ──→ the daemon ══→ the desktop
+    browser ── http://127.0.0.1:PORT/TOKEN/ ──→ page and scripts
+            ── WebSocket ──→ Visit ── `visit` call ──→ the daemon ══→ the desktop
 
-Another site's page may know the port, but not the token, and its browser says where it comes from. A line that breaks is made
-anew when the page asks for it.
+Another website may know the port, but not the token, and the browser reveals its origin. After a broken connection, the
+page initiates the reconnect.
 """
 
 import json
@@ -37,19 +38,19 @@ from pipeline.video.fmp4 import PIECE_BYTES_MAX
 
 CONNECTIONS_MAX: Final = 32
 RECEIPT_S: Final = 5.0
-"""How often the guest's node signs for what he saw."""
+"""Interval at which the guest's node signs a view receipt."""
 TRY_AGAIN: Final = 1013
 REASON_BYTES_MAX: Final = 123
-"""Of a WebSocket's last words."""
+"""The maximum length of a WebSocket close reason."""
 FROM_PAGE: Final = frozenset({Said.RDP, Said.INPUT, Said.PASTE, Said.ASK})
 DECLINED: Final = (
     "you did not agree to the policy of this desktop, so nothing was signed: connect again if you change your mind"
 )
 REPLACED: Final = 4000
 """The WebSocket close code for a page whose visit has moved to another tab."""
-NOTICE: Final = "The session is recorded. When you open it, your node signs that it was told so."
+NOTICE: Final = "The session is recorded. When you open it, your node signs that you were informed of this."
 UNKNOWN: Final = (
-    "this desktop names a policy that its owner did not sign, or shows another one: ask him for a new invitation"
+    "this desktop's policy is not signed by its owner or does not match the session: ask the owner for a new invitation"
 )
 PAGE: Final = files("node.sharing") / "page"
 KINDS: Final = {".html": b"text/html; charset=utf-8", ".js": b"text/javascript; charset=utf-8"}
@@ -60,24 +61,24 @@ POLICY: Final = (
 
 
 Agree = Callable[[], Awaitable[str]]
-"""Has this node agree that its owner comes again; what he has to know for that."""
+"""Makes a reconnect agreement for this node, and returns the instructions to show to the guest."""
 
 
 class Page(Protocol):
-    """What a guest sees the desktop with."""
+    """The connection to a guest's viewer."""
 
     async def get_message(self) -> str | bytes:
-        """What he does; raises ConnectionClosed at the end."""
+        """Return the viewer's next message. Raises ConnectionClosed at the end."""
 
     async def send_message(self, message: bytes, /) -> None:
-        """What the desktop says."""
+        """Send a message from the desktop to the viewer."""
 
 
 class Visit:
-    """One guest at one desktop, from his first look until he leaves or has to."""
+    """A guest's visit to a desktop, from the first connection until either side ends it."""
 
     way = b""
-    """How he sees it, as his hello says."""
+    """The suffix of the HELLO message, which selects the kind of viewer."""
 
     def __init__(self, ask: Asked, invitation: Invitation, told: Callable[..., None], agree: Agree) -> None:
         self._ask, self._invitation, self._told, self._agree = ask, invitation, told, agree
@@ -93,15 +94,15 @@ class Visit:
         self._receipts = ReceiptBudget()
         self.ended, self.agreed = trio.Event(), trio.Event()
         self.refusal = ""
-        """Why he has to leave, in the owner's words."""
+        """The reason why the visit was ended, usually as sent by the desktop."""
 
     @property
     def url(self) -> str:
-        """Where the browser finds the desktop."""
+        """The URL of the viewer page."""
         return f"http://127.0.0.1:{self._port}/{self._token}/"
 
     def announce(self) -> None:
-        """Say where it is."""
+        """Print the viewer's URL and the recording notice."""
         self._told(f"The desktop is at {self.url}", self.url)
         self._told(NOTICE)
 
@@ -141,7 +142,7 @@ class Visit:
                     return
 
     async def _show(self, stream: Begun) -> None:
-        """One page that is open: a line to the desktop, as long as both live."""
+        """Serve one page's WebSocket, relaying to the desktop until either side closes."""
         with suppress(ConnectionClosed, ConnectionRejected, HandshakeError, trio.BrokenResourceError):
             async with bare_nursery() as nursery:
                 asked = await wrap_server_stream(nursery, stream, max_message_size=GUEST_BYTES_MAX)
@@ -151,14 +152,14 @@ class Visit:
                     await page.aclose(REPLACED if is_replaced else 1000)
                 except CheckFailedError as error:
                     await self._leave(str(error), page)
-                except (CommandError, BadMessageError, OSError) as error:  # the page tries again
+                except (CommandError, BadMessageError, OSError) as error:  # the page retries
                     await page.aclose(TRY_AGAIN, str(error).encode()[:REASON_BYTES_MAX].decode(errors="ignore"))
                 nursery.cancel_scope.cancel()
 
     async def _take_over(self, page: Page) -> bool:
-        """Relay for this page instead of any earlier one; return True if a later one has replaced it.
+        """Relay for this page instead of any earlier one. Return True if a later one has replaced it.
 
-        The desktop ends the older of two connections from one node for good, so the older one is closed here first.
+        The desktop permanently ends the older of two connections from one node, so the older one is closed here first.
         """
         self._newest.cancel()
         with trio.CancelScope() as scope:
@@ -241,7 +242,7 @@ class Visit:
                 return
             case Said.WELCOME:
                 self._network = json.loads(message.content)["network"]
-                self._told("You are there. The session is recorded, and your node has signed the notice.")
+                self._told("Connected. The session is recorded, and your node has signed the notice.")
                 if self.name:
                     await self._tell(desk, DeskMessage(Said.HELLO, self.name.encode()))
             case Said.RIGHTS:
@@ -254,23 +255,23 @@ class Visit:
         await page.send_message(bytes((message.kind,)) + message.content)
 
     def _rights(self, facts: dict[str, Any]) -> None:
-        """Learn what the guest may do; a page shows that itself."""
+        """Handle a change of rights. This does nothing here, because the page shows them itself."""
 
     async def _come_again(self, page: Page) -> None:
-        """The host would like to see him again."""
+        """Handle the owner's offer of a reconnect agreement."""
         try:
             sentence = await self._agree()
         except (CommandError, OSError) as error:
-            sentence = f"The desktop's owner wants you to come again, and that could not be agreed on: {error}"
+            sentence = f"The desktop's owner offered to let you reconnect later, but the agreement failed: {error}"
         self._told(sentence)
         await page.send_message(bytes((Said.AGAIN,)) + json.dumps(sentence).encode())
 
     async def consent(self, words: Sequence[str], page: Page) -> None:
-        """Ask the guest whether he agrees; `agreed` is set once he does."""
+        """Ask the guest to accept the policy. `agreed` is set on acceptance."""
         await page.send_message(bytes((Said.TERMS,)) + json.dumps(words, ensure_ascii=False).encode())
 
     def _policy(self, facts: dict[str, Any]) -> Sequence[str]:
-        """What the guest would agree to, in words; raises Refuted where that is not what his node would sign."""
+        """Describe the policy for the guest. Raises CheckFailedError if it is not the one that the node would sign."""
         named, network = bytes.fromhex(facts["policy"]), Network(bytes.fromhex(facts["network"]))
         try:
             policy = checked_policy(bytes.fromhex(facts["signed"]), named, self._invitation.host, network)
@@ -279,13 +280,13 @@ class Visit:
         return [*in_words(policy)]
 
     async def _leave(self, why: str, page: Page) -> None:
-        """The visit is over for good."""
+        """End the visit permanently."""
         self.refusal = why
         await page.send_message(bytes((Said.NO,)) + json.dumps(why).encode())
         self.ended.set()
 
     async def _tell_page(self, kind: bytes, facts: dict[str, Any]) -> None:
-        """What becomes of a file, for the page that shows the desktop now."""
+        """Send a file transfer's status to the current page."""
         with suppress(ConnectionClosed):
             if self._page is not None:
                 await self._page.send_message(kind + json.dumps(facts).encode())
@@ -295,7 +296,7 @@ class Visit:
             await desk.send_all(message.pack())
 
     async def _sign(self, seen: SeenFrames, desk: trio.SocketStream) -> None:
-        """A receipt for what was on the screen."""
+        """Sign a view receipt and send it to the desktop."""
         of = {"session": seen.session.hex(), "network": self._network}
         facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
         signature = (await self._asked("seen", of | facts))["signature"]
@@ -308,7 +309,7 @@ class Visit:
 
 
 async def visit(one: Visit, *, browser: bool, stop: trio.Event) -> None:
-    """Be a guest at a desktop until `stop`, or until its owner ends it; raises Refuted with what he says."""
+    """Run a visit until `stop` is set or the owner ends it. In that case, raise CheckFailedError with the reason."""
     async with trio.open_nursery() as nursery:
         await nursery.start(one.run)
         one.announce()
@@ -322,7 +323,7 @@ async def visit(one: Visit, *, browser: bool, stop: trio.Event) -> None:
 
         nursery.start_soon(ending)
         await one.ended.wait()
-        await trio.sleep(0.5)  # the page shows why
+        await trio.sleep(0.5)  # let the page show the reason
         nursery.cancel_scope.cancel()
     if one.refusal:
         raise CheckFailedError(one.refusal)

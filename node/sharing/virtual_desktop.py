@@ -1,9 +1,10 @@
-"""A fresh desktop for guests: a window manager and a terminal on an empty display, behind a wall.
+"""A fresh desktop for guests: a window manager and a terminal on an empty display, in a sandbox.
 
-    X server ←── bubblewrap: processes of their own ── D-Bus ── window manager ── everything that guests start
+    X server ←── bubblewrap: separate PID namespace ── D-Bus ── window manager ── everything that guests start
 
-The kernel ends everything behind the wall together with us, even when we are killed. From there nobody sees our processes,
-this node's home, or the services of the owner's own session. Programs run as the owner, with his files.
+The kernel ends everything in the sandbox together with this process, even if it is killed. Lucid's processes, the
+node's data directory and the services of the owner's own session are invisible from inside. Programs run as the owner
+and can access the owner's files.
 """
 
 import os
@@ -22,10 +23,13 @@ from pipeline.sources.display import open_display
 MANAGERS: Final = ("openbox", "x-window-manager")
 TERMINALS: Final = ("xterm -fa Monospace -fs 11", "x-terminal-emulator")
 BACKGROUND: Final = 0x2F4F6F
-"""Of an empty desktop: a black one would count as a screen that is off."""
+"""The colour of the empty desktop. A black one would be taken for a screen that is switched off."""
 OF_OTHER_SESSIONS: Final = ("WAYLAND_DISPLAY", "SESSION_MANAGER", "DBUS_SESSION_BUS_ADDRESS", "DESKTOP_STARTUP_ID")
 RUNTIME: Final = "/run/user"
-FORBIDDEN: Final = "this system forbids bubblewrap its namespaces (on Ubuntu `sysctl kernel.apparmor_restrict_unprivileged_userns=0` allows them)"
+FORBIDDEN: Final = (
+    "this system does not let bubblewrap create namespaces (on Ubuntu, "
+    "`sysctl kernel.apparmor_restrict_unprivileged_userns=0` allows it)"
+)
 _DESKTOP: Final = """
 while :; do
     case $1 in
@@ -34,13 +38,17 @@ while :; do
     esac
     sleep 1
 done"""
-"""Windows that come while a manager starts are never shown; openbox says itself when it is up. Whoever chooses "Exit" in its
-menu begins anew: the session is the owner's to end."""
+"""The session's script. Windows created while a window manager is starting are never shown; openbox runs its startup
+command once it is ready. Choosing "Exit" in its menu restarts it, because only the owner may end the session.
+"""
 
 
 @asynccontextmanager
 async def fresh_desktop(display: str, home: Path, warn: Callable[[str], None]) -> AsyncIterator[None]:
-    """What a person needs to begin, on an empty display; all of it is gone with the context. Raises Unavailable, NoDisplay."""
+    """Run a window manager and a terminal on an empty display until the context exits.
+
+    Raises UnavailableError or NoDisplayError.
+    """
     manager, terminal = (
         next((one for one in some if shutil.which(one.split()[0])), None) for some in (MANAGERS, TERMINALS)
     )
@@ -49,7 +57,7 @@ async def fresh_desktop(display: str, home: Path, warn: Callable[[str], None]) -
     wall = _wall(home)
     if not await _holds(wall):
         warn(
-            "What guests start on this desktop may outlive it, and they can reach this node's files: "
+            "Programs that guests start on this desktop may outlive it and can access this node's files: "
             + (FORBIDDEN if shutil.which("bwrap") else "apt-get install bubblewrap")
         )
         wall = []
@@ -71,7 +79,7 @@ def _paint(display: str) -> None:
 
 
 def _wall(home: Path) -> list[str]:
-    """The command before a command that has it run behind the wall."""
+    """Return the command prefix that runs a command in the sandbox."""
     wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc"]
     if os.path.isdir(RUNTIME):
         wall += ["--tmpfs", RUNTIME, "--perms", "0700", "--dir", f"{RUNTIME}/{os.getuid()}"]
@@ -79,7 +87,7 @@ def _wall(home: Path) -> list[str]:
 
 
 async def _holds(wall: Sequence[str]) -> bool:
-    """Whether this system lets us build it."""
+    """Return whether the sandbox can be created on this system."""
     if shutil.which(wall[0]) is None:
         return False
     async with child([*wall, "true"]) as trying:

@@ -1,4 +1,4 @@
-"""The same clipboard in a Wayland session, where the compositor lets programs without a window have it, as wlroots' do.
+"""The clipboard of a Wayland session, for compositors that give windowless programs access to it, as wlroots does.
 
 Source: wlr-data-control-unstable-v1.xml.
 """
@@ -21,16 +21,16 @@ from pipeline.sources.wayland import WaylandSession, packed_text, text_in
 
 CONTROL: Final = "zwlr_data_control_manager_v1"
 TEXTS: Final = ("text/plain;charset=utf-8", "UTF8_STRING", "text/plain")
-"""The first that a program has is asked for, and a picture where it has none."""
+"""The text types in order of preference. An image is requested if a program offers none of them."""
 OURS: Final = "application/x-lucid-guest"
-"""Among what is offered, this tells us what is our own."""
+"""A MIME type that marks our own offers."""
 READ_BYTES: Final = 1 << 18
 PROGRAM_S: Final = 2.0
-"""So long may a program take to give or take something."""
+"""Time allowed for a program to send or receive clipboard data."""
 
 
 class _Selection(WaylandSession):
-    """What is copied in a session; the compositor tells of our own texts, too."""
+    """The clipboard selection of a Wayland session. The compositor also reports our own offers."""
 
     wanted: Mapping[str, int] = {SEAT: 1, CONTROL: 1}
 
@@ -43,28 +43,28 @@ class _Selection(WaylandSession):
 
     def _begin(self) -> None:
         if not all(self._globals.values()):
-            raise NoDisplayError(f"the compositor of {self._name} keeps its clipboard to itself: {X_SESSION}")
+            raise NoDisplayError(f"the compositor of {self._name} does not allow access to its clipboard: {X_SESSION}")
         seat, self._control = (self._bound(name, self._globals[name][0]) for name in (SEAT, CONTROL))
         self._device = self._new()
         self._send(self._control, 1, struct.pack("=II", self._device, seat))
         self._round()
-        self._copied = 0  # what was copied before is nobody's business
+        self._copied = 0  # never share what was copied before the session
 
     def _chosen(self, _portion: Portion) -> int:
-        """No monitor has a clipboard of its own."""
+        """Select no monitor: the clipboard belongs to the whole session."""
         return 0
 
     def own(self, what: Mapping[str, bytes]) -> None:
-        """Have programs paste this, each in the form that it likes."""
+        """Offer this content for pasting, under all equivalent type names."""
         self._offered, self._source = forms(what), self._new()
         self._send(self._control, 0, struct.pack("=I", self._source))
         for name in (*self._offered, OURS):
             self._send(self._source, 0, packed_text(name))
         self._send(self._device, 0, struct.pack("=I", self._source))
-        self._round()  # the key that pastes it comes over another connection, and must not overtake this
+        self._round()  # the paste keystroke comes over another connection and must not overtake this
 
     def news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
-        """What was copied since this was last asked, while it is wanted."""
+        """Return the content copied since the last call, if `is_wanted`."""
         self._hear(wait=False)
         copied, self._copied = self._copied, 0
         kinds = self._offers.get(copied, [])
@@ -98,20 +98,20 @@ class _Selection(WaylandSession):
                 super()._event(thing, opcode, body)
 
     def _give(self, data: bytes, fd: int) -> None:
-        """Write it for a program that pastes."""
+        """Write clipboard data to a program that is pasting."""
         os.set_blocking(fd, False)
         left, until = memoryview(data), time.monotonic() + PROGRAM_S
-        with suppress(OSError):  # it has enough
+        with suppress(OSError):  # the program has stopped reading
             while left and select.select([], [fd], [], max(0.0, until - time.monotonic()))[1]:
                 left = left[os.write(fd, left) :]
         os.close(fd)
 
 
 class WaylandClipboard(Clipboard):
-    """One session's clipboard."""
+    """The clipboard of one Wayland session."""
 
     def __init__(self, path: str) -> None:
-        """Raises NoDisplay."""
+        """Connect to the compositor. Raises NoDisplayError."""
         self._display = self._selection = _Selection(path)
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.copies = 0
@@ -128,13 +128,13 @@ class WaylandClipboard(Clipboard):
 
 
 def clipboard_of(display: str) -> Clipboard:
-    """The clipboard of what is recorded of a display. Raises NoDisplay."""
+    """Open the clipboard of a display, using Wayland or X11 as required. Raises NoDisplayError."""
     session = session_of(display)
     return Clipboard(display) if session is None else WaylandClipboard(session)
 
 
 def _read(fd: int, most: int) -> bytes | None:
-    """What a program gives, unless that is too long or takes too long."""
+    """Read a program's clipboard data. Return None if it is too large or takes too long."""
     found, until = bytearray(), time.monotonic() + PROGRAM_S
     while len(found) <= most and select.select([fd], [], [], max(0.0, until - time.monotonic()))[0]:
         if not (more := os.read(fd, READ_BYTES)):

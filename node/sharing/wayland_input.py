@@ -1,9 +1,10 @@
-"""The same hands in a Wayland session, through a keyboard and a pointer that its compositor takes from programs.
+"""Input injection in a Wayland session, through a virtual keyboard and a virtual pointer.
 
-wlroots' compositors do: labwc, which Raspberry Pi OS has, Sway, Wayfire. The keyboard brings its own layout: a US one, whose
-keys F13 to F24 have eight levels for other characters. The owner's layout and locks do not apply to it.
-Source: virtual-keyboard-unstable-v1.xml, wlr-virtual-pointer-unstable-v1.xml;
-linux/input-event-codes.h.
+wlroots compositors support these: labwc (used by Raspberry Pi OS), Sway and Wayfire. The virtual keyboard has its own
+US layout, in which the keys F13 to F24 have eight levels for other characters. The owner's layout and locks do not
+apply to it.
+
+Source: virtual-keyboard-unstable-v1.xml, wlr-virtual-pointer-unstable-v1.xml; linux/input-event-codes.h.
 """
 
 import os
@@ -35,7 +36,7 @@ ROWS: Final = {
     43: ("\\zxcvbnm,./", "|ZXCVBNM<>?"),
     57: (" ", ""),
 }
-"""A US keyboard: from which key on, plain and with Shift."""
+"""The rows of a US keyboard by their first key code, without and with Shift."""
 NAMES: Final = {
     "Escape": 1,
     "BackSpace": 14,
@@ -66,15 +67,15 @@ PLACES: Final = {
     for level, letters in enumerate(levels)
     for at, letter in enumerate(letters)
 } | {XK.string_to_keysym(name): (code, 0) for name, code in NAMES.items()}
-"""By X's number of a symbol: its key, and whether that takes Shift."""
+"""Maps each keysym to its key code and whether it requires Shift."""
 BORROWED: Final = range(183, 195)
 """F13 to F24."""
 LEVELS: Final = (0, 1, 128, 129, 16, 17, 144, 145)
 """The modifiers that select each level of those keys: Shift, Mod5 and Mod2, none of which makes a shortcut."""
 WHEEL: Final = {4: (-1, 0), 5: (1, 0), 6: (0, -1), 7: (0, 1)}
-"""X's buttons that are a step down and right."""
+"""Maps X's wheel buttons to steps down and right."""
 BITS: Final = {"s": 1, "c": 4, "a": 8, "m": 64}
-"""Of modifiers, as every layout has them."""
+"""The modifier bits, which are the same in every layout."""
 BUTTONS: Final = {1: 0x110, 2: 0x112, 3: 0x111, 8: 0x113, 9: 0x114}
 LAYOUT: Final = """xkb_keymap {
 xkb_keycodes { include "evdev+aliases(qwerty)" };
@@ -91,30 +92,30 @@ xkb_symbols { include "pc+us+inet(evdev)" %s };
 BATCH_BYTES: Final = 2048
 """Half of what libwayland buffers for a program."""
 STEP: Final = 15 << 8
-"""Of a wheel, in 256th pixels."""
+"""One wheel step, in 1/256 pixels."""
 
 
 class _Input(WaylandSession):
-    """The devices, and how large the monitor is."""
+    """The virtual devices, and the size of their monitor."""
 
     wanted: Mapping[str, int] = {OUTPUT: 4, SEAT: 1, KEYBOARDS: 1, POINTERS: 2}
 
     def __init__(self, path: str, monitor: str) -> None:
         self._sizes = dict[int, tuple[int, int]]()
         self._strokes = bytearray()
-        """Not sent yet. A compositor disconnects a busy program after some hundred writes, however small they are."""
+        """Unsent keystrokes. A compositor disconnects a busy program after a few hundred writes, however small."""
         super().__init__(path, Portion(monitor, ""))
 
     @property
     def size(self) -> tuple[int, int]:
-        """In pixels, upright."""
+        """The size of the upright monitor in pixels."""
         self._hear(wait=False)
         width, height = self._sizes[self._output]
         return (height, width) if self._outputs[self._output][1] % 2 else (width, height)
 
     def _begin(self) -> None:
         if not all(self._globals.values()):
-            raise NoDisplayError(f"the compositor of {self._name} lets no program type or point: {X_SESSION}")
+            raise NoDisplayError(f"the compositor of {self._name} does not support virtual input devices: {X_SESSION}")
         seat, keyboards, pointers = (self._bound(name, self._globals[name][0]) for name in (SEAT, KEYBOARDS, POINTERS))
         self._keyboard, self._pointer = self._new(), self._new()
         self._send(keyboards, 0, struct.pack("=II", seat, self._keyboard))
@@ -123,11 +124,11 @@ class _Input(WaylandSession):
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         super()._event(thing, opcode, body)
-        if thing in self._outputs and opcode == 1 and body[0] & 1:  # the mode that it is in
+        if thing in self._outputs and opcode == 1 and body[0] & 1:  # the current mode
             self._sizes[thing] = struct.unpack_from("=ii", body, 4)
 
     def layout(self, text: str) -> None:
-        """What the keys mean from now on."""
+        """Upload a new keymap."""
         data = text.encode() + b"\0"
         fd = os.memfd_create("lucid-layout", os.MFD_CLOEXEC)
         os.write(fd, data)
@@ -135,7 +136,7 @@ class _Input(WaylandSession):
         os.close(fd)
 
     def key(self, code: int, modifiers: int) -> None:
-        """Add a stroke to those that are sent together, at the latest with the next other request."""
+        """Add a keystroke to the batch, which is sent with the next other request at the latest."""
         stroke = b"".join(struct.pack("=5I", self._keyboard, 20 << 16 | 1, _now(), code, down) for down in (1, 0))
         press, release = (struct.pack("=6I", self._keyboard, 24 << 16 | 2, bits, 0, 0, 0) for bits in (modifiers, 0))
         self._strokes += press + stroke + release
@@ -149,24 +150,24 @@ class _Input(WaylandSession):
         super()._send(thing, opcode, body, *fds)
 
     def held(self, modifiers: int) -> None:
-        """These modifiers are pressed, and no others."""
+        """Set exactly these modifiers as pressed."""
         self._send(self._keyboard, 2, struct.pack("=IIII", modifiers, 0, 0, 0))
 
     def pointer(self, opcode: int, body: bytes) -> None:
-        """What the pointer does, as one event."""
+        """Send one pointer event, followed by a frame event."""
         self._send(self._pointer, opcode, struct.pack("=I", _now()) + body)
         self._send(self._pointer, 4)
 
     def sync(self) -> None:
-        """Until all of it has arrived."""
+        """Wait until the compositor has processed all requests."""
         self._round()
 
 
 class WaylandHands(Hands):
-    """The input of one monitor."""
+    """Injects input into one monitor of a Wayland session."""
 
     def __init__(self, path: str, monitor: str = "", xwayland: str = "") -> None:
-        """`xwayland` is the session's X display, if it is known. Raises NoDisplay."""
+        """Create the devices. `xwayland` is the session's X display, if known. Raises NoDisplayError."""
         InputQueue.__init__(self)
         self._input = _Input(path, monitor)
         # Wayland programs receive each keymap in order with the keys. Only X programs can read a key too late.
@@ -178,15 +179,15 @@ class WaylandHands(Hands):
 
     @property
     def owner_is_active(self) -> bool:
-        """False: a compositor does not report the owner's input to programs."""
+        """Always False, because a compositor does not report the owner's input to programs."""
         return False
 
     def monitors(self) -> list[Monitor]:
-        """None: one is shown alone."""
+        """Return an empty list, because only a single monitor is shared."""
         return []
 
     def close(self) -> None:
-        """Let go; the devices are gone with the connection."""
+        """Drop pending input and close the connection, which removes the devices."""
         with self._lock:
             with suppress(OSError, NoDisplayError):  # the session may be over
                 self.discard()
@@ -269,7 +270,7 @@ class WaylandHands(Hands):
 
 
 def session_of(display: str) -> str | None:
-    """The socket of the Wayland session that a display is, or that its X server only serves; None for an X session."""
+    """Return the socket of the Wayland session that a display names or belongs to, or None for an X session."""
     if ":" in display:
         connection = open_display(display)
         is_wayland = is_xwayland(connection)
@@ -277,12 +278,12 @@ def session_of(display: str) -> str | None:
         if not is_wayland:
             return None
     if (session := place(display)) is None:
-        raise NoDisplayError(f"there is no display {display}: X displays are called :0, :1 and so on")
+        raise NoDisplayError(f"the display {display} does not exist: use an X display name such as :0 or :1")
     return session
 
 
 def hands_of(display: str, monitor: str = "") -> Hands:
-    """The input of what is recorded of a display. Raises NoDisplay."""
+    """Create the input injector for a display, using Wayland or X11 as required. Raises NoDisplayError."""
     if (session := session_of(display)) is None:
         return Hands(display, monitor)
     return WaylandHands(session, monitor, display if ":" in display else "")

@@ -1,6 +1,6 @@
-"""The clipboard of an X display, each way by itself: what a guest brings, and what is copied here, as text, a picture or files.
+"""The clipboard of an X display. Pasting from guests and copying to them are independent, for text, images and files.
 
-What is larger than MOST stays where it is: nobody asks for it. Source: ICCCM §2, §2.7.2 (INCR); the XFIXES extension.
+Content above the size limit is not transferred. Source: ICCCM §2, §2.7.2 (INCR); the XFIXES extension.
 """
 
 import time
@@ -17,40 +17,40 @@ from pipeline.sources.display import open_display
 TEXT_BYTES_MAX: Final = 200_000
 PICTURE_BYTES_MAX: Final = 16 << 20
 PIECE_BYTES: Final = TEXT_BYTES_MAX
-"""What goes at once; X takes requests of up to 256 KiB."""
+"""The size of one INCR piece. X accepts requests of up to 256 KiB."""
 GOING_MAX: Final = 16
-"""Programs that are being given something in pieces."""
+"""Maximum concurrent INCR transfers to programs."""
 
 TEXT, PICTURE, FILES = "UTF8_STRING", "image/png", "text/uri-list"
 _ALSO: Final = {TEXT: ("STRING", "text/plain;charset=utf-8", "text/plain")}
-"""Other names of the same."""
+"""Equivalent type names."""
 
 PASTE_WAIT_S: Final = 2.0
 """How long later keys wait for a program to fetch what a guest has pasted."""
 LOOK_S: Final = 0.5
 SETTLE_S: Final = 0.05
-"""Some programs say twice that they have something, and answer one question at a time."""
+"""Delay before requesting a new selection. Some programs announce it twice and answer one request at a time."""
 
 
 def most(kind: str) -> int:
-    """How many bytes of it pass."""
+    """Return the size limit for a content type, in bytes."""
     return PICTURE_BYTES_MAX if kind == PICTURE else TEXT_BYTES_MAX
 
 
 def forms(what: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The same under all names by which programs ask for it."""
+    """Return the content under all the type names by which programs request it."""
     return {name: data for kind, data in what.items() for name in (kind, *_ALSO.get(kind, ()))}
 
 
 class Clipboard:
-    """One display's clipboard."""
+    """The clipboard of one X display."""
 
     _is_unfetched = False
 
     def __init__(self, display: str) -> None:
-        """Raises NoDisplay."""
+        """Connect to the display. Raises NoDisplayError."""
         self._display = d = open_display(display)
-        d.set_error_handler(lambda *_: None)  # a program may end while it pastes
+        d.set_error_handler(lambda *_: None)  # a program may exit while it is pasting
         root = d.screen().root
         self._window = root.create_window(0, 0, 1, 1, 0, X.CopyFromParent, event_mask=X.PropertyChangeMask)
         self._clipboard, self._targets, self._incr, self._text, self._picture = (
@@ -58,28 +58,28 @@ class Clipboard:
         )
         self._places = cycle([d.intern_atom(f"LUCID_{number}") for number in range(8)])
         self._here = next(self._places)
-        """Where the answer to our last question comes; what was not wanted stays at its own."""
+        """The property for the reply to the latest request. Properties rotate, so that stale replies do no harm."""
         d.xfixes_query_version()
         d.xfixes_select_selection_input(root, self._clipboard, 1)
         d.sync()
         self._offered = dict[int, bytes]()
         self._going = dict[tuple[int, int], tuple[Any, int, memoryview]]()
-        """By window and property what a program has yet to get."""
+        """The remaining data of each outgoing INCR transfer, by window and property."""
         self._coming: tuple[str, bytearray] | None = None
         self._one_at_a_time = trio.CapacityLimiter(1)
         self.copies = 0
-        """How often a program has copied something. It tells a guest's page whose clipboard is the newer one."""
+        """The number of copies made by programs. The viewer uses it to decide whose clipboard is newer."""
 
     async def put(self, text: str) -> None:
-        """Have programs of this display paste this text."""
+        """Put text on the clipboard."""
         await self.offer({TEXT: text.encode()})
 
     async def offer(self, what: Mapping[str, bytes]) -> None:
-        """Have programs of this display paste this, each in the form that it likes."""
+        """Offer this content for pasting, under all equivalent type names."""
         await self._apart(lambda: self._own(what))
 
     async def wait_until_pasted(self) -> None:
-        """Wait until a program has fetched the offer. GTK pastes asynchronously, so later keys would overtake the text."""
+        """Wait until a program has fetched the offer. GTK pastes asynchronously, so later keys could overtake it."""
         with trio.move_on_after(PASTE_WAIT_S):
             while self._is_unfetched:  # noqa: ASYNC110 - another thread clears it
                 await trio.sleep(0.01)
@@ -93,10 +93,10 @@ class Clipboard:
         refused: Callable[[int], None] = lambda _most: None,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
-        """Answer programs that paste, and tell what one copies while it may leave, until cancelled.
+        """Serve programs that paste, and report copied content while `may_leave` returns True, until cancelled.
 
-        `refused` hears of what is too large, and what would have been the most. `changed` is called when `copies` has grown,
-        whether or not the content may leave.
+        `refused` is called with the size limit if the content is too large. `changed` is called when `copies` has
+        grown, whether or not the content may be shared.
         """
         while True:
             before, news = self.copies, await self._apart(lambda: self._news(is_wanted=may_leave()))
@@ -109,25 +109,25 @@ class Clipboard:
                     copied(data.decode(errors="replace"))
                 elif pictured is not None:
                     pictured(data)
-            with trio.move_on_after(LOOK_S):  # `put` may have taken in what came for us
+            with trio.move_on_after(LOOK_S):  # `put` may have consumed our events
                 await trio.lowlevel.wait_readable(self._display.fileno())
 
     def close(self) -> None:
-        """Leave the clipboard to others."""
+        """Close the connection, which gives up the selection."""
         self._display.close()
 
     async def _apart(self, act: Callable[[], Any]) -> Any:
-        """In a thread: an X server that stands still stops nothing but this."""
+        """Run a call in a thread, so that a stalled X server blocks nothing else."""
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time, abandon_on_cancel=True)
 
     def _own(self, what: Mapping[str, bytes]) -> None:
         self._offered = {self._display.intern_atom(name): data for name, data in forms(what).items()}
         self._is_unfetched = True
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
-        self._display.sync()  # the key that pastes it comes over another connection, and must not overtake this
+        self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
 
     def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
-        """What was copied, by all that has happened since; None for what is too large."""
+        """Process pending events and return the newly copied content. Its data is None if it is too large."""
         found, is_new = list[tuple[str, bytes | None]](), False
         while self._has_events() or is_new:
             if not self._display.pending_events():
@@ -150,10 +150,10 @@ class Clipboard:
         return found
 
     def _has_events(self) -> bool:
-        self._display.flush()  # first, because it also reads: the socket would not show those events any more
+        self._display.flush()  # flush first: it also reads, and those events would no longer show on the socket
         return bool(self._display.pending_events())
 
-    # ------------------------------------------------------------------ what is copied here
+    # ------------------------------------------------------------------ copying from the desktop
 
     def _ask(self, kind: int) -> None:
         self._here, self._coming = next(self._places), None
@@ -161,7 +161,7 @@ class Clipboard:
         self._window.convert_selection(self._clipboard, kind, self._here, X.CurrentTime)
 
     def _told(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
-        """The answer to our question: what there is, or that itself."""
+        """Handle the reply to our request, which is either the list of targets or the content."""
         if happened.target == self._targets:
             told = self._window.get_full_property(self._here, X.AnyPropertyType) if happened.property else None
             has_picture = told is not None and self._picture in told.value and self._text not in told.value
@@ -174,7 +174,7 @@ class Clipboard:
         if told is None:
             return ()
         if told.property_type == self._incr:
-            if [*told.value[:1]] > [most(kind)]:  # some do not say how much there is
+            if [*told.value[:1]] > [most(kind)]:  # some programs do not announce a size
                 return [(kind, None)]
             self._coming = kind, bytearray()
         self._window.delete_property(self._here)
@@ -184,7 +184,7 @@ class Clipboard:
         return [(kind, data if len(data) <= most(kind) and not told.bytes_after else None)]
 
     def _go_on(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
-        """The next piece, of what comes or of what goes."""
+        """Continue an incoming or outgoing INCR transfer."""
         if happened.window.id != self._window.id:
             if happened.state == X.PropertyDelete:
                 self._give((happened.window.id, happened.atom))
@@ -204,10 +204,10 @@ class Clipboard:
         self._window.delete_property(self._here)
         return [(kind, bytes(data))]
 
-    # ------------------------------------------------------------------ what is pasted here
+    # ------------------------------------------------------------------ pasting on the desktop
 
     def _answer(self, asked: Any) -> None:
-        """Give a program that pastes what it asks for, if we have that."""
+        """Answer a program's request for the selection, or refuse it if the type is not offered."""
         place, to = asked.property or asked.target, asked.requestor
         data = self._offered.get(asked.target)
         if asked.target == self._targets:
@@ -232,7 +232,7 @@ class Clipboard:
             self._is_unfetched = False
 
     def _give(self, where: tuple[int, int]) -> None:
-        """The program has taken a piece: the next one, and an empty one at the end."""
+        """Send the next piece of an INCR transfer, or an empty one at the end."""
         if where not in self._going:
             return
         to, kind, data = self._going.pop(where)

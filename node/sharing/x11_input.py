@@ -1,7 +1,8 @@
 """Inject a guest's mouse and keyboard input into an X display through XTEST.
 
-Text arrives as characters, whatever keyboard the guest has. A key is one stroke with its modifiers, pressed and released
-here, so that a slow connection can neither leave a key down nor repeat it. Source: the XTEST and core protocols.
+Text arrives as characters, whatever keyboard the guest has. A key is one stroke with its modifiers, pressed and
+released here, so that a slow connection can neither leave a key down nor repeat it. Source: the XTEST and core
+protocols.
 """
 
 import time
@@ -19,16 +20,16 @@ from pipeline.sources.display import NoDisplayError, open_display
 from pipeline.sources.monitors import Monitor, chosen, monitors
 
 SIDE_MAX: Final = 0x7FFF
-"""Of a screen in the X protocol."""
+"""The maximum width and height of a screen in the X protocol."""
 CLOSING_S: Final = 3.0
-"""How long busy programs get to read the last spare keys before those are returned."""
+"""How long busy programs get to read the last spare keys before their mappings are removed."""
 
 
 class Hands(InputQueue):
-    """The input of one display. All methods block briefly."""
+    """Injects input into one X display. All methods block briefly."""
 
     def __init__(self, display: str, monitor: str = "") -> None:
-        """Of all of a display, or of one monitor; raises NoDisplay."""
+        """Connect to a whole display, or to one of its monitors. Raises NoDisplayError."""
         super().__init__()
         self._name, self._monitor = display, monitor
         self._display = open_display(display)
@@ -42,12 +43,12 @@ class Hands(InputQueue):
         return self._owner.is_active
 
     def monitors(self) -> list[Monitor]:
-        """What there is to see; none where it is one monitor alone."""
+        """List the monitors, or none if a single monitor is shared."""
         with self._lock:
             return [] if self._monitor else monitors(self._display)
 
     def close(self) -> None:
-        """Drop the input that waits, release the buttons and return the spare keys."""
+        """Drop pending input, release the buttons and unmap the spare keys."""
         self._owner.close()
         with self._lock:
             self.discard()
@@ -59,7 +60,7 @@ class Hands(InputQueue):
             self._display.close()
 
     def _area(self) -> tuple[int, int, int, int] | None:
-        """Left, top, width and height of what the guest sees; None while that is nothing."""
+        """Return the left, top, width and height of the shared area, or None while its monitor is missing."""
         if not self._monitor:
             return 0, 0, SIDE_MAX, SIDE_MAX
         try:

@@ -1,7 +1,7 @@
 """Type on an X display through XTEST, whatever state its keyboard is in.
 
-The layout and the state are read before every stroke. Locks, the active group and modifiers that the owner holds are set
-aside for the stroke and restored after it, all in one write, so that nothing stays changed if this process ends.
+The layout and the state are read before every stroke. Locks, the active group and modifiers that the owner holds are
+set aside for the stroke and restored after it, all in one write, so that nothing stays changed if this process ends.
 """
 
 import time
@@ -39,7 +39,7 @@ class XKeyboard:
     """The guest's keyboard on one X display."""
 
     def __init__(self, connection: Any, readers: KeyReaders) -> None:
-        """Raises NoDisplay."""
+        """Initialise XKB on the connection. Raises NoDisplayError."""
         self._display, self._xkb, self._readers = connection, Xkb(connection), readers
         self.spare = SpareKeys(readers.caught_up)
         self._written = dict[int, tuple[int, int]]()
@@ -67,7 +67,7 @@ class XKeyboard:
 
     @contextmanager
     def holding(self, modifiers: str, *, with_keys: bool = True) -> Iterator[None]:
-        """Apply these modifiers, and no others, to the pointer events of the block; by pressing their keys or by locking them."""
+        """Apply exactly these modifiers to the block's pointer events, by pressing their keys or by locking them."""
         keymap, state, held = self._read()
         bits = _bits(keymap, modifiers)
         pressed, locked = (bits, 0) if with_keys else (0, bits)
@@ -75,7 +75,7 @@ class XKeyboard:
             yield
 
     def close(self) -> None:
-        """Return the spare keys."""
+        """Unmap the spare keys."""
         self._read()
         for code in self._written:
             self._display.change_keyboard_mapping(code, [[X.NoSymbol]])

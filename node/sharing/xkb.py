@@ -111,7 +111,7 @@ class Xkb:
     """The XKB extension on one connection."""
 
     def __init__(self, connection: Any) -> None:
-        """Raises NoDisplay."""
+        """Initialise the extension. Raises NoDisplayError if it is missing."""
         if (extension := connection.query_extension("XKEYBOARD")) is None:
             raise NoDisplayError("this X server has no XKEYBOARD extension, which typing requires: use Xorg or --fresh")
         self._to = {"display": connection.display, "opcode": extension.major_opcode}

@@ -1,1 +1,1 @@
-"""The signed records of a session, and the bundle that proves it to others."""
+"""A session's signed records, and the proof bundle that lets others verify it."""

@@ -1,15 +1,15 @@
-r"""The proof bundle's container: a plain ustar archive with exactly one spelling.
+"""The container of a proof bundle: a plain ustar archive with exactly one valid encoding.
 
-    lucid-bundle          "1\\n", the version of this layout; "2\\n" where there are anchors; "3\\n" and the names, a
-                          line each, of all that stands between the records and the chunks where there is more
+    lucid-bundle      the layout version, as one line: 1; 2 if there are anchors; 3 if there are other optional
+                      files, followed by one line with the name of each optional file
     opening.cbor  heads.cbor  listing.cbor  proofs.cbor  manifest.cbor  manifest.json
-    anchors.cbor                                          what the network's chain says of the session: opaque here
-    deletion.cbor                                         when and why its chunks were deleted: pipeline/proofs/deletion
-    handover.cbor                                           who can play it besides its owner: pipeline/proofs/handover
-    chunks/video-00000000.sealed …                                        with --with-chunks only
+    anchors.cbor      optional: evidence from the network's chain, opaque to this package
+    deletion.cbor     optional: when and why the chunks were deleted (pipeline.proofs.deletion)
+    handover.cbor     optional: who can play the session besides its owner (pipeline.proofs.handover)
+    chunks/video-00000000.sealed …      only with --with-chunks
 
-`tar xf` opens it anywhere, in any year. Each header is a function of name and size alone, padding is zeros, two zero
-blocks end the file: whatever bytes differ from that were changed. Source: POSIX.1-1988 ustar.
+Any `tar xf` can extract it. Each header depends only on name and size, padding is zeros, and two zero blocks end the
+file, so any other byte is a modification. Source: POSIX.1-1988 ustar.
 """
 
 from collections.abc import Iterator, Sequence
@@ -28,32 +28,32 @@ ANCHORS: Final = "anchors.cbor"
 DELETION: Final = "deletion.cbor"
 HANDOVER: Final = "handover.cbor"
 ADDED: Final = (ANCHORS, DELETION, HANDOVER)
-"""What may stand behind the records, in this order."""
+"""The optional files that may follow the records, in this order."""
 _VERSION_LISTED: Final = "3\n"
 _BLOCK: Final = 512
 _END: Final = bytes(2 * _BLOCK)
 
 
 def layout(added: Sequence[str]) -> bytes:
-    """What `lucid-bundle` holds for a bundle with these of ADDED."""
+    """Return the content of `lucid-bundle` for a bundle with the given optional files."""
     plain = {(): VERSION, (ANCHORS,): VERSION_ANCHORED}
     return plain.get(tuple(added)) or (_VERSION_LISTED + "".join([f"{name}\n" for name in added])).encode()
 
 
 def added_by(version: bytes) -> tuple[str, ...] | None:
-    """What a bundle says that it holds behind its records; None for a layout that is not known."""
+    """Return the optional files that a `lucid-bundle` file declares, or None for an unknown layout."""
     lines = version.decode("ascii", "replace").split("\n")
     added = (ANCHORS,) if version == VERSION_ANCHORED else tuple(name for name in ADDED if name in lines)
     return added if layout(added) == version else None
 
 
 def chunk_name(chunk: Chunk) -> str:
-    """Where a chunk lies in a bundle."""
+    """Return the path of a chunk inside a bundle."""
     return f"{CHUNKS}{chunk.stream.name.lower()}-{chunk.index:08d}.sealed"
 
 
 def header(name: str, size: int) -> bytes:
-    """The 512-byte ustar header of a file, mode 0644, with no owner and no time."""
+    """Return the 512-byte ustar header of a file, with mode 0644 and no owner or timestamp."""
     fields = (
         name.encode().ljust(100, b"\0"),
         b"0000644\0" + b"0000000\0" * 2,
@@ -69,37 +69,39 @@ def header(name: str, size: int) -> bytes:
 
 
 def padding(size: int) -> bytes:
-    """The zeros between a file's end and the next header."""
+    """Return the zeros between the end of a file and the next header."""
     return bytes(-size % _BLOCK)
 
 
 def end() -> bytes:
-    """What ends an archive."""
+    """Return the end-of-archive marker."""
     return _END
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One file of an archive."""
+    """A file in an archive."""
 
     name: str
     data: memoryview
 
 
 def entries(archive: memoryview) -> Iterator[Entry]:
-    """The files of an archive as they are met; raises Malformed at the first byte that is not canonical."""
+    """Yield the files of an archive in order. Raises MalformedError at the first non-canonical byte."""
     at = 0
     while at + _BLOCK <= len(archive) and archive[at] != 0:
         name, size = _name_and_size(bytes(archive[at : at + _BLOCK]), at)
         start, stop = at + _BLOCK, at + _BLOCK + size
         at = stop + len(padding(size))
         if at > len(archive):
-            raise MalformedError(f"the bundle ends inside {name}: {len(archive) - start} of its {size} bytes are there")
+            raise MalformedError(
+                f"the bundle is truncated inside {name}: only {len(archive) - start} of {size} bytes are present"
+            )
         yield Entry(name, archive[start:stop])
         if archive[stop:at] != padding(size):
-            raise MalformedError(f"the padding behind {name} was changed")
+            raise MalformedError(f"the padding after {name} was changed")
     if archive[at:] != _END:
-        raise MalformedError(f"the bundle does not end as it should at byte {at}: cut short, appended to or changed")
+        raise MalformedError(f"the bundle has no valid end marker at byte {at}: it was truncated, extended or changed")
 
 
 def _name_and_size(block: bytes, at: int) -> tuple[str, int]:

@@ -1,11 +1,12 @@
-"""The one verifier: a session's records and sealed bytes in, a verdict out. Needs no secret, no network and no clock.
+"""The session verifier: checks records and sealed chunks, and returns a verdict. It needs no secret, network or clock.
 
-    opening ── signed by the identity, certifies the ephemeral key; its id binds owner, uuid and that key
-    heads   ── each signed by the ephemeral key, chained to the opening; every leaf they name is in the listing, in order
-    listing ── bound by the manifest; its leaves give the Merkle root
-    chunks  ── each is the file that the listing names, stands where its own header says
+    opening ── signed by the identity key; certifies the ephemeral key; the session ID binds owner, UUID and that key
+    heads   ── signed by the ephemeral key and chained to the opening; their leaves appear in the listing, in order
+    listing ── bound by the manifest; its leaves produce the Merkle root
+    chunks  ── each has the hash given in the listing, and its header matches its position
 
-A fault is a finding, never an exception: `verify` answers for any bytes whatever. Source: docs/architecture.md, docs/protocol.md §9.
+Problems are returned as faults and never raised: `verify` accepts any input. The auditor's page (page/bundle.mjs)
+implements the same rules with the same messages. Source: docs/architecture.md, docs/protocol.md §9.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -56,11 +57,11 @@ Read = Callable[[Chunk], "memoryview | bytes | None"]
 Spread = Callable[[Callable[[Chunk], "Fault | None"], Iterable[Chunk]], Iterable["Fault | None"]]
 Found = TypeVar("Found")
 
-NO_TIME: Final = "when it was recorded: no anchor and no witness vouches for the times"
-NO_SIGNER: Final = "that the signer is who you think it is, unless you compare the signer's key"
+NO_TIME: Final = "when it was recorded: the times are not confirmed by an anchor or a witness"
+NO_SIGNER: Final = "who the signer is, unless you compare the signer's key with one that you trust"
 NO_PERSON: Final = "who used a guest's key, and whether that person read the notice or looked at the screen"
 NOT_PROVEN: Final = (
-    "that the capture shows what was on the screen",
+    "that the recording shows what was really on the screen",
     NO_TIME,
     NO_SIGNER,
 )
@@ -68,7 +69,7 @@ NOT_PROVEN: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One thing that is wrong: in a chunk ("video/3"), or in a part of the records."""
+    """A verification failure, either in a chunk (such as "video/3") or in one of the records."""
 
     part: str
     reason: str
@@ -77,21 +78,21 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """What there is of a session: its records as bytes, and a way to its sealed chunks."""
+    """The input of verification: a session's encoded records, and access to its sealed chunks."""
 
     opening: bytes
     heads: bytes
     listing: bytes
     manifest: bytes
     read: Read | None
-    """Gives a chunk's sealed bytes, or None where they are missing; None when only the records are to be checked."""
+    """Returns a chunk's sealed bytes, or None if they are missing. Set it to None to check only the records."""
     rendered: bytes | None = None
     proofs: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What verification found; `valid` when there is no fault at all."""
+    """The result of verifying a session."""
 
     faults: tuple[Fault, ...]
     opening: Opening | None = None
@@ -101,40 +102,55 @@ class Verdict:
     bytes_checked: int = 0
     heads: tuple[Signed, ...] = ()
     anchors: bytes | None = None
-    """What the bundle has of the chain, unchecked: it takes the network's genesis to (node/chain/evidence)."""
+    """The bundle's evidence from the chain, unverified. Verifying it requires the genesis (node.chain.evidence)."""
     deletion: Deletion | None = None
-    """When and why its chunks were deleted, by its signer."""
+    """The signed record of when and why the chunks were deleted."""
     handover: Handover | None = None
-    """Who can play the bundle besides its owner."""
+    """The recipients who can play the bundle besides its owner."""
     policy: Policy | None = None
-    """What its guests could be allowed at most."""
+    """The policy that limited what guests could be allowed to do."""
 
     @property
     def valid(self) -> bool:
-        """Whether everything that was there to check is intact."""
+        """Whether no fault was found."""
         return not self.faults
 
     @property
     def proven(self) -> tuple[str, ...]:
-        """What follows for a reader who trusts the signer's key."""
+        """The statements that are proven to a reader who trusts the signer's key."""
         if not self.valid:
             return ()
-        sealed = ("that the sealed chunks are those, in that order, none missing",) if self.with_chunks else ()
-        closed = "that the signer certified this session and closed it with this Merkle root"
+        sealed = (
+            ("that the encrypted recording has all its signed parts, unchanged and in their original order",)
+            if self.with_chunks
+            else ()
+        )
+        closed = (
+            "that the signer certified this session and closed it with this fingerprint of its content (Merkle root)"
+        )
         guests = self.manifest.participants if self.manifest else ()
         return (
             *sealed,
             closed,
-            *(f"that {one.key.hex()} signed the notice of this recording, and {_DID[one.role]}" for one in guests),
+            *(
+                f"that the holder of key {one.key.hex()} signed the recording notice and {_DID[one.role]}"
+                for one in guests
+            ),
         )
 
     @property
     def not_proven(self) -> tuple[str, ...]:
-        """What nobody can conclude from this evidence."""
+        """The statements that do not follow from this evidence."""
         if self.deletion is not None:
-            return ("what was recorded: the sealed chunks were deleted", *NOT_PROVEN)
-        without = () if self.with_chunks else ("that the sealed chunks still exist: they are not part of this bundle",)
-        unknown = ("what its policy allowed: the recorder died before the manifest had it",) * self._lacks_policy
+            return ("what was recorded: the recording was deleted", *NOT_PROVEN)
+        without = (
+            ()
+            if self.with_chunks
+            else ("that the recording still exists: this bundle contains only its signed records",)
+        )
+        unknown = (
+            "what its policy allowed: the recorder crashed before the policy was added to the manifest",
+        ) * self._lacks_policy
         person = (NO_PERSON,) if self.manifest and self.manifest.participants else ()
         return (*without, *unknown, *person, *NOT_PROVEN)
 
@@ -151,7 +167,7 @@ _DID: Final = {
 
 @dataclass(slots=True)
 class _Findings:
-    """Faults as they are found."""
+    """Collects faults during verification."""
 
     faults: list[Fault] = field(default_factory=list)
 
@@ -167,12 +183,12 @@ class _Findings:
 
 
 def in_turn(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> Iterator[Fault | None]:
-    """The plain way to check chunks: one after the other."""
+    """Check chunks sequentially. This is the default `spread`."""
     return map(check, chunks)
 
 
 def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
-    """The verdict on a session; `spread` may check chunks side by side. Costs a BLAKE3 pass over the sealed bytes."""
+    """Verify a session. `spread` may check chunks in parallel. The cost is one BLAKE3 pass over the sealed bytes."""
     findings = _Findings()
     signed = findings.parsed("opening", lambda: unpack(Signed, evidence.opening))
     opening = findings.parsed("opening", lambda: open_opening(signed)) if signed else None
@@ -192,7 +208,7 @@ def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
         if listing and heads is not None:
             _check_heads(findings, opening, manifest, heads, chunks)
         if evidence.rendered is not None and evidence.rendered != render(opening, manifest).encode():
-            findings.say("manifest.json", "manifest.json is not the rendering of the signed manifest")
+            findings.say("manifest.json", "manifest.json does not match the signed manifest")
         if evidence.proofs is not None and listing:
             _check_proofs(findings, manifest, chunks, evidence.proofs)
     if opening and evidence.read is not None:
@@ -207,7 +223,7 @@ def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
 
 
 def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
-    """The verdict on a proof bundle, as `verify` gives it; every byte of the container counts too."""
+    """Verify a proof bundle like `verify`, and also check every byte of the container."""
     findings, found = _Findings(), dict[str, memoryview]()
     try:
         for entry in entries(archive):
@@ -219,10 +235,8 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     version = bytes(found.get(VERSION_NAME, b""))
     added = added_by(version)
     if added is None:
-        unknown = (
-            f"of a layout ({version!r}) that this program does not know: take a newer one" if version else "missing"
-        )
-        findings.say("bundle", f"this is no readable proof bundle: {VERSION_NAME} is {unknown}")
+        unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
+        findings.say("bundle", f"this is not a readable proof bundle: {VERSION_NAME} is {unknown}")
         return Verdict(tuple(findings.faults))
     for name in (*RECORDS, *added):
         if name not in found:
@@ -234,7 +248,7 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     verdict = verify(Evidence(opening, heads, listing, manifest, read, rendered, proofs), spread)
     expected = [VERSION_NAME, *RECORDS, *added, *(map(chunk_name, verdict.chunks) if with_chunks else ())]
     if [name for name in found if name not in expected] or not _in_order(list(found), expected):
-        findings.say("bundle", "the bundle holds files that do not belong there, or not in their order")
+        findings.say("bundle", "the bundle contains unexpected files, or its files are out of order")
     more = {name: bytes(found[name]) for name in added if name in found}
     if DELETION in more:
         verdict = with_deletion(verdict, more[DELETION])
@@ -245,10 +259,10 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
 
 
 def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
-    """The verdict on a session whose chunks were deleted, by the signed record; what is wrong with that is a fault, too."""
+    """Add a signed deletion record to a verdict. An invalid record is added as a fault."""
     findings, opening, manifest = _Findings(), verdict.opening, verdict.manifest
     if opening is None or manifest is None:
-        return verdict  # which has faults
+        return verdict  # already has faults
     deletion = findings.parsed("deletion", lambda: checked_deletion(signed, opening, manifest))
     return replace(verdict, faults=(*verdict.faults, *findings.faults), deletion=deletion)
 
@@ -260,11 +274,11 @@ def _in_order(found: list[str], expected: list[str]) -> bool:
 
 def _check_opening(findings: _Findings, signed: Signed, opening: Opening) -> None:
     if not signed_by(signed, Opening, opening.identity, opening.network):
-        findings.say("opening", "the signature of the opening does not match its identity")
+        findings.say("opening", "the signature of the opening does not match the signer's key")
     if session_id(opening.owner, opening.uuid, opening.ephemeral) != opening.session:
-        findings.say("opening", "the session id is not that of its owner, uuid and ephemeral key")
+        findings.say("opening", "the session ID does not match the owner, UUID and ephemeral key")
     if not opening.streams or sorted(set(opening.streams)) != list(opening.streams):
-        findings.say("opening", "the streams are not listed once each, in order")
+        findings.say("opening", "the list of streams is empty, out of order or has duplicates")
 
 
 def _check_manifest(findings: _Findings, opening: Opening, closing: Signed, manifest: Manifest) -> None:
@@ -272,12 +286,14 @@ def _check_manifest(findings: _Findings, opening: Opening, closing: Signed, mani
     if not signed_by(closing, Manifest, key, opening.network):
         findings.say("manifest", "the signature of the manifest does not match its key")
     if manifest.complete and manifest.closer is not Closer.EPHEMERAL:
-        findings.say("manifest", "only the session's own key, which dies with the recorder, can close it as complete")
+        findings.say(
+            "manifest", "the session is marked as complete, but was not closed with the recorder's ephemeral key"
+        )
     if manifest.session != opening.session or manifest.opening != identity(opening, opening.network):
         findings.say("manifest", "the manifest belongs to another session")
     for gap in manifest.gaps:
         if gap.stream not in opening.streams:
-            findings.say("manifest", "a gap lies in a stream that the session does not have")
+            findings.say("manifest", "a gap refers to a stream that the session does not have")
     for incident in manifest.incidents:
         if incident.damaging:
             findings.say("incident", incident.what)
@@ -288,35 +304,37 @@ def _check_manifest(findings: _Findings, opening: Opening, closing: Signed, mani
 
 
 def _policy_of(opening: Opening, manifest: Manifest) -> Policy | None:
-    """The policy that the opening names; only a session whose recorder died may lack it."""
+    """Return the policy that the opening refers to. It may be missing only if the recorder crashed."""
     if not any(opening.policy):
         return None
     signed = spelled_policy(manifest.incidents)
     if signed is None and manifest.closer is Closer.EPHEMERAL:
-        raise MalformedError("the manifest lacks it")
+        raise MalformedError("it is missing from the manifest")
     return None if signed is None else checked_policy(signed, opening.policy, opening.identity, opening.network)
 
 
 def _check_listing(findings: _Findings, opening: Opening, manifest: Manifest, listing: Listing) -> None:
     chunks = listing.chunks
     if identity(listing, opening.network) != manifest.listing:
-        findings.say("listing", "the listing is not the one that the manifest was signed over")
+        findings.say("listing", "the listing does not match the signed manifest")
     if len(chunks) != manifest.chunk_count or merkle.root([chunk.leaf() for chunk in chunks]) != manifest.root:
-        findings.say("listing", "the chunks do not give the Merkle root of the manifest")
+        findings.say("listing", "the listed chunks do not match the Merkle root in the manifest")
     if list(order(chunks)) != list(chunks):
         findings.say("listing", "the chunks are not in order")
     for stream in opening.streams:
         line = [chunk for chunk in chunks if chunk.stream is stream]
         if [chunk.index for chunk in line] != list(range(len(line))):
-            findings.say("listing", f"the {stream.name.lower()} stream lacks a chunk, or lists one twice")
+            findings.say("listing", f"the {stream.name.lower()} stream has a missing or duplicate chunk")
         if any(chunk.flags & Flags.LAST for chunk in line[:-1]) or not (line and line[-1].flags & Flags.LAST):
             findings.say("listing", f"the {stream.name.lower()} stream does not end with its last chunk")
         counts = [chunk.gaps for chunk in line]
         noted = sum(gap.stream is stream for gap in manifest.gaps)
         if counts != sorted(counts) or (counts and counts[-1] != noted):
-            findings.say("listing", f"the gaps of the {stream.name.lower()} stream are not those of its chunks")
+            findings.say(
+                "listing", f"the gaps of the {stream.name.lower()} stream do not match the gap counts of its chunks"
+            )
     if any(chunk.stream not in opening.streams for chunk in chunks):
-        findings.say("listing", "a chunk lies in a stream that the session does not have")
+        findings.say("listing", "a chunk belongs to a stream that the session does not have")
 
 
 def _check_heads(
@@ -327,7 +345,7 @@ def _check_heads(
     plain = {(chunk.stream, chunk.index): chunk.plain for chunk in chunks}
     headed: dict[int, int] = {}
     if len(heads) != manifest.heads:
-        findings.say("heads", f"{len(heads)} heads where the manifest was signed over {manifest.heads}")
+        findings.say("heads", f"there are {len(heads)} heads, but the signed manifest states {manifest.heads}")
     for number, signed in enumerate(heads):
         head = findings.parsed(f"head {number}", lambda signed=signed: unpack(Head, signed.body))  # type: ignore[misc]
         if head is None:
@@ -336,21 +354,21 @@ def _check_heads(
         if not signed_by(signed, Head, opening.ephemeral, opening.network):
             findings.say(part, f"the signature of head {number} does not match the session's key")
         if head.number != number or head.previous != previous or head.session != opening.session or head.at < at:
-            findings.say(part, f"head {number} does not follow the one before it")
+            findings.say(part, f"head {number} does not follow from the previous record")
         for leaf in head.leaves:
             chunk = by_leaf.get(leaf)
             if chunk is None or chunk.index != headed.get(chunk.stream, 0):
-                findings.say(part, f"head {number} names a chunk that the listing lacks, or names it out of order")
+                findings.say(part, f"head {number} refers to a chunk that is missing from the listing or out of order")
             else:
                 headed[chunk.stream] = chunk.index + 1
         for tail in head.tails:
             held = plain.get((tail.stream, tail.index), 0)
             if held < tail.size:
                 name = f"{tail.stream.name.lower()}/{tail.index}"
-                findings.say(part, f"head {number} vouches for {tail.size} bytes of {name}, which holds {held}", name)
+                findings.say(part, f"head {number} attests {tail.size} bytes of {name}, which has only {held}", name)
         previous, at = identity(head, opening.network), head.at
     if previous != manifest.last_head:
-        findings.say("heads", "the last head is not the one that the manifest was signed over")
+        findings.say("heads", "the last head does not match the signed manifest")
     if manifest.closer is Closer.EPHEMERAL and sum(headed.values()) != len(chunks):
         findings.say("heads", "the heads do not cover every chunk")
 
@@ -358,11 +376,11 @@ def _check_heads(
 def _check_proofs(findings: _Findings, manifest: Manifest, chunks: tuple[Chunk, ...], proofs: bytes) -> None:
     expected = encode([list(proof) for proof in merkle.prove_all([chunk.leaf() for chunk in chunks])])
     if proofs != expected or len(chunks) != manifest.chunk_count:
-        findings.say("proofs", "the inclusion proofs are not those of the listed chunks")
+        findings.say("proofs", "the inclusion proofs do not match the listed chunks")
 
 
 def _check_chunk(opening: Opening, chunk: Chunk, read: Read) -> Fault | None:
-    """The first thing wrong with a chunk's sealed bytes, if any."""
+    """Return the first fault in a chunk's sealed bytes, or None."""
     try:
         data = read(chunk)
     except OSError as error:
@@ -380,11 +398,11 @@ def _wrong(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | No
         except MalformedError:
             other = None
         if other and other.session != opening.session:
-            return "these are bytes of another session"
+            return "the file belongs to another session"
         if other and (other.stream, other.index) != (chunk.stream, chunk.index):
-            return f"these are the bytes of {other.stream.name.lower()}/{other.index}"
+            return f"the file contains {other.stream.name.lower()}/{other.index} instead"
         if len(data) != chunk.size:
-            return f"{len(data)} bytes where {chunk.size} were sealed"
+            return f"the file has {len(data)} bytes instead of {chunk.size}"
         return f"its {'bytes were' if other else 'header was'} changed"
     try:
         header, _ = parse(data)
@@ -411,7 +429,7 @@ def _wrong(opening: Opening, chunk: Chunk, data: memoryview | bytes) -> str | No
         len(data),
     )
     if found != stated:
-        return "its header says otherwise than the listing"
+        return "its header does not match the listing"
     if header.segments(data) != chunk.segments:
-        return "its segment root is not the listed one"
+        return "its segment root does not match the listing"
     return None

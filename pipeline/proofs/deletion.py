@@ -1,7 +1,7 @@
-"""The signed record of a deletion: who deleted a session's chunks, when and why, and what went.
+"""The signed record of a deletion: who deleted a session's chunks, when, why, and how much was deleted.
 
-Opening, heads, listing and manifest stay as they were signed, and so does what was anchored of them. Nothing here brings a
-byte of the recording back. `deletion.cbor` in a bundle is this record.
+The opening, heads, listing, manifest and anchors remain as they were signed. No part of the recording can be recovered
+from them. A bundle stores this record as `deletion.cbor`.
 """
 
 from dataclasses import dataclass
@@ -15,60 +15,62 @@ from consensus.signing import KeyPair, verify
 from pipeline.proofs.manifest import Manifest, Opening, Signed, identity
 
 NAME: Final = "deletion"
-"""Of the domain in which it is signed."""
+"""The name of the signature domain."""
 REASON_MAX: Final = 500
 
 
 class Cause(IntEnum):
-    """On whose word it was done."""
+    """The trigger of a deletion."""
 
     OWNER = 0
-    """A command of the owner's."""
+    """A command run by the owner."""
     RETENTION = 1
     """The owner's setting store.retention."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deletion:
-    """What was done to one closed session."""
+    """The deletion of the chunks of one closed session."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
     manifest: Annotated[Digest, Size(32)]
-    """The identity of the manifest that lists what went."""
+    """The digest of the manifest that lists the deleted chunks."""
     by: Annotated[NodeId, Size(32)]
-    """Who signed: the identity of the home that had it."""
+    """The signer: the identity of the node that stored the session."""
     at: Millis
     cause: Cause
     reason: Annotated[str, Most(REASON_MAX)]
     chunks: int
     size: int
-    """Bytes of its sealed chunks."""
+    """The total size of the sealed chunks, in bytes."""
 
 
 def sign_deletion(deletion: Deletion, key: KeyPair, opening: Opening) -> bytes:
-    """The record's bytes with the signature of the identity that deletes."""
+    """Encode the record and sign it with the deleting node's identity key."""
     body = pack(deletion)
     return pack(Signed(body, key.sign(NAME, opening.network, body)))
 
 
 def read_deletion(signed: bytes) -> Deletion:
-    """The deletion inside its signed bytes, whose signature is unchecked; raises Malformed."""
+    """Decode a signed deletion record without verifying its signature. Raises MalformedError."""
     return unpack(Deletion, unpack(Signed, signed).body)
 
 
 def checked_deletion(signed: bytes, opening: Opening, manifest: Manifest) -> Deletion:
-    """The deletion of a session whose records hold together; raises Malformed for one that its signer did not make."""
+    """Decode and verify a deletion record. Raises MalformedError unless the session's signer issued it for this
+    session.
+    """
     found, outer = read_deletion(signed), unpack(Signed, signed)
     if (found.session, found.manifest) != (opening.session, identity(manifest, opening.network)):
-        raise MalformedError("it is another session's, or of another manifest")
+        raise MalformedError("it belongs to another session or manifest")
     if found.by != opening.identity or not verify(found.by, outer.signature, NAME, opening.network, outer.body):
         raise MalformedError("the session's signer did not sign it")
     return found
 
 
 def told_deletion(found: Deletion) -> dict[str, Any]:
-    """The same for programs."""
+    """Return a deletion record as JSON fields."""
     return {
         "at": found.at,
         "by": found.by.hex(),

@@ -1,10 +1,10 @@
-"""What lets somebody play one session out of its bundle: the session's secret, sealed to a passphrase or to a recipient's key.
+"""The handover record: a session's secret, encrypted to a passphrase or a recipient's key, for playback from a bundle.
 
-    handover.cbor = Signed{Handover} by the identity that signed the opening, under the name "handover"
+    handover.cbor = Signed{Handover} by the identity that signed the opening, in the domain "handover"
 
-So whoever verifies sees that the owner gave it, and a changed one is a fault. The secret opens this session's chunks and
-nothing else: every session has one of its own, which leads to no other and not back to the master key. How it is
-sealed stands in node/wallet/handover.
+The signature shows a verifier that the owner granted access, and makes any change a fault. The secret decrypts only
+this session's chunks: it reveals neither another session's secret nor the master key. The encryption is implemented in
+node.wallet.handover.
 """
 
 from dataclasses import dataclass
@@ -21,11 +21,11 @@ RECIPIENTS_MAX: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class Recipient:
-    """The secret for one of them."""
+    """The session secret, encrypted for one recipient."""
 
     VERSION: ClassVar = 1
     key: Annotated[bytes, Most(32)]
-    """His identity, whose secret key opens it; empty: a passphrase does, through argon2id at the cost below."""
+    """The recipient's identity key. If empty, a passphrase protects the secret, using Argon2id with the cost below."""
     passes: Annotated[int, Between(0, 16)]
     memory: Annotated[int, Between(0, 1 << 28)]
     salt: Annotated[bytes, Most(16)]
@@ -34,7 +34,7 @@ class Recipient:
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """Who can play a session besides its owner."""
+    """The recipients who can play a session besides its owner."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -42,17 +42,17 @@ class Handover:
 
 
 def sign_handover(handover: Handover, identity: KeyPair, opening: Opening) -> bytes:
-    """The bytes of `handover.cbor`."""
+    """Sign a handover and return the content of `handover.cbor`."""
     body = pack(handover)
     return pack(Signed(body, identity.sign("handover", opening.network, body)))
 
 
 def read_handover(data: bytes, opening: Opening) -> Handover:
-    """What `handover.cbor` says; raises Malformed unless the session's own identity signed it for this session."""
+    """Decode `handover.cbor`. Raises MalformedError unless the session's identity key signed it for this session."""
     signed = unpack(Signed, data)
     if not verify(opening.identity, signed.signature, "handover", opening.network, signed.body):
         raise MalformedError("its signature does not match the session's identity")
     handover = unpack(Handover, signed.body)
     if handover.session != opening.session or not handover.recipients:
-        raise MalformedError("it belongs to another session, or is for nobody")
+        raise MalformedError("it belongs to another session or has no recipients")
     return handover

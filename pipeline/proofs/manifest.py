@@ -1,13 +1,13 @@
-"""The signed records of a session, and the identity of each.
+"""The signed records of a session, and their digests.
 
-    Opening ── certifies the ephemeral key, before the first frame, signed by the identity
-       └─ Head 0 ─ Head 1 ─ …  every 30 s, signed by the ephemeral key, each bound to the one before it
-            └─ Manifest        at the end: counts, Merkle root, gaps, incidents; signed by the ephemeral key, or by the
-                               identity if the recorder died (the ephemeral key dies with it)
-    Listing ── one Chunk for each sealed chunk; bound by the manifest
+    Opening ── signed by the identity key before the first frame; certifies the ephemeral key
+       └─ Head 0 ─ Head 1 ─ …  every 30 s; signed by the ephemeral key and chained to the previous record
+            └─ Manifest        at the end: counts, Merkle root, gaps and incidents; signed by the ephemeral key,
+                               or by the identity key if a crash of the recorder destroyed the ephemeral key
+    Listing ── one Chunk entry per sealed chunk; bound by the manifest
 
-All of them are canonical CBOR; `render` is their JSON, made for people and bound to the same bytes.
-Source: docs/architecture.md.
+All records are canonical CBOR. `render` produces human-readable JSON that corresponds exactly to those bytes. Source:
+docs/architecture.md.
 """
 
 import json
@@ -25,7 +25,7 @@ from consensus.signing import KeyPair, digest, verify
 from pipeline.stream import Stream
 
 GAPS_MAX: Final = 16_384
-"""Of one stream. A manifest with that many in each stream still fits into a dossier."""
+"""Maximum number of gaps per stream. A manifest with that many in every stream still fits into a metadata archive."""
 CHUNKS_MAX: Final = 1 << 20
 _PLACE: Final = struct.Struct(">BQ")
 
@@ -38,7 +38,7 @@ Long = Annotated[str, Most(1000)]
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """Canonical bytes and an Ed25519 signature over them in the domain of their record."""
+    """An encoded record with an Ed25519 signature in the domain of its record type."""
 
     VERSION: ClassVar = 1
     body: bytes
@@ -47,7 +47,7 @@ class Signed:
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """What a session is, said before its first frame."""
+    """The record that describes a session, signed before its first frame."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -58,7 +58,7 @@ class Opening:
     identity: Annotated[NodeId, Size(32)]
     started: Millis
     policy: Bytes32
-    """Hash of the signed control policy; zeros where no policy applies."""
+    """The hash of the signed control policy, or zeros if there is no policy."""
     streams: Annotated[tuple[Stream, ...], Most(8)]
     codec: Short
     recorder: Short
@@ -67,12 +67,12 @@ class Opening:
     chunk_high: int
     chunk_age_ms: int
     key_generation: int
-    """Which master key of the owner's vault the session's secret is derived from."""
+    """The generation of the vault's master key from which the session secret is derived."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tail:
-    """How much of an open chunk was safe in the journal: BLAKE3, keyed with the chunk's commitment key, of those bytes."""
+    """The durably journalled prefix of an open chunk: its size, and its BLAKE3 keyed with the commitment key."""
 
     VERSION: ClassVar = 1
     stream: Stream
@@ -83,7 +83,7 @@ class Tail:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """What was sealed by a moment; number 0 follows the opening."""
+    """A periodic commitment to everything sealed so far. Head 0 follows the opening."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -91,19 +91,19 @@ class Head:
     at: Millis
     previous: Annotated[Digest, Size(32)]
     leaves: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(CHUNKS_MAX)]
-    """Leaves of the chunks sealed since the head before, in the order of their sealing."""
+    """The leaves of the chunks sealed since the previous head, in the order in which they were sealed."""
     tails: Annotated[tuple[Tail, ...], Most(8)]
 
 
 @dataclass(frozen=True, slots=True)
 class Chunk:
-    """One sealed chunk as the manifest lists it."""
+    """The listing's entry for one sealed chunk."""
 
     VERSION: ClassVar = 1
     stream: Stream
     index: int
     file: Annotated[Digest, Size(32)]
-    """BLAKE3 of the whole sealed file, its header included: its name in every store."""
+    """BLAKE3 of the whole sealed file, including its header. Every store uses it as the chunk's name."""
     commitment: Annotated[Digest, Size(32)]
     segments: Annotated[Digest, Size(32)]
     size: int
@@ -114,19 +114,19 @@ class Chunk:
     last: Millis
 
     def leaf(self) -> Digest:
-        """H(00 ‖ stream ‖ index ‖ file ‖ commitment ‖ segments ‖ size)."""
+        """Return the Merkle leaf: H(00 ‖ stream ‖ index ‖ file ‖ commitment ‖ segments ‖ size)."""
         place = _PLACE.pack(self.stream, self.index)
         return merkle.leaf(place + self.file + self.commitment + self.segments + self.size.to_bytes(8, "big"))
 
     @property
     def name(self) -> str:
-        """How people and reports call it: "video/3"."""
+        """The name used in messages and reports, such as "video/3"."""
         return f"{self.stream.name.lower()}/{self.index}"
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """Every chunk of a session by stream and index."""
+    """All chunks of a session, ordered by stream and index."""
 
     VERSION: ClassVar = 1
     chunks: Annotated[tuple[Chunk, ...], Most(CHUNKS_MAX)]
@@ -134,7 +134,7 @@ class Listing:
 
 @dataclass(frozen=True, slots=True)
 class GapNote:
-    """A stretch in which a stream has no picture or no events; `offset` is where the stream goes on, in its plain bytes."""
+    """A period in which a stream recorded nothing. `offset` is the position in the plaintext at which it resumes."""
 
     VERSION: ClassVar = 1
     stream: Stream
@@ -146,7 +146,7 @@ class GapNote:
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """Something that an auditor has to know; `damaging` when the recording may lack or misstate what happened."""
+    """An event that an auditor needs to know about. `damaging` means that the recording may be incomplete or wrong."""
 
     VERSION: ClassVar = 1
     at: Millis
@@ -155,7 +155,7 @@ class Incident:
 
 
 class Role(IntEnum):
-    """Who took part besides the owner."""
+    """The role of a participant other than the owner."""
 
     CLIENT = 1
     OBSERVER = 2
@@ -163,7 +163,7 @@ class Role(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Participant:
-    """A party's consent: its signature over (session, policy hash, start)."""
+    """A participant's consent: a signature over the session ID, the policy hash and the start time."""
 
     VERSION: ClassVar = 1
     role: Role
@@ -172,7 +172,7 @@ class Participant:
 
 
 class Closer(IntEnum):
-    """Whose signature closes a session."""
+    """The key that signed the manifest."""
 
     EPHEMERAL = 0
     IDENTITY = 1
@@ -180,7 +180,7 @@ class Closer(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """What a sealed session consists of."""
+    """The record that closes a session and commits to its content."""
 
     VERSION: ClassVar = 1
     session: Annotated[SessionId, Size(32)]
@@ -195,52 +195,52 @@ class Manifest:
     listing: Annotated[Digest, Size(32)]
     heads: int
     last_head: Annotated[Digest, Size(32)]
-    """The opening's identity where there is no head."""
+    """The digest of the last head, or of the opening if there is no head."""
     gaps: Annotated[tuple[GapNote, ...], Most(len(Stream) * GAPS_MAX)]
     incidents: Annotated[tuple[Incident, ...], Most(4096)]
     participants: Annotated[tuple[Participant, ...], Most(64)]
 
 
 def identity(record: Opening | Head | Manifest | Listing, network: Network) -> Digest:
-    """BLAKE3 of a record's canonical bytes in its own domain: how other records refer to it."""
+    """Return the digest by which other records refer to a record: BLAKE3 of its encoding, in its type's domain."""
     return digest(type(record).__name__.lower(), network, pack(record))
 
 
 def sign(record: Opening | Head | Manifest, key: KeyPair, network: Network) -> Signed:
-    """The record's bytes with the key's signature."""
+    """Encode a record and sign it."""
     body = pack(record)
     return Signed(body, key.sign(type(record).__name__.lower(), network, body))
 
 
 def signed_by(signed: Signed, kind: type[Opening | Head | Manifest], key: bytes, network: Network) -> bool:
-    """Whether the key signed these bytes as a record of that kind on that network."""
+    """Return whether `key` signed these bytes as a record of type `kind` on `network`."""
     return verify(key, signed.signature, kind.__name__.lower(), network, signed.body)
 
 
 def order(chunks: Sequence[Chunk]) -> tuple[Chunk, ...]:
-    """Chunks by stream and index: the order of the Merkle leaves and of the listing."""
+    """Sort chunks by stream and index, which is the order of the listing and of the Merkle leaves."""
     return tuple(sorted(chunks, key=lambda chunk: (chunk.stream, chunk.index)))
 
 
 def consent(session: SessionId, policy: bytes, started: Millis) -> bytes:
-    """What a participant signs, under the name "consent"."""
+    """Return the message that a participant signs in the domain "consent"."""
     return encode([session, policy, started])
 
 
 def pack_heads(heads: Sequence[Signed]) -> bytes:
-    """The heads of a session as one canonical array."""
+    """Encode the heads of a session as one canonical array."""
     return encode([to_value(head) for head in heads])
 
 
 def unpack_heads(value: Value) -> tuple[Signed, ...]:
-    """The heads that a decoded array spells; raises Malformed."""
+    """Convert a decoded array to signed heads. Raises MalformedError."""
     if not isinstance(value, list):
         raise MalformedError("the heads are not an array")
     return tuple(from_value(Signed, item) for item in value)
 
 
 def render(opening: Opening, manifest: Manifest) -> str:
-    """Both records as JSON for people, with exactly one spelling: bytes in lowercase hex, enumerations by number."""
+    """Render both records as deterministic, readable JSON, with bytes in lowercase hex and enumerations as numbers."""
 
     def plain(value: Value) -> object:
         match value:
@@ -258,7 +258,7 @@ def render(opening: Opening, manifest: Manifest) -> str:
 
 
 def open_opening(signed: Signed) -> Opening:
-    """The opening inside its signed bytes, its signature not yet checked; raises Malformed."""
+    """Decode a signed opening without verifying its signature. Raises MalformedError."""
     return unpack(Opening, signed.body)
 
 

@@ -1,10 +1,10 @@
-"""What an owner lets guests do at most, said before the first of them comes and signed by him.
+"""The signed policy: the limits on what guests may do, fixed by the owner before the first guest connects.
 
-    Policy ── signed by the identity ──→ its digest in the opening, on the chain, and in what each guest's node signs
-                                    └──→ the record itself in the manifest, among what an auditor has to know
+    Policy ── signed by the identity key ──→ its digest is in the opening, on the chain and in each guest's consent
+                                        └──→ the record itself is in the manifest's incidents
 
-It is spelled as incidents of the manifest, "policy 1/2 BASE64", so that it is wherever the manifest is: in each bundle, in
-each copy of the records, and after the session's deletion.
+The record is encoded as incidents of the form "policy 1/2 BASE64". It is therefore present wherever the manifest is: in
+every bundle, in every copy of the records, and after the session has been deleted.
 """
 
 from base64 import b64decode, b64encode
@@ -19,12 +19,12 @@ from consensus.signing import KeyPair, digest, verify
 from pipeline.proofs.manifest import Incident, Signed
 
 NAME: Final = "policy"
-"""Of the domain in which it is signed, and of what its incidents begin with."""
+"""The name of the signature domain, and the prefix of the incidents that encode a policy."""
 POLICY_FILE: Final = "policy"
-"""Beside a session's journals, so that its manifest has it also where its recorder dies."""
+"""A file next to the session's journals, from which recovery adds the policy to the manifest after a crash."""
 BYTES_MAX: Final = 1 << 15
 ENTRIES_MAX: Final = 64
-"""In each list of a policy."""
+"""Maximum length of each list in a policy."""
 _PART: Final = 900
 
 Patterns = Annotated[tuple[Annotated[str, Most(200)], ...], Most(ENTRIES_MAX)]
@@ -32,7 +32,7 @@ Patterns = Annotated[tuple[Annotated[str, Most(200)], ...], Most(ENTRIES_MAX)]
 
 @dataclass(frozen=True, slots=True)
 class Hours:
-    """When guests may be here: from a minute of a day to another one, on the next day where that is not later."""
+    """A time window for guests, in minutes since midnight. If `end` is not after `first`, it ends on the next day."""
 
     VERSION: ClassVar = 1
     days: Annotated[int, Between(1, 127)]
@@ -43,7 +43,7 @@ class Hours:
 
 @dataclass(frozen=True, slots=True)
 class Zone:
-    """A part of the screen, in pixels."""
+    """A rectangle of the screen, in pixels."""
 
     VERSION: ClassVar = 1
     x: int
@@ -54,73 +54,73 @@ class Zone:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """The most that a session's owner can allow while it lasts."""
+    """The upper limit on what the owner can allow during a session."""
 
     VERSION: ClassVar = 1
     rights: Annotated[tuple[Annotated[str, Most(32)], ...], Most(32)]
-    """Those that can be given at all, by the words of node/sharing/rights."""
+    """The rights that can be granted, named as in node.sharing.permissions."""
     begin: Annotated[tuple[Annotated[str, Most(32)], ...], Most(32)]
-    """Those that guests have from the start."""
+    """The rights that guests have from the start."""
     files: Patterns
-    """Names of files that may pass, with * and ?; without any all may."""
+    """Patterns (with * and ?) for the names of files that may be transferred. If empty, all names are allowed."""
     no_files: Patterns
-    """Names of files that may not."""
+    """Patterns for the names of files that must not be transferred."""
     file_bytes: int
-    """Of one file at the most; 0: no limit."""
+    """The maximum size of a file, or 0 for no limit."""
     guests: Annotated[tuple[Annotated[NodeId, Size(32)], ...], Most(ENTRIES_MAX)]
-    """Who may come; without any whoever is invited."""
+    """The nodes that may connect. If empty, any invited node may."""
     hours: Annotated[tuple[Hours, ...], Most(ENTRIES_MAX)]
-    """Without any at all times."""
+    """The times at which guests may be connected. If empty, there is no restriction."""
     clock: Annotated[str, Most(64)]
-    """The time zone of the hours, by its name in the IANA's database."""
+    """The IANA name of the time zone of `hours`."""
     visit_s: int
-    """How long one guest may stay; 0: no limit."""
+    """The maximum duration of a guest's visit, or 0 for no limit."""
     covered: Patterns
-    """Windows that are never shown, by class or title."""
+    """Patterns for the classes or titles of windows that are never shown."""
     applications: Patterns
-    """Windows that are shown, and no others, by class; without any all are."""
+    """Patterns for the classes of the only windows that are shown. If empty, all are shown."""
     ends: bool
-    """Whether the session ends when an application comes to the front that is none of these."""
+    """Whether the session ends when an application that is not in `applications` gets the focus."""
     zones: Annotated[tuple[Zone, ...], Most(ENTRIES_MAX)]
     """Parts of the screen that are never shown."""
 
 
 def policy_digest(policy: Policy, network: Network) -> Digest:
-    """How the opening names it."""
+    """Return the digest by which the opening refers to a policy."""
     return digest(NAME, network, pack(policy))
 
 
 def sign_policy(policy: Policy, key: KeyPair, network: Network) -> bytes:
-    """The record's bytes with its owner's signature."""
+    """Encode a policy and sign it with the owner's key."""
     body = pack(policy)
     return pack(Signed(body, key.sign(NAME, network, body)))
 
 
 def checked_policy(signed: bytes, named: bytes, signer: NodeId, network: Network) -> Policy:
-    """The policy that a session names; raises Malformed for another one, or one that the session's signer did not sign."""
+    """Decode and verify a signed policy. Raises MalformedError unless its digest is `named` and `signer` signed it."""
     outer = unpack(Signed, signed)
     if digest(NAME, network, outer.body) != named:
-        raise MalformedError("it is another one than the opening names")
+        raise MalformedError("it does not match the policy hash in the opening")
     if not verify(signer, outer.signature, NAME, network, outer.body):
         raise MalformedError("the session's signer did not sign it")
     return unpack(Policy, outer.body)
 
 
 def policy_incidents(signed: bytes, at: Millis) -> list[Incident]:
-    """The signed policy as a manifest has it."""
+    """Encode a signed policy as manifest incidents."""
     text = b64encode(signed).decode()
     parts = [text[start : start + _PART] for start in range(0, len(text), _PART)]
     return [Incident(at, False, f"{NAME} {number}/{len(parts)} {part}") for number, part in enumerate(parts, 1)]
 
 
 def is_of_policy(incident: Incident) -> bool:
-    """Whether it spells a part of the policy, and tells nothing that happened."""
+    """Return whether an incident encodes a part of the policy rather than an event."""
     first, _, rest = incident.what.partition(" ")
     return first == NAME and rest[:1].isdigit()
 
 
 def spelled_policy(incidents: Iterable[Incident]) -> bytes | None:
-    """The signed policy that a manifest has, None where it has none; raises Malformed where a part is missing."""
+    """Reassemble the signed policy from incidents, or return None. Raises MalformedError if a part is missing."""
     parts = [incident.what.split(" ", 2) for incident in incidents if is_of_policy(incident)]
     if not parts:
         return None
@@ -129,4 +129,4 @@ def spelled_policy(incidents: Iterable[Incident]) -> bytes | None:
     try:
         return b64decode("".join([part[-1] for part in parts]), validate=True)
     except ValueError:
-        raise MalformedError("it is no base64") from None
+        raise MalformedError("it is not valid base64") from None

@@ -1,1 +1,1 @@
-"""A stream's way into sealed chunks, and back."""
+"""Converts a stream to sealed (compressed, encrypted and hashed) chunks, and back."""

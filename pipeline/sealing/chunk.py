@@ -1,8 +1,8 @@
-"""Where a stream is cut, and whether a chunk is worth compressing.
+"""Chunk boundaries and compression.
 
-A chunk ends at the first fragment end at or past its target, a size drawn from the session's seed between the bounds, so
-the same bytes and the same secret are always cut alike. A fragment that would carry the chunk past the upper bound is
-split there. A stream too slow for that is cut by age (300 s): what is sealed can be replicated and anchored.
+A chunk ends at the first fragment boundary at or after its target size. The target is derived from the session's seed,
+so the same bytes and secret always produce the same chunks. A fragment that would take the chunk past the upper bound
+is split there. A slow stream is cut by age instead (300 s), because only sealed chunks can be replicated and anchored.
 """
 
 import struct
@@ -21,7 +21,7 @@ from pipeline.stream import Stream
 
 ZSTD_LEVEL: Final = 3
 ZSTD_FAST: Final = 1
-"""Taken where it packs no worse, as it does short lines that resemble each other: 8 % smaller, at half the cost."""
+"""Used if it compresses at least as well. On short, similar lines its output is 8 % smaller, at half the cost."""
 _PROBE_BYTES: Final = 65536
 _PROBE_GAIN: Final = 0.97
 _local = threading.local()
@@ -29,7 +29,9 @@ _local = threading.local()
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """How large and how old a chunk may become; targets lie in the lower half, so that a fragment has room to end."""
+    """Size and age limits of a chunk. Targets are in the lower half of the range, to leave space for a whole
+    fragment.
+    """
 
     low: int = 8 * MB
     high: int = 16 * MB
@@ -37,17 +39,19 @@ class Bounds:
 
     def __post_init__(self) -> None:
         if not (0 < self.low < self.high <= PLAIN_BYTES_MAX and self.age_ms > 0):
-            raise ValueError(f"chunk bounds are 0 < low < high ≤ {PLAIN_BYTES_MAX}, and an age above 0")
+            raise ValueError(
+                f"chunk bounds must satisfy 0 < low < high ≤ {PLAIN_BYTES_MAX}, and the age must be positive"
+            )
 
     def target(self, seed: bytes, stream: Stream, index: int) -> int:
-        """The size at which the chunk is to be cut: uniform in [low, low + (high − low) ÷ 2], from a 32-byte seed."""
+        """Derive a chunk's target size from a 32-byte seed. It is uniform in [low, low + (high − low) ÷ 2]."""
         drawn = int.from_bytes(blake3(struct.pack(">BQ", stream, index), key=seed).digest(length=8), "big")
         return self.low + drawn % ((self.high - self.low) // 2 + 1)
 
 
 @dataclass(slots=True)
 class Cutter:
-    """Tells how much of the next fragment still belongs to the open chunk; holds sizes, not bytes."""
+    """Decides how much of each fragment belongs to the open chunk. It tracks sizes only and stores no data."""
 
     bounds: Bounds
     seed: bytes
@@ -61,46 +65,46 @@ class Cutter:
         return self.bounds.target(self.seed, self.stream, self.index)
 
     def take(self, fragment: int) -> tuple[int, bool]:
-        """How many of a fragment's bytes the open chunk takes, and whether it has to be cut behind them.
+        """Return how many bytes of a fragment go into the open chunk, and whether to cut after them.
 
-        The caller cuts, and offers the rest again until nothing is left.
+        The caller calls `cut` if required, and offers the remainder again until nothing is left.
         """
         room = self.bounds.high - self.size
         taken = min(fragment, room)
         if taken < fragment and self.size >= self.bounds.low:
-            taken = 0  # the fragment stays whole: this chunk is large enough without it
+            taken = 0  # keep the fragment whole: this chunk is large enough without it
         self.size += taken
         return taken, taken < fragment or self.size >= self.target
 
     def cut(self) -> None:
-        """Begin the next chunk here."""
+        """Start the next chunk."""
         self.index += 1
         self.size = 0
 
 
 class Plain(NamedTuple):
-    """The plain bytes of a chunk, in memory or still in a file."""
+    """The plaintext of a chunk, in memory or in a file."""
 
     size: int
     read: Callable[[int, int], memoryview]
-    """Gives so many of them from an offset on; they stay there until the next call."""
+    """Takes an offset and a size, and returns those bytes. The view is valid until the next call."""
 
 
 def in_memory(plain: memoryview) -> Plain:
-    """What is in memory, as a whole or a slice."""
+    """Wrap a buffer as a chunk's plaintext."""
     return Plain(len(plain), lambda at, size: plain[at : at + size])
 
 
 def compress(plain: memoryview, *, always: bool) -> bytes | None:
-    """`pack` for what is in memory."""
+    """Compress a buffer like `pack`."""
     return pack(in_memory(plain), always=always)
 
 
 def pack(plain: Plain, *, always: bool) -> bytes | None:
-    """One Zstandard frame, or None when the bytes are better stored raw.
+    """Compress to one Zstandard frame, or return None if the data is better stored raw.
 
-    Three probes of 64 KiB say at which level and, unless `always`, must gain 3 % first: recorded H.264 never does, and is
-    spared the pass.
+    Three 64 KiB samples select the level. Unless `always` is set, the samples must shrink by 3 %. Recorded H.264 never
+    does, so it skips the full pass.
     """
     if not hasattr(_local, "fast"):
         _local.fast = zstandard.ZstdCompressor(level=ZSTD_FAST, write_content_size=True)
@@ -120,15 +124,15 @@ def pack(plain: Plain, *, always: bool) -> bytes | None:
 
 
 def decompress(packed: bytes, size: int) -> bytes:
-    """The plain bytes of one Zstandard frame that holds exactly `size` of them; raises Malformed, never inflates past."""
+    """Decompress one Zstandard frame of exactly `size` bytes, never producing more. Raises MalformedError."""
     try:
         parameters = zstandard.get_frame_parameters(packed)
-        # A frame of nothing is never sealed, and the library would not look at what follows its header.
+        # An empty frame is never written, and the library would ignore the data after its header.
         if parameters.content_size != size or not size:
-            raise MalformedError("the compressed payload announces another length than its header")
+            raise MalformedError("the length declared by the compressed payload does not match the chunk's header")
         plain = zstandard.ZstdDecompressor().decompress(packed, max_output_size=size, allow_extra_data=False)
     except zstandard.ZstdError as error:
         raise MalformedError("the payload is not a Zstandard frame") from error
     if len(plain) != size:
-        raise MalformedError("the compressed payload has another length than its header")
+        raise MalformedError("the length of the decompressed payload does not match the chunk's header")
     return plain

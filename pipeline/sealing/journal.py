@@ -1,15 +1,16 @@
-"""The open chunk's journal: what is not yet a sealed chunk survives its recorder's death, and never in the clear.
+"""The encrypted journal of an open chunk, which preserves data that is not yet sealed if the recorder crashes.
 
-One file for each open chunk, `‹stream›-‹index›.journal`:
+Each open chunk has one file, `‹stream›-‹index›.journal`:
 
     header   "LUCJ"  version u8  stream u8  0 u16  index u64  network 32 B  session 32 B        80 bytes
     record   length u32  number u64  kind u8  mark 16 B  check 8 B ‖ ciphertext and tag            37 + length
 
-A record is sealed under the chunk's journal key with its head and the file's header as associated data, so records
-cannot be moved, repeated or altered. Its nonce is mark ‖ number, the mark a keyed BLAKE3 of what is sealed: a machine
-that is rolled back to a snapshot and goes on differently meets no nonce again. The check is a keyed BLAKE3 of header and
-head: it tells a file that a crash cut off inside a record, which is its end, from a length that was changed. Whatever
-else does not authenticate was changed; the records behind it are found again and kept.
+A record is encrypted with the chunk's journal key. The file header and the record header are its associated data, so
+records cannot be moved, repeated or altered. The nonce is mark ‖ number, where the mark is a keyed BLAKE3 of the
+plaintext. A machine that is rolled back to a snapshot and then records different data therefore never reuses a nonce.
+
+The check is a keyed BLAKE3 of both headers. It distinguishes a last record that was truncated by a crash from a
+modified length. Any other authentication failure is a modification; the records after it are located and kept.
 """
 
 import os
@@ -41,26 +42,26 @@ _MARKED: Final = _RECORD.size + _MARK_BYTES
 _HEAD_BYTES: Final = _MARKED + _CHECK_BYTES
 _SPAN: Final = struct.Struct(">QQ")
 DAMAGED: Final = ".damaged"
-"""The suffix of a journal that was not read whole: a later program, or a person, may read more of it."""
+"""The suffix for a journal that could not be read completely. It is kept for later or manual recovery."""
 _NAME: Final = re.compile(r"([0-2])-([0-9]{12})\.journal")
 
 
 class Kind(IntEnum):
-    """What a record holds."""
+    """The type of a journal record."""
 
     BYTES = 0
     """first ms u64 ‖ last ms u64 ‖ the stream's bytes"""
     GAP = 1
-    """A GapNote: the bytes that follow belong behind it."""
+    """A GapNote. The data that follows was recorded after the gap."""
 
 
 def path(folder: Path, stream: Stream, index: int) -> Path:
-    """Where the journal of an open chunk lies."""
+    """Return the path of an open chunk's journal."""
     return folder / f"{stream.value}-{index:012d}.journal"
 
 
 def _nonce(head: bytes) -> bytes:
-    """Mark ‖ number, 24 bytes."""
+    """Return the 24-byte nonce: mark ‖ number."""
     return head[_RECORD.size : _MARKED] + head[4:12]
 
 
@@ -74,7 +75,7 @@ def _check(key: bytes, header: bytes, marked: bytes) -> bytes:
 
 @dataclass
 class Journal:
-    """The journal being written; blocking calls, one caller at a time."""
+    """A journal that is open for writing. Its methods block and are not thread-safe."""
 
     file: Path
     header: bytes
@@ -84,7 +85,10 @@ class Journal:
 
     @classmethod
     def create(cls, folder: Path, keys: SessionKeys, stream: Stream, index: int) -> "Journal":
-        """A new journal, its name durable; raises OSError, and is not there then; FileExistsError where there is one."""
+        """Create a journal and sync its directory entry.
+
+        Raises FileExistsError if it exists. After any other OSError, no file is left behind.
+        """
         header = _HEADER.pack(b"LUCJ", VERSION, stream, 0, index, keys.network, keys.session)
         file = path(folder, stream, index)
         fd = os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600)
@@ -92,21 +96,21 @@ class Journal:
         try:
             journal._write(header)
             sync(folder)
-            sync(folder.parent)  # the folder may be as new as the file
+            sync(folder.parent)  # the directory may be new as well
         except OSError:
             journal.discard()
             raise
         return journal
 
     def append(self, data: bytes | bytearray | memoryview, first: Millis, last: Millis) -> None:
-        """Seal bytes of the stream into the journal; in the kernel's hands when it returns.
+        """Encrypt stream data and write it to the journal, without syncing.
 
-        Raises OSError, and from then on always: what it holds stays, and it takes no more.
+        Raises OSError. After a failure the existing records remain valid, and every further append fails.
         """
         self._append(Kind.BYTES, _SPAN.pack(first, last) + bytes(data))
 
     def append_gap(self, gap: GapNote) -> None:
-        """Seal a gap marker into the journal."""
+        """Append a gap marker."""
         self._append(Kind.GAP, pack(gap))
 
     def _append(self, kind: Kind, plain: bytes) -> None:
@@ -119,8 +123,8 @@ class Journal:
         try:
             self._write(record)
         except OSError:
-            # A journal ends with the record that it could not take whole: one behind it would look like a change, and
-            # one over it would meet the same nonce with other bytes.
+            # A partly written record must be the last one. A record after it would look like a modification, and
+            # overwriting it would reuse its nonce for different data.
             self.close()
             raise
         self.number += 1
@@ -131,24 +135,24 @@ class Journal:
             view = view[os.write(self.fd, view) :]
 
     def sync(self) -> None:
-        """Make everything appended survive a power cut."""
+        """Flush all appended records to disk."""
         os.fdatasync(self.fd)
 
     def close(self) -> None:
-        """Let go of the file; what it holds stays."""
+        """Close the file and keep it."""
         if self.fd >= 0:
             os.close(self.fd)
             self.fd = -1
 
     def discard(self) -> None:
-        """Remove the file: its chunk is sealed and durable."""
+        """Delete the file. Call this once its chunk is sealed and durable."""
         self.close()
         self.file.unlink(missing_ok=True)
 
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What a journal still holds, in order, and what is wrong with it."""
+    """The data recovered from a journal, and any damage found."""
 
     stream: Stream
     index: int
@@ -157,11 +161,11 @@ class Recovered:
     last: Millis
     gaps: tuple[GapNote, ...]
     damage: tuple[str, ...]
-    """One sentence for each record that was changed or is missing; a torn end is none."""
+    """One message per modified or missing record. A truncated last record is not damage."""
 
 
 def recover(file: Path, keys: SessionKeys, stream: Stream, index: int) -> Recovered:
-    """Everything in the journal that authenticates; raises OSError. Costs one pass over the file in memory."""
+    """Read every record of a journal that authenticates, in one pass over the file in memory. Raises OSError."""
     raw = file.read_bytes()
     expected = _HEADER.pack(b"LUCJ", VERSION, stream, 0, index, keys.network, keys.session)
     name = f"the journal of {stream.name.lower()}/{index}"
@@ -199,7 +203,7 @@ def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[t
             continue
         start, at = at + _HEAD_BYTES, at + _HEAD_BYTES + length
         if at > len(raw):
-            return  # torn by a crash: the check vouches for the length
+            return  # truncated by a crash: the check authenticates the length
         if number < due:
             yield f"record {number} is repeated"
             continue
@@ -213,7 +217,7 @@ def _records(raw: bytes, header: bytes, keys: tuple[bytes, bytes]) -> Iterator[t
 
 
 def _resume(raw: bytes, at: int, header: bytes, check_key: bytes) -> int:
-    """Where the next record with a sound head begins, or the end; ~1 µs a byte, for damaged journals only."""
+    """Return the offset of the next valid record header, or the end. Used only on damaged journals (~1 µs per byte)."""
     while at + _HEAD_BYTES <= len(raw):
         if raw[at + _MARKED : at + _HEAD_BYTES] == _check(check_key, header, raw[at : at + _MARKED]):
             return at
@@ -222,7 +226,7 @@ def _resume(raw: bytes, at: int, header: bytes, check_key: bytes) -> int:
 
 
 def find(folder: Path) -> Sequence[tuple[Stream, int, Path]]:
-    """The journals in a folder by stream and index; names that are no journal's raise Malformed."""
+    """List the journals in a directory by stream and index. Raises MalformedError for an invalid file name."""
     found = []
     for file in sorted(folder.glob("*.journal")):
         named = _NAME.fullmatch(file.name)

@@ -1,4 +1,4 @@
-"""Who took part, kept beside a session's journals from the moment he did: the manifest has him even if the recorder dies."""
+"""The participants file, stored next to a session's journals so that the manifest lists every guest after a crash."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,12 +15,12 @@ NAME: Final = "participants"
 
 
 def keep(folder: Path, participants: Sequence[Participant]) -> None:
-    """Write all of them down; raises OSError."""
+    """Write the complete list of participants. Raises OSError."""
     replace(folder / NAME, encode([to_value(one) for one in participants]))
 
 
 def kept(folder: Path, opening: Opening) -> tuple[Participant, ...]:
-    """Those whose consent is signed; raises Malformed for a file that is damaged."""
+    """Read the participants and verify their consent signatures. Raises MalformedError if the file is damaged."""
     try:
         found = decode((folder / NAME).read_bytes())
     except FileNotFoundError:
@@ -35,6 +35,6 @@ def kept(folder: Path, opening: Opening) -> tuple[Participant, ...]:
 
 
 def forget(folder: Path) -> None:
-    """The manifest has them, and the policy that they agreed to."""
+    """Delete the participants file and the policy file. Call this once the manifest contains both."""
     for name in (NAME, POLICY_FILE):
         (folder / name).unlink(missing_ok=True)

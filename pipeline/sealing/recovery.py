@@ -1,11 +1,12 @@
-"""Closing a session whose recorder died: the journals become the last chunks, the identity signs what there is.
+"""Crash recovery: seals a session's journals as its last chunks and signs the manifest with the identity key.
 
-It can be repeated after a crash of its own, with the same result: a journal becomes the chunk of its own index, chunks that
-are in the ledger are not sealed twice, and the journals go only when the manifest is in the ledger. Where a chunk is
-neither sealed nor in a journal, an empty one takes its place; the recorder itself never writes one before the last.
+Recovery is idempotent, so it can be repeated if it crashes too. Each journal becomes the chunk with the same index,
+chunks in the ledger are not sealed again, and journals are deleted only after the manifest is in the ledger. A chunk
+that is neither sealed nor journalled is replaced by an empty one. The recorder itself writes an empty chunk only at the
+end of a stream.
 
-Sealed files that a crash left without a record, or whose records were lost, are taken in where they open under the
-session's key and go on where the records end. Their times are gone, unless a journal has them, and the manifest says so.
+A sealed file without a ledger record is adopted if it decrypts with the session's key and continues the recorded
+chunks. Its timestamps are lost unless a journal has them, and the manifest notes this.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -37,25 +38,25 @@ from pipeline.stream import Stream
 
 REASON = "the recorder stopped without closing the session; closed at recovery"
 INCIDENTS_MAX = 256
-"""More are not listed one by one."""
+"""Further incidents are only counted."""
 
 
 Sealed = Mapping[tuple[Stream, int], Sequence[Digest]]
-"""Sealed files of a session by the place that their headers name."""
+"""The digests of a session's sealed files, by the stream and index in their headers."""
 
 
 @dataclass(slots=True)
 class _Rest:
-    """What recovery adds."""
+    """The chunks, gaps and incidents that recovery accumulates for the manifest."""
 
     chunks: list[Chunk]
     gaps: list[GapNote]
     incidents: list[Incident] = field(default_factory=list)
     last: Millis = field(default=Millis(0))
     unread: list[Path] = field(default_factory=list)
-    """Journals that hold what nobody could read."""
+    """Journals with unreadable records."""
     untimed: list[str] = field(default_factory=list)
-    """Chunks that were taken in from their files alone."""
+    """Chunks that were adopted from their files without timestamps."""
 
 
 async def close(
@@ -66,12 +67,10 @@ async def close(
     now: Callable[[], Millis],
     sealed: Sealed = MappingProxyType({}),
 ) -> Manifest:
-    """Seal what the journals hold, sign the manifest as incomplete, and return it; it is in the ledger then.
+    """Seal the journals, sign the manifest as incomplete, store it in the ledger and return it.
 
-    `sealed` are files that the ledger does not know.
-
-    What a journal cannot give back intact becomes a damaging incident, which every later verification reports.
-    Raises NoRoom and OSError, leaving everything for another attempt.
+    `sealed` lists the files that have no ledger record. Damage in a journal becomes a damaging incident, which every
+    later verification reports. Raises NoSpaceError or OSError, after which recovery can be retried.
     """
     opening = found.opening
     keys = SessionKeys(opening.network, opening.session, secret)
@@ -98,7 +97,10 @@ async def close(
         Incident(now(), True, f"{name} was lost: it is neither sealed nor in a journal") for name in lost
     ]
     if rest.untimed:
-        what = f"{len(rest.untimed)} chunks from {rest.untimed[0]} on were taken in from their files: their records, with times and gaps, were lost"
+        what = (
+            f"{len(rest.untimed)} chunks from {rest.untimed[0]} on were taken in from their files: their records, "
+            "with times and gaps, were lost"
+        )
         rest.incidents.append(Incident(now(), False, what))
     if (more := len(rest.incidents) - INCIDENTS_MAX) > 0:
         rest.incidents[INCIDENTS_MAX:] = [Incident(now(), True, f"and {more} more")]
@@ -128,7 +130,7 @@ async def close(
 
 
 def _policy(folder: Path, opening: Opening) -> list[Incident]:
-    """The policy that the recorder left beside its journals, if it is the one that the opening names."""
+    """Return the policy file next to the journals as incidents, if it matches the opening."""
     with suppress(OSError, MalformedError):
         signed = (folder / POLICY_FILE).read_bytes()
         checked_policy(signed, opening.policy, opening.identity, opening.network)
@@ -145,7 +147,7 @@ async def _take_in(
     places: Places,
     rest: _Rest,
 ) -> list[str]:
-    """Record the sealed files that go on where the stream's records end; what the heads say against them."""
+    """Adopt the sealed files that continue a stream's recorded chunks. Return their contradictions with the heads."""
     wrong: list[str] = []
     while True:
         line = [chunk for chunk in rest.chunks if chunk.stream is stream]
@@ -159,7 +161,7 @@ async def _take_in(
             noted = sum(gap.stream is stream for gap in rest.gaps)
             found = await trio.to_thread.run_sync(_described, name, (stream, place), keys, places, book, noted)
             if found is not None:
-                break  # whichever: they hold the same
+                break  # any candidate will do: their content is the same
         else:
             return wrong
         chunk, plain = found
@@ -187,7 +189,11 @@ def _described(
     book: journal.Recovered | None,
     noted: int,
 ) -> tuple[Chunk, bytes] | None:
-    """A sealed file as the listing has it, and its plain bytes, if it is whole, that chunk of the session, and holds all that its journal does."""
+    """Return a sealed file's listing entry and plaintext.
+
+    Return None unless the file is intact, is the expected chunk of this session, and contains everything in its
+    journal.
+    """
     key = keys.chunk(*place)
     try:
         data = places.sink.read(name)
@@ -202,7 +208,7 @@ def _described(
 
 
 def _unvouched(found: Interrupted, heads: Sequence[Head], keys: SessionKeys, places: Places) -> list[str]:
-    """What is wrong with the chunks in the ledger that no head names: the identity is about to sign for them."""
+    """Check the recorded chunks that no head covers, before the identity key signs them. Return the problems found."""
     vouched = {leaf for head in heads for leaf in head.leaves}
     wrong = []
     for chunk in found.chunks:
@@ -219,9 +225,9 @@ def _unvouched(found: Interrupted, heads: Sequence[Head], keys: SessionKeys, pla
 def _contradicted(
     heads: Sequence[Head], found: journal.Recovered, keys: SessionKeys, where: str = "journal"
 ) -> list[str]:
-    """Heads that vouched for other bytes of an open chunk than its journal gives back."""
+    """Return a message if a head commits to different data than was recovered for an open chunk."""
     tails = [tail for head in heads for tail in head.tails if (tail.stream, tail.index) == (found.stream, found.index)]
-    # Too few bytes are the verifier's finding, which names the head.
+    # Missing bytes are left to the verifier, whose fault names the head.
     wrong = [tail for tail in tails if len(found.data) >= tail.size and not holds(tail, found.data, keys)]
     name = f"{found.stream.name.lower()}/{found.index}"
     return [f"the {where} of {name} holds other bytes than a head vouches for"] if wrong else []

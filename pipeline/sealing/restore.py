@@ -1,4 +1,4 @@
-"""The way back: sealed chunks to the bytes that were recorded, each checked before a byte of it is given out."""
+"""Decrypts sealed chunks to the recorded stream. Each chunk is verified before any of its bytes are returned."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -17,7 +17,7 @@ Repair = Callable[[], str]
 
 
 class DamagedChunkError(LucidError):
-    """A chunk cannot be played: it is missing, was changed, or does not open under the session's key."""
+    """A chunk is missing, was modified, or cannot be decrypted with the session's key."""
 
     def __init__(self, chunk: str, reason: str) -> None:
         super().__init__(f"{chunk} cannot be played: {reason}")
@@ -25,7 +25,7 @@ class DamagedChunkError(LucidError):
 
 
 def open_chunk(opening: Opening, chunk: Chunk, sealed: bytes | memoryview, keys: SessionKeys) -> bytes:
-    """The plain bytes of one chunk; raises Damaged unless it is the listed one, in its place, under its own key."""
+    """Verify and decrypt a chunk. Raises DamagedChunkError unless its hash, key and header match the listing."""
     if blake3(sealed).digest() != chunk.file:
         raise DamagedChunkError(chunk.name, "its bytes are not those that were sealed")
     key = keys.chunk(chunk.stream, chunk.index)
@@ -48,7 +48,7 @@ def read_chunk(
     keys: SessionKeys,
     repair: Repair | None = None,
 ) -> bytes:
-    """The same of a chunk that has to be fetched first; raises Damaged where it is missing, too."""
+    """Fetch, verify and decrypt a chunk. Raises DamagedChunkError if it is damaged or missing, even after `repair`."""
     if repair is not None:
         with suppress(DamagedChunkError):
             return read_chunk(opening, chunk, read, keys)
@@ -65,7 +65,7 @@ def read_chunk(
 
 
 def holds(tail: Tail, plain: bytes, keys: SessionKeys) -> bool:
-    """Whether a chunk's plain bytes begin with those that a head vouched for while it was open."""
+    """Return whether a chunk's plaintext starts with the bytes that a head committed to while the chunk was open."""
     if len(plain) < tail.size:
         return False
     key = keys.chunk(tail.stream, tail.index).commitment
@@ -83,29 +83,31 @@ def stream_bytes(
     so_far: bool = False,
     repair: Repair | None = None,
 ) -> Iterator[bytes]:
-    """A stream's plain bytes chunk by chunk; raises Damaged at the first chunk that is at fault. Holds one in memory.
+    """Yield a stream's plaintext one chunk at a time. Raises DamagedChunkError at the first bad or missing chunk.
 
-    A stream begins with chunk 0, lacks none and ends with the one that says so: what is not there is at fault too.
-    One that is recorded `so_far` may end with any.
+    The chunks must be consecutive from index 0 and end with one flagged LAST. With `so_far`, the stream is still being
+    recorded and may end with any chunk.
     """
     keys = SessionKeys(opening.network, opening.session, secret)
     index, ended = 0, False
     for chunk in chunks:
         if chunk.stream is stream:
             if ended or chunk.index != index:
-                raise DamagedChunkError(f"{stream.name.lower()}/{index}", f"{chunk.name} stands in its place")
+                raise DamagedChunkError(f"{stream.name.lower()}/{index}", f"{chunk.name} is listed in its place")
             plain = read_chunk(opening, chunk, read, keys, repair)
             if not all(
                 holds(tail, plain, keys) for tail in tails if (tail.stream, tail.index) == (stream, chunk.index)
             ):
-                raise DamagedChunkError(chunk.name, "a head vouched for other bytes while it was being recorded")
+                raise DamagedChunkError(
+                    chunk.name, "its content does not match a head that was signed during the recording"
+                )
             yield plain
             index, ended = index + 1, bool(chunk.flags & Flags.LAST)
     if not ended and not so_far:
         raise DamagedChunkError(
-            f"{stream.name.lower()}/{index}", "it is missing: the chunk before it is not the stream's last"
+            f"{stream.name.lower()}/{index}", "it is missing, and the previous chunk is not the stream's last"
         )
 
 
-# Names of earlier releases.
+# Aliases from earlier releases.
 Damaged = DamagedChunkError

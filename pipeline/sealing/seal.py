@@ -1,16 +1,18 @@
-"""Chunk keys by HKDF-BLAKE2b, the nonce rule, and XChaCha20-Poly1305 over a chunk.
+"""Chunk encryption: key derivation with HKDF-BLAKE2b, nonce derivation, and XChaCha20-Poly1305.
 
     session secret ── Extract(salt = session id) ─ PRK ─┬─ "lucid/chunk/v1" ‖ stream ‖ index  → key ‖ commitment key
                                                         ├─ "lucid/nonce/v1"                   → nonce key
-                                                        ├─ "lucid/cut/v1"                     → seed of the cuts
+                                                        ├─ "lucid/cut/v1"                     → seed of the chunk sizes
                                                         └─ "lucid/journal/v1" ‖ stream ‖ index → journal key
 
-The session secret follows from the owner's vault (node/wallet/vault, `Secrets.session_secret`).
-The nonce is a keyed hash of what is sealed: the same input seals the same way, and an index that is sealed twice (after
-a crash, or by a machine rolled back to a snapshot) meets another nonce unless the bytes are the same. What no journal
-holds is never sealed again, and is spared that pass: its nonce is drawn (see `drawn`). XChaCha20 is run as HChaCha20 plus
-OpenSSL's ChaCha20-Poly1305: byte-identical to libsodium's, and three times as fast.
-Source: docs/architecture.md; RFC 5869 over HMAC-BLAKE2b-512; draft-irtf-cfrg-xchacha.
+The session secret is derived from the owner's vault (`Secrets.session_secret` in node.wallet.vault).
+
+The nonce is a keyed hash of the payload, so sealing is deterministic. If an index is sealed twice (after a crash, or
+after a rollback to a snapshot), the nonce differs unless the data is identical. A chunk without a journal is never
+sealed again, so it skips that pass and uses a random nonce (see `nonce_entropy`).
+
+XChaCha20 is implemented as HChaCha20 plus OpenSSL's ChaCha20-Poly1305. The output is identical to libsodium's, and it
+is three times as fast. Source: docs/architecture.md; RFC 5869 over HMAC-BLAKE2b-512; draft-irtf-cfrg-xchacha.
 """
 
 import hashlib
@@ -45,39 +47,39 @@ _SAMPLE_BYTES: Final = 4096
 _U32: Final = 0xFFFFFFFF
 _NONCE_BYTES: Final = 24
 PIECE_BYTES: Final = 256 << 10
-"""What is sealed at a time: it stays in the cache of one core while it is worked on."""
+"""The amount sealed in one step, small enough to stay in one core's cache."""
 
 
 class ChunkAuthenticationError(LucidError):
-    """The chunk does not open under its key: it was changed, or it belongs to another place or session."""
+    """A chunk failed authentication: it was modified, or belongs to another position or session."""
 
 
 def extract(salt: bytes, secret: bytes) -> bytes:
-    """HKDF-Extract over HMAC-BLAKE2b-512, 64 bytes."""
+    """Compute HKDF-Extract with HMAC-BLAKE2b-512. The result has 64 bytes."""
     return hmac.new(salt, secret, hashlib.blake2b).digest()
 
 
 def expand(prk: bytes, info: bytes, size: int) -> bytes:
-    """HKDF-Expand over HMAC-BLAKE2b-512."""
+    """Compute HKDF-Expand with HMAC-BLAKE2b-512."""
     return HKDFExpand(BLAKE2b(64), size, info).derive(prk)
 
 
 @dataclass(frozen=True, slots=True)
 class ChunkKey:
-    """What opens one chunk, and may be handed to whoever shall see just that one."""
+    """The keys of one chunk. Sharing them discloses only that chunk."""
 
     key: bytes = field(repr=False)
     commitment: bytes = field(repr=False)
 
     @property
     def committed(self) -> Digest:
-        """BLAKE3 of the commitment key, a part of the Merkle leaf: an AEAD alone would open under a false key too."""
+        """BLAKE3 of the commitment key. It is part of the Merkle leaf, because the AEAD alone is not key-committing."""
         return Digest(blake3(self.commitment).digest())
 
 
 @dataclass(frozen=True)
 class SessionKeys:  # no slots: cached_property needs a dict
-    """Everything that one session's secret yields."""
+    """The keys derived from one session's secret."""
 
     network: Network
     session: SessionId
@@ -89,31 +91,33 @@ class SessionKeys:  # no slots: cached_property needs a dict
 
     @cached_property
     def nonce_key(self) -> bytes:
-        """Keys the hash that makes nonces; 32 bytes."""
+        """The 32-byte key of the hash that derives nonces."""
         return expand(self._prk, b"lucid/nonce/v1", 32)
 
     @cached_property
     def cut_seed(self) -> bytes:
-        """Keys the draw of the cuts; 32 bytes."""
+        """The 32-byte seed from which chunk sizes are derived."""
         return expand(self._prk, b"lucid/cut/v1", 32)
 
     def chunk(self, stream: Stream, index: int) -> ChunkKey:
-        """The key and the commitment key of one chunk."""
+        """Derive the encryption key and the commitment key of a chunk."""
         both = expand(self._prk, b"lucid/chunk/v1" + _POSITION.pack(stream, index), 64)
         return ChunkKey(both[:32], both[32:])
 
     def journal(self, stream: Stream, index: int) -> tuple[bytes, bytes]:
-        """The sealing key and the checking key of the journal that holds a chunk while it is open; 32 bytes each."""
+        """Derive the encryption key and the check key of a chunk's journal, 32 bytes each."""
         both = expand(self._prk, b"lucid/journal/v1" + _POSITION.pack(stream, index), 64)
         return both[:32], both[32:]
 
     def nonce(self, header: Header, payload: memoryview | bytes) -> bytes:
-        """BLAKE3-keyed(nonce key, associated data ‖ payload), 24 bytes."""
+        """Derive a 24-byte nonce: BLAKE3-keyed(nonce key, associated data ‖ payload)."""
         return blake3(header.associated(), key=self.nonce_key).update(payload).digest(length=_NONCE_BYTES)
 
 
 def hchacha20(key: bytes, nonce: bytes) -> bytes:
-    """HChaCha20: the 32-byte subkey of a 32-byte key and a 16-byte nonce (draft-irtf-cfrg-xchacha §2.2); ~70 µs."""
+    """Derive the 32-byte HChaCha20 subkey of a 32-byte key and a 16-byte nonce (draft-irtf-cfrg-xchacha §2.2, ~70
+    µs).
+    """
     state = list(struct.unpack("<16I", b"expand 32-byte k" + key + nonce))
 
     def quarter(a: int, b: int, c: int, d: int) -> None:
@@ -135,19 +139,19 @@ def _cipher(key: bytes, nonce: bytes) -> tuple[ChaCha20Poly1305, bytes]:
 
 
 def encrypt_into(key: bytes, nonce: bytes, plain: memoryview | bytes, associated: bytes, out: memoryview) -> None:
-    """XChaCha20-Poly1305 of plain into out, which is 16 bytes longer; nonce of 24 bytes."""
+    """Encrypt with XChaCha20-Poly1305 and a 24-byte nonce into `out`, which must be 16 bytes longer than `plain`."""
     cipher, short = _cipher(key, nonce)
     cipher.encrypt_into(short, plain, associated, out)
 
 
 def encrypt(key: bytes, nonce: bytes, plain: memoryview | bytes, associated: bytes) -> bytes:
-    """XChaCha20-Poly1305 of plain; nonce of 24 bytes."""
+    """Encrypt with XChaCha20-Poly1305 and a 24-byte nonce."""
     cipher, short = _cipher(key, nonce)
     return cipher.encrypt(short, plain, associated)
 
 
 def decrypt(key: bytes, nonce: bytes, sealed: memoryview | bytes, associated: bytes) -> bytes:
-    """The plain bytes, or Unauthentic."""
+    """Decrypt with XChaCha20-Poly1305. Raises ChunkAuthenticationError."""
     cipher, short = _cipher(key, nonce)
     try:
         return cipher.decrypt(short, sealed, associated)
@@ -157,7 +161,7 @@ def decrypt(key: bytes, nonce: bytes, sealed: memoryview | bytes, associated: by
 
 @dataclass(frozen=True, slots=True)
 class RecordKey:
-    """Seals records other than chunks: nonce ‖ XChaCha20-Poly1305, the nonce being a keyed hash of what is sealed."""
+    """Keys for encrypting records other than chunks as nonce ‖ XChaCha20-Poly1305, with a keyed hash as the nonce."""
 
     OVERHEAD: ClassVar = _NONCE_BYTES + TAG_BYTES
     key: bytes = field(repr=False)
@@ -165,21 +169,21 @@ class RecordKey:
 
     @classmethod
     def derive(cls, salt: bytes, secret: bytes, label: bytes) -> "RecordKey":
-        """Both keys, out of a secret, for what the label names."""
+        """Derive both keys from a secret. `label` separates the purposes."""
         both = expand(extract(salt, secret), label, 64)
         return cls(both[:32], both[32:])
 
     def seal(self, plain: bytes, associated: bytes) -> bytes:
-        """OVERHEAD bytes more than plain; the same for the same."""
+        """Encrypt deterministically. The result is OVERHEAD bytes longer than `plain`."""
         nonce = blake3(plain, key=self.nonce_key).digest(length=_NONCE_BYTES)
         return nonce + encrypt(self.key, nonce, plain, associated)
 
     def open(self, sealed: bytes, associated: bytes) -> bytes:
-        """The plain bytes; sealed has at least OVERHEAD bytes. Raises Unauthentic."""
+        """Decrypt `sealed`, which must have at least OVERHEAD bytes. Raises ChunkAuthenticationError."""
         return decrypt(self.key, sealed[:_NONCE_BYTES], memoryview(sealed)[_NONCE_BYTES:], associated)
 
     def open_into(self, sealed: bytes, associated: bytes, out: memoryview) -> memoryview:
-        """As `open`, into the beginning of a buffer that is used again: half the time of a new one. Raises Unauthentic."""
+        """Decrypt like `open`, but into the start of a reusable buffer, which takes half the time."""
         cipher, short = _cipher(self.key, sealed[:_NONCE_BYTES])
         plain = out[: len(sealed) - self.OVERHEAD]
         try:
@@ -192,10 +196,10 @@ class RecordKey:
 def seal_pieces(
     out: memoryview, key: bytes, header: Header, nonce: bytes, pieces: Iterable[memoryview]
 ) -> tuple[int, Digest]:
-    """Seal a payload into out, and give how many bytes of it the file takes, and the file's BLAKE3.
+    """Encrypt a payload into `out`, and return the size and BLAKE3 of the sealed file.
 
-    Byte-identical to `encrypt` of the whole payload. Each piece is enciphered, authenticated and hashed while the
-    processor's cache holds it: a tenth cheaper than three passes over memory.
+    The ciphertext is identical to that of `encrypt`. Each piece is encrypted, authenticated and hashed while it is in
+    the CPU cache, which is 10 % cheaper than three passes over memory.
     """
     cipher = Cipher(ChaCha20(hchacha20(key, nonce[:16]), bytes(8) + nonce[16:]), mode=None).encryptor()
     tag, associated = Poly1305(cipher.update(bytes(64))[:32]), header.associated()
@@ -216,7 +220,7 @@ def seal_pieces(
 
 
 def _pieces(payload: Plain) -> Iterator[memoryview]:
-    """A payload in pieces that end where the file's own pieces do, so that BLAKE3 meets whole subtrees."""
+    """Split a payload at multiples of PIECE_BYTES in the sealed file, so that BLAKE3 receives whole subtrees."""
     at, end = 0, PIECE_BYTES - HEADER_BYTES
     while at < payload.size:
         yield payload.read(at, min(end, payload.size) - at)
@@ -224,10 +228,10 @@ def _pieces(payload: Plain) -> Iterator[memoryview]:
 
 
 def drawn(payload: Plain) -> bytes:
-    """What makes a nonce that was never met before: random bytes, the clocks, and three samples of what is sealed.
+    """Return a unique input for a nonce: a hash of random bytes, the clocks and three samples of the payload.
 
-    A virtual machine that is put back with its memory can repeat its randomness; it meets another nanosecond then, and
-    other bytes, in which a recording differs everywhere.
+    A virtual machine restored with its memory can repeat its random bytes. The nanosecond clocks and the recorded data
+    still differ.
     """
     hasher = blake3(os.urandom(32) + _CLOCKS.pack(time.time_ns(), time.perf_counter_ns()))
     for at in (0, payload.size // 2, max(0, payload.size - _SAMPLE_BYTES)):
@@ -245,10 +249,10 @@ def seal(
     gaps: int,
     draw: bool = False,
 ) -> tuple[int, Digest]:
-    """Seal a chunk into out, and give how many bytes of it the file takes, and the file's BLAKE3.
+    """Seal a chunk into `out`, and return the size and BLAKE3 of the sealed file.
 
-    `out` holds at least the plain length + OVERHEAD bytes. The same arguments give the same bytes, unless the nonce is to
-    be drawn, which spares a pass over the payload. Releases the GIL for all but microseconds at a time.
+    `out` must hold the plaintext length plus OVERHEAD. The result is deterministic unless `draw` is set, which uses a
+    random nonce and saves a pass over the payload. The GIL is held only for microseconds at a time.
     """
     packed = pack(plain, always=place[0] is Stream.AUDIT)
     payload = plain if packed is None else in_memory(memoryview(packed))
@@ -261,14 +265,14 @@ def seal(
 def seal_into(
     out: memoryview, keys: SessionKeys, stream: Stream, index: int, plain: memoryview, *, last: bool, gaps: int
 ) -> int:
-    """`seal` for plain bytes in memory: how many bytes of out the sealed chunk takes. The same arguments, the same bytes."""
+    """Seal an in-memory plaintext deterministically into `out`, and return the size of the sealed file."""
     return seal(out, keys, (stream, index), in_memory(plain), last=last, gaps=gaps)[0]
 
 
 def open_sealed(key: bytes, sealed: memoryview | bytes) -> tuple[Header, bytes]:
-    """The header and the plain bytes of a sealed chunk.
+    """Decrypt a sealed chunk, and return its header and plaintext.
 
-    Raises Malformed for what is not in the format, Unauthentic for what does not open under the key.
+    Raises MalformedError for an invalid format, and ChunkAuthenticationError if authentication fails.
     """
     header, nonce = parse(sealed)
     payload = decrypt(key, nonce, memoryview(sealed)[HEADER_BYTES:], header.associated())
@@ -289,5 +293,5 @@ __all__ = [
 ]
 
 
-# Names of earlier releases.
+# Aliases from earlier releases.
 Unauthentic = ChunkAuthenticationError

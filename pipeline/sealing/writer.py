@@ -1,12 +1,13 @@
-"""One stream's way from fragments to durable chunks, with a journal for what is still open.
+"""Writes the fragments of one stream as durable sealed chunks, and journals the open chunk.
 
     fragments ─→ open chunk (memory) ─┬─→ journal, within 250 ms, synced every second
-                                      └─→ cut ─→ bench (a worker thread: compress, seal, hash, store) ─→ ledger ─→ journal gone
+                                      └─→ cut ─→ worker (compress, encrypt, hash, store) ─→ ledger ─→ journal deleted
 
-Chunks of a stream enter the ledger in their order, whatever order the workers finish in; a journal goes only when its
-chunk is in the ledger. A chunk that is cut before its journal was due (a fast stream) never has one. What survives is
-always a beginning of the stream: a journal is whole and synced before its chunk is sealed, and none is begun while an
-earlier chunk without one is still being stored.
+A stream's chunks enter the ledger in order, regardless of the order in which the workers finish. A journal is deleted
+only after its chunk is in the ledger. In a fast stream, a chunk that is cut before its journal is due never gets one.
+
+After a crash, the surviving data is always a prefix of the stream: a journal is complete and synced before its chunk is
+sealed, and no journal is started while an earlier chunk without one is still being stored.
 """
 
 import contextlib
@@ -38,15 +39,15 @@ Made = TypeVar("Made")
 
 
 class SourceShrankError(LucidError):
-    """The input became shorter while it was being recorded."""
+    """The input file was truncated while it was being recorded."""
 
 
 class TooManyGapsError(LucidError):
-    """The source died more often than a manifest can list."""
+    """A stream has more gaps than a manifest can list."""
 
 
 def listed(file: Digest, key: ChunkKey, header: Header, sealed: memoryview | bytes) -> Chunk:
-    """The entry of a sealed chunk for the listing, its times still 0."""
+    """Build the listing entry of a sealed chunk, with its timestamps set to 0."""
     segments, size, flags = header.segments(sealed), len(sealed), int(header.flags)
     place = (header.stream, header.index)
     return Chunk(*place, file, key.committed, segments, size, header.plain, flags, header.gaps, _NEVER, _NEVER)
@@ -62,7 +63,7 @@ def seal_chunk(
     gaps: int,
     draw: bool = False,
 ) -> tuple[Chunk, memoryview]:
-    """The sealed chunk's entry for the listing, its times still 0, and its bytes inside `out`; `draw` as in `seal`."""
+    """Seal a chunk into `out`. Return its listing entry, with timestamps 0, and its bytes. For `draw`, see `seal`."""
     source = in_memory(plain) if isinstance(plain, memoryview) else plain
     size, file = seal(out, keys, place, source, last=last, gaps=gaps, draw=draw)
     sealed = out[:size]
@@ -70,19 +71,19 @@ def seal_chunk(
 
 
 def sealing_buffer(plain_bytes: int) -> memoryview:
-    """A page-aligned buffer that holds the sealed form of so many plain bytes.
+    """Allocate a page-aligned buffer large enough to seal `plain_bytes` of plaintext.
 
-    Of huge pages where there are any: the disk is handed a chunk in few pieces then, at a third of the CPU.
+    It uses huge pages if available. The disk then receives a chunk in a few large pieces, at a third of the CPU time.
     """
     pages = -(-(plain_bytes + OVERHEAD) // mmap.PAGESIZE)
     buffer = mmap.mmap(-1, pages * mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-    with contextlib.suppress(OSError):  # a kernel without them
+    with contextlib.suppress(OSError):  # the kernel has no huge pages
         buffer.madvise(mmap.MADV_HUGEPAGE)
     return memoryview(buffer)
 
 
 class Bench:
-    """A few workers' places, each with a reused buffer; acquiring a place is the back-pressure on every source."""
+    """A pool of sealing workers with reusable buffers. Acquiring `places` applies back-pressure to all sources."""
 
     def __init__(self, bounds: Bounds, workers: int) -> None:
         self.places = trio.Semaphore(workers)
@@ -91,15 +92,15 @@ class Bench:
         self._plains: list[memoryview] = []
 
     def take_plain(self) -> memoryview:
-        """A buffer for one open chunk, taken with its first byte; give it back with `leave_plain`."""
+        """Take a buffer for an open chunk when its first byte arrives. Return it with `release_buffer`."""
         return self._plains.pop() if self._plains else memoryview(mmap.mmap(-1, self.bounds.high))
 
     def leave_plain(self, buffer: memoryview) -> None:
-        """Give a buffer back; its pages are reused."""
+        """Return a buffer to the pool."""
         self._plains.append(buffer)
 
     async def work(self, job: Callable[[memoryview], Made]) -> Made:
-        """Run the job in a thread with one of the buffers; for holders of a place."""
+        """Run a job in a thread with one of the output buffers. The caller must have acquired `places`."""
         out = self._outs.pop()
         try:
             return await trio.to_thread.run_sync(job, out)
@@ -120,12 +121,12 @@ class _Open:
     gaps: list[GapNote] = field(default_factory=list)
     gaps_journalled: int = 0
     unsynced: bool = False
-    """Whether its journal holds what a power cut would take."""
+    """Whether the journal has data that is not yet synced."""
 
 
 @dataclass(frozen=True, slots=True)
 class Desk:
-    """What the writers of one session share."""
+    """The dependencies shared by the writers of one session."""
 
     keys: SessionKeys
     bounds: Bounds
@@ -135,33 +136,33 @@ class Desk:
     bench: Bench
     nursery: trio.Nursery
     failed: Callable[[Exception], None]
-    """Told of the first thing that went wrong with storing; the session then winds up."""
+    """Called when storing fails. The session then shuts down."""
     stored: Callable[[Chunk], None]
-    """Told of each chunk that is in the ledger."""
+    """Called with each chunk once it is in the ledger."""
     noted: Callable[[GapNote], None]
-    """Told of each gap."""
+    """Called with each gap."""
 
 
 class Writer:
-    """Writes one stream; `run` or `run_file` once, then `finish`."""
+    """The writer of one stream. Call `run` or `run_file` once, then `finish`."""
 
     def __init__(self, desk: Desk, stream: Stream, *, exact: bool) -> None:
         self.desk, self.stream = desk, stream
         self.exact = exact
-        """Whether the stream is bytes without structure, which are cut exactly at the target."""
+        """Whether the stream is unstructured data, which is cut exactly at the target size."""
         self.cutter = Cutter(desk.bounds, desk.keys.cut_seed, stream)
         self.offset = 0
         self.gaps: list[GapNote] = []
         self.chunks: list[Chunk] = []
         self.unstored = 0
-        """Plain bytes that were taken and could not be stored."""
+        """The number of plaintext bytes that were accepted but could not be stored."""
         self.tail: Tail | None = None
         self._open = _Open()
         self._journal: Journal | None = None
         self._journalling = True
-        """Until a journal fails, which winds the session up."""
+        """False after a journal write has failed, which shuts the session down."""
         self._whole = True
-        """Whether all of the chunk before is in its journal."""
+        """Whether the previous chunk is completely journalled."""
         self._hasher = self._new_hasher()
         self._flushed = self._synced = trio.current_time()
         self._before = trio.Event()
@@ -174,7 +175,7 @@ class Writer:
         return self.cutter.index
 
     async def run(self, pieces: trio.MemoryReceiveChannel[Piece]) -> None:
-        """Write every piece until the channel ends; what is then open stays open for `finish`."""
+        """Write pieces until the channel closes. The open chunk is left for `finish`."""
         async with pieces:
             while True:
                 piece: Piece | None = None
@@ -194,9 +195,9 @@ class Writer:
                     await self._tick()
 
     async def run_file(self, fd: int, now: Callable[[], Millis], stop: trio.Event) -> bool:
-        """Write a regular file, each chunk read by the worker that seals it; it needs no journal, it is on disk already.
+        """Record a regular file, and return False if `stop` was set before its end.
 
-        Returns False if `stop` was set before the end of the file.
+        Each worker reads the chunk that it seals. No journal is needed, because the data is already on disk.
         """
         while not stop.is_set():
             left, start = os.fstat(fd).st_size - self.offset, self.offset
@@ -211,7 +212,7 @@ class Writer:
         return False
 
     async def finish(self) -> None:
-        """Seal what is open as the last chunk, empty if need be, and wait until the ledger has everything."""
+        """Seal the open chunk as the last one, even if it is empty, and wait until all chunks are in the ledger."""
         await self._submit(last=True, plain=self._rest)
         await self._before.wait()
 
@@ -272,7 +273,7 @@ class Writer:
         try:
             await trio.to_thread.run_sync(self._flush, self._open, sync)
         except OSError as error:
-            # The bytes stay in memory and are sealed when the session winds up; a journal with a hole helps nobody.
+            # The data stays in memory and is sealed at shutdown. A journal with a hole would be useless.
             self._journalling = False
             self.desk.failed(error)
         self._flushed = trio.current_time()
@@ -280,7 +281,7 @@ class Writer:
             self._synced = self._flushed
 
     def _flush(self, opened: _Open, sync: bool) -> None:
-        """Journal what the open chunk holds beyond its journal; in a thread, while this stream's task waits."""
+        """Journal the open chunk's new data. Runs in a thread while the stream's task waits."""
         if self._journal is None:
             self._journal = Journal.create(self.desk.folder, self.desk.keys, self.stream, self.index)
         opened.unsynced = True
@@ -300,7 +301,7 @@ class Writer:
         return blake3(key=self.desk.keys.chunk(self.stream, self.index).commitment)
 
     async def _submit(self, *, last: bool, plain: Plain | None = None) -> None:
-        """Hand the open chunk to a worker, once one is free, and begin the next; `plain` if it is not in memory."""
+        """Pass the open chunk to the next free worker and start a new one. Give `plain` if it is not in memory."""
         if self._journal is not None and self._journalling:
             await self._keep(sync=True)
         self._whole = self._journal is not None and self._journalling
@@ -338,7 +339,7 @@ class Writer:
                 self._discard(book)
         except (OSError, NoSpaceError, SourceShrankError) as error:
             self.desk.failed(error)
-            await before.wait()  # what comes before this chunk is stored all the same
+            await before.wait()  # earlier chunks are still stored
             self.unstored += max(1, opened.size)
             if book is not None:
                 book.close()
@@ -348,7 +349,7 @@ class Writer:
     def _discard(self, book: Journal) -> None:
         try:
             book.discard()
-        except OSError as error:  # its chunk is stored: recovery passes such a journal over
+        except OSError as error:  # the chunk is stored, so recovery ignores this journal
             self.desk.failed(error)
 
     async def _sealed(self, seal: "_Seal", before: trio.Event) -> Chunk:
@@ -356,7 +357,7 @@ class Writer:
             return await self.desk.bench.work(seal)
         except NoSpaceError as error:
             self.desk.failed(error)
-            await before.wait()  # the room that is left is for the chunk before, without which this one is of no use
+            await before.wait()  # the remaining space goes to the previous chunk, without which this one is useless
             if self.unstored:
                 raise
             return await self.desk.bench.work(replace(seal, reserve=True))
@@ -364,7 +365,7 @@ class Writer:
 
 @dataclass(frozen=True, slots=True)
 class _Seal:
-    """One chunk's work: read it if it is not in memory yet, seal it, store it."""
+    """A worker's job: read one chunk if it is not in memory, seal it and store it."""
 
     keys: SessionKeys
     place: tuple[Stream, int]
@@ -372,7 +373,7 @@ class _Seal:
     last: bool
     gaps: int
     draw: bool
-    """Whether it is sealed once only: no journal holds it, from which it could be sealed again."""
+    """Whether to use a random nonce. Set if the chunk has no journal and can therefore never be sealed again."""
     sink: ChunkSink
     reserve: bool = False
 
@@ -385,7 +386,7 @@ class _Seal:
 
 
 def _in_file(fd: int, start: int, size: int) -> Plain:
-    """A part of a file, read as it is asked for into a buffer that stays in the processor's cache."""
+    """Wrap a range of a file as plaintext that is read on demand into a buffer small enough for the CPU cache."""
     held = memoryview(bytearray())
 
     def read(at: int, size: int) -> memoryview:
@@ -393,7 +394,7 @@ def _in_file(fd: int, start: int, size: int) -> Plain:
         if len(held) < size:
             held = memoryview(bytearray(size))
         filled = 0
-        while filled != size:  # which is negative when the file ends before this part of it
+        while filled != size:  # size is negative if the file now ends before this range
             count = os.preadv(fd, [held[filled:size]], start + at + filled)
             if not count:
                 raise SourceShrankError("the input became shorter while it was being recorded")

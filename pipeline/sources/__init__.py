@@ -1,1 +1,1 @@
-"""What a session records: the screen, the sound, and what its person does."""
+"""The sources of a recording: the screen, sound and user activity."""

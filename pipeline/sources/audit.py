@@ -1,20 +1,22 @@
-"""What a person does on a desktop, without what they write: the audit stream, JSON lines.
+"""The audit stream: user activity on a desktop as JSON lines, without the typed text.
 
-The rule: it tells that somebody worked, where and when, never what they typed. Keys are known by class only (a
-character, an editing key, ...), and they are *counted* per class over windows of 500 ms, aligned to the session's clock and
-not to the first key: single keystroke times let text be guessed from typing rhythm, and an order of keys would tell
-words apart. What remains visible is how much was typed in which half second, so the length of a password is; its
-letters are not. Key codes and key symbols are forgotten inside one function, before anything is kept.
+It records that, where and when a user worked. Keys are reduced to a class (character, editing key and so on) and
+*counted* per class in windows of 500 ms, which are aligned to the session clock and not to the first key. Individual
+keystroke times would allow text to be guessed from the typing rhythm, and the order of keys would reveal word
+boundaries. The amount typed in each half second remains visible, so a password's length does, but its characters do
+not. Key codes and keysyms are discarded inside one function, before anything is stored.
 
-Every line is an object with sorted keys, no spaces, UTF-8: `t` Unix ms (of a window: its start) and `k`, one of
-- `key`: `w` the window in ms, `n` {class: presses}, `m` {class: of these, with Control, Alt or Super held};
-- `button`: `w`, `n` {button: presses} (4 to 7 are wheel steps);
-- `focus`: `class`, `pid` and, if wanted, `title` of the window that became active; null when there is none. The title
-  of a window that is covered, or is not the one window that is recorded, is null too;
-- `clipboard`: `selection`, and `class` and `pid` of its new owner, whose content is never asked for;
-- `gap`: `source` that this X server cannot tell of and the `reason`; `dropped`: `n` events beyond what a window keeps;
-- `start`, `end`, `clock` and the `gap` of a `stream`: written by the session (node/sessions/recorder).
-Windows of native Wayland clients are not seen.
+Each line is a UTF-8 object with sorted keys and no spaces. `t` is Unix ms (for a window, its start) and `k` is one of:
+- `key`: `w` is the window in ms, `n` is {class: presses}, `m` is {class: presses with Control, Alt or Super held};
+- `button`: `w`, and `n` as {button: presses} (4 to 7 are wheel steps);
+- `focus`: `class`, `pid` and optionally `title` of the newly active window, or null if there is none. The title is also
+  null if the window is covered, or if a single other window is being recorded;
+- `clipboard`: `selection`, and `class` and `pid` of its new owner. The content is never requested;
+- `gap`: a `source` that this X server cannot report, and the `reason`;
+- `dropped`: `n` events exceeded the limit of a window;
+- `start`, `end`, `clock` and the `gap` of a `stream`: written by node.sessions.recorder.
+
+Native Wayland windows are not visible to this module.
 """
 
 import contextlib
@@ -43,32 +45,32 @@ from pipeline.stream import Fragment, Gap, Piece
 WINDOW_MS: Final = 500
 LINES_MAX: Final = 1_000
 TEXT_MAX: Final = 256
-"""Characters kept of a title or a window class; both are what a program says of itself."""
+"""Maximum characters recorded of a title or window class. Both are set by the application itself."""
 
 BEAT_S: Final = 2.0
-"""How often the server is asked for a sign of life when nothing happens."""
+"""Interval at which an idle X server is pinged."""
 SILENT_S: Final = 5.0
-"""After so long without one it is stalled."""
+"""A server that has not responded for this long is considered stalled."""
 RETRY_S: Final = (0.25, 60.0)
-"""How soon a server is tried again, and at most, when it ends again and again."""
+"""Initial and maximum delay before reconnecting to a server that keeps exiting."""
 
 _Connections: TypeAlias = tuple[Any, Any, Any]
 _SELECTIONS: Final = ("CLIPBOARD", "PRIMARY")
 _HELD: Final = X.ControlMask | X.Mod1Mask | X.Mod4Mask
 _OWNER_CHANGED: Final = 7
-"""XFixes: owner set, its window destroyed, its client closed (three bits)."""
+"""XFixes event mask (three bits): owner set, its window destroyed, its client closed."""
 
 
 def line(kind: str, t: Millis, **fields: object) -> bytes:
-    """One canonical audit line with its newline."""
+    """Encode one canonical audit line, including its newline."""
     whole = {**fields, "t": t, "k": kind}
     return json.dumps(whole, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"
 
 
 def key_class(keysym: int) -> str:
-    """What sort of key an X key symbol is: char, edit, nav, enter, mod, fn or other.
+    """Classify an X keysym as char, edit, nav, enter, mod, fn or other.
 
-    Source: X11/keysymdef.h; dead keys and the keypad's digits and signs are characters.
+    Dead keys and the keypad's digits and operators count as characters. Source: X11/keysymdef.h.
     """
     if keysym in {0xFF0D, 0xFF8D}:
         return "enter"
@@ -87,14 +89,14 @@ def key_class(keysym: int) -> str:
 
 
 class _TitleScope(NamedTuple):
-    """Which windows' titles stay out of the trail."""
+    """Determines which window titles are omitted from the audit trail."""
 
     hidden: Hidden
     only: str
 
 
 class Log:
-    """Collects what the watching threads see until the next window is over; bounded, and safe for several threads."""
+    """A bounded, thread-safe buffer of the events seen by the watcher threads until their time window ends."""
 
     def __init__(self, now: Callable[[], Millis], window_ms: int) -> None:
         self._now = now
@@ -105,7 +107,7 @@ class Log:
         self._dropped = 0
 
     def count(self, kind: str, what: str, *, held: bool = False) -> None:
-        """One more press of this class of key, or of this button."""
+        """Count one press of a key class or button."""
         with self._lock:
             t = self._now()
             slot = (t - t % self._window, kind)
@@ -118,7 +120,7 @@ class Log:
                 with_modifier[what] += 1
 
     def tell(self, kind: str, **fields: object) -> None:
-        """One line of its own, at its own time."""
+        """Add a separate line with the current time."""
         with self._lock:
             if len(self._lines) >= LINES_MAX:
                 self._dropped += 1
@@ -127,11 +129,11 @@ class Log:
             self._lines.append((t, line(kind, t, **fields)))
 
     def left_s(self) -> float:
-        """Until the present window is over."""
+        """Return the seconds until the current time window ends."""
         return (self._window - self._now() % self._window) / 1000
 
     def take(self, *, everything: bool = False) -> Fragment | None:
-        """The lines of all windows that are over, in the order of their time; with `everything` also of the present one."""
+        """Remove and return the lines of all finished windows in time order. `everything` adds the current window."""
         with self._lock:
             now = self._now()
             over = sorted(slot for slot in self._counts if everything or slot[0] + self._window <= now)
@@ -163,12 +165,15 @@ async def audit(
     patient: bool = False,
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Watches a display until `stop`, and sends what happened after every window.
+    """Watch a display until `stop` is set, and send its events after each time window.
 
-    Its X server may end and another take its place, stall, or cut a connection: a Gap says for how long nothing was heard,
-    and why. Started when it can hear everything it ever will. A server without RECORD gives a `gap` line for keys and
-    buttons. `now` is also called from threads. Raises NoDisplay when there is no display to begin with, unless `patient`.
-    `hidden` is what a policy covers, as Hidden.text writes it; `only` is the identity of the one window that is recorded.
+    If the X server restarts, stalls or drops a connection, a Gap reports the period and the reason. The task counts as
+    started once all available events are subscribed. A server without the RECORD extension produces a `gap` line for
+    keys and buttons.
+
+    `now` is also called from threads. `hidden` is the policy's redaction rules, as encoded by `RedactionRules.text`.
+    `only` is the identity of the single window being recorded, if any. Raises NoDisplayError if the display is
+    unavailable at the start, unless `patient` is set.
     """
     scope = _TitleScope(Hidden.read(hidden), only) if titles else None
     hearing = _Hearing(send, now, Log(now, window_ms), task_status.started)
@@ -188,14 +193,14 @@ async def audit(
         reason = await _listen(connections, hearing, stop, titles=scope)
         if not stop.is_set():
             hearing.lose(f"the X server of {display} has gone: {reason}")
-        # A server that ends again at once is not asked all the time: each time leaves a gap.
+        # Back off if the server exits again immediately, because every attempt leaves a gap.
         wait = wait if trio.current_time() - begun < RETRY_S[1] else RETRY_S[0]
         connections = None
     await hearing.end()
 
 
 class _Hearing:
-    """What was heard, on its way out, and since when nothing was."""
+    """Sends the collected audit lines, and tracks the periods in which the X server was unavailable."""
 
     def __init__(
         self, send: "trio.MemorySendChannel[Piece]", now: Callable[[], Millis], log: Log, started: Callable[[], None]
@@ -206,11 +211,11 @@ class _Hearing:
         self._beat = time.monotonic(), now()
 
     def answered(self) -> None:
-        """The server has just answered; called from a thread."""
+        """Note that the server has just responded. Called from a thread."""
         self._beat = time.monotonic(), self._now()
 
     async def begin(self) -> None:
-        """Everything can be heard now, for the first time or again."""
+        """Note that all events are subscribed, initially or after a reconnect."""
         self.answered()
         await self.look()
         self._start()
@@ -221,12 +226,12 @@ class _Hearing:
             self._started = None
 
     def lose(self, reason: str, since: Millis | None = None) -> None:
-        """Nothing is heard any more; of several reasons the last one counts."""
+        """Start a gap. If one is already open, only its reason is replaced."""
         first = self._now() if since is None else since
         self._lost = (self._lost[0] if self._lost else first), reason
 
     async def look(self) -> None:
-        """Tell what was missed if the server answers, or take note that it does not."""
+        """Start a gap if the server has stalled, or send the open gap if it responds again."""
         at, when = self._beat
         if time.monotonic() - at > SILENT_S:
             self.lose("the X server did not answer", when)
@@ -234,12 +239,12 @@ class _Hearing:
             await self._missed(when)
 
     async def tell(self, *, everything: bool) -> None:
-        """Send the lines of all windows that are over."""
+        """Send the lines of all finished windows."""
         if (fragment := self.log.take(everything=everything)) is not None:
             await self._send.send(fragment)
 
     async def end(self) -> None:
-        """Send all that is left, and what was missed up to now."""
+        """Send the remaining lines and any open gap."""
         await self.tell(everything=True)
         if self._lost:
             await self._missed(self._now())
@@ -253,7 +258,7 @@ class _Hearing:
 
 
 async def _reconnected(display: str, stop: trio.Event, wait: float) -> _Connections | None:
-    """Connections to the display's next server, as soon as there is one; None when `stop` comes first."""
+    """Wait for the display's next server and connect to it. Return None if `stop` is set first."""
     found: _Connections | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_cancel_when, stop, nursery.cancel_scope)
@@ -268,7 +273,7 @@ async def _reconnected(display: str, stop: trio.Event, wait: float) -> _Connecti
 
 
 async def _connected(display: str) -> _Connections:
-    """One connection to control the watching of keys, one to hear them, and one for the windows."""
+    """Open three connections: one to control key recording, one to receive key events, and one for window events."""
 
     def connect() -> _Connections:
         with contextlib.ExitStack() as undone:
@@ -288,7 +293,7 @@ async def _cancel_when(event: trio.Event, scope: trio.CancelScope) -> None:
 
 
 async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event, *, titles: _TitleScope | None) -> str:
-    """Sends what happens until `stop` or until a connection is lost, and why it was."""
+    """Send events until `stop` is set or a connection is lost, and return the reason for the loss."""
     control, keys, view = connections
     limiter, heard, over = trio.CapacityLimiter(2), [trio.Event(), trio.Event()], trio.Event()
     lost: list[str] = []
@@ -339,24 +344,24 @@ async def _either(stop: trio.Event, over: trio.Event) -> None:
 
 
 def _cut(connection: Any) -> None:
-    """Ends a connection under a thread that is blocked on it, even when the server no longer answers."""
+    """Shut down a connection on which a thread is blocked, even if the server no longer responds."""
     with contextlib.suppress(OSError):
         connection.display.socket.shutdown(socket.SHUT_RDWR)
 
 
 def _until_lost(watching: Callable[[], None]) -> str | None:
-    """Watches, and says why that ended; None when there is nothing to watch."""
+    """Run a watcher and return the reason why it failed, or None if it has nothing to watch."""
     try:
         watching()
     except (error.ConnectionClosedError, OSError) as problem:
         return str(problem)
-    except Exception as problem:  # python-xlib trips over what it does not expect: that costs a gap, and no recording
+    except Exception as problem:  # python-xlib fails on unexpected data; that must cause a gap, not end the recording
         return f"{type(problem).__name__}: {problem}"
     return None
 
 
 def _watch_keys(control: Any, keys: Any, log: Log, ready: Callable[[], None]) -> None:
-    """Counts keys by class and buttons until the connection is cut: RECORD sees them whatever client they go to."""
+    """Count key and button presses until the connection is closed. RECORD reports them for all clients."""
     if not control.has_extension("RECORD"):
         log.tell("gap", source="keys", reason="the X server has no RECORD extension: keys and buttons are not recorded")
         return
@@ -395,7 +400,7 @@ def _watch_keys(control: Any, keys: Any, log: Log, ready: Callable[[], None]) ->
 
 
 def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, titles: _TitleScope | None) -> None:
-    """Tells which window is active and who owns the clipboard, at the start and at every change."""
+    """Log the active window and the clipboard's owner, at the start and after every change."""
     log, root, active = hearing.log, view.screen().root, view.intern_atom("_NET_ACTIVE_WINDOW")
     root.change_attributes(event_mask=X.PropertyChangeMask)
     tracker = WindowTracker(view, titles.hidden, X.PropertyChangeMask) if titles and titles.hidden != Hidden() else None
@@ -423,7 +428,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
     view.sync()
     ready()
     while True:
-        # select, because next_event holds a lock of python-xlib that the cut of the connection would wait for.
+        # Use select, because next_event holds a python-xlib lock that closing the connection would wait for.
         while not view.pending_events():
             if not select.select([view.fileno()], [], [], BEAT_S)[0]:
                 view.sync()
@@ -439,7 +444,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
 
 
 def _owner(view: Any, window: int) -> dict[str, object]:
-    """Class and process of a window, null where it does not say or has closed meanwhile."""
+    """Return a window's class and PID. Each is None if it is not set or the window has closed."""
     name: str | None = None
     with contextlib.suppress(error.XError):
         pair = view.create_resource_object("window", window).get_wm_class() if window else None
@@ -457,7 +462,7 @@ def _title(view: Any, number: int, tracker: WindowTracker | None, only: str) -> 
 
 
 def _number(window: Any, atom: int) -> int | None:
-    """The first number of a window's property."""
+    """Return the first number in a window property."""
     with contextlib.suppress(error.XError):
         found = window.get_full_property(atom, X.AnyPropertyType)
         if found is not None and len(found.value) and not isinstance(found.value, bytes | str):

@@ -1,9 +1,8 @@
-"""The picture of a session: a process of its own sees the screen (pipeline.sources.screen), so that only that one may crash.
+"""Video capture: supervises the screen process (pipeline.sources.screen), which isolates crashes from the recorder.
 
-The rules: every picture is a fragment, told with the time at which it was on the screen; after a gap, and wherever the size
-changes, the next one comes with an epoch's beginning and needs none before it; a gap reaches from the last picture that was
-kept to the first new one. A picture comes every half second even from a still screen, so that all but the last second is
-always in the journal.
+Each frame is one fragment, stamped with the time at which it was on the screen. After a gap or a change of size, the
+next frame starts a new segment and is a keyframe. A gap lasts from the last recorded frame to the first new one. Even a
+static screen produces a frame every half second, so everything but the last second is always in the journal.
 """
 
 import json
@@ -35,106 +34,114 @@ READ_BYTES: Final = 1 << 18
 TAIL_BYTES: Final = 4096
 BACKOFF_S: Final = (0.05, 2.0)
 START_MS: Final = 2_000
-"""So long nobody misses a first picture: a process starts."""
+"""Start-up time of the screen process that is not reported as a gap."""
 LAST_MS: Final = 1
-"""How long the last picture is said to last: the recording ends with it."""
+"""The duration given to the last frame, with which the recording ends."""
 
 
 class NoEncoderError(LucidError):
-    """No way to encode video here; the message says what was tried and what to install."""
+    """No video encoder works on this machine. The message lists what was tried and what to install."""
 
 
 class CaptureUnavailableError(NoDisplayError):
-    """The display is there, and what it shows cannot be recorded."""
+    """The display exists, but its content cannot be captured."""
 
 
 class CaptureLostError(LucidError):
-    """There was no picture for too long; what was recorded before it is kept and the session ends as an incident."""
+    """No frame was captured for too long. The session ends with an incident, and the recording so far is kept."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How patient the capture is."""
+    """The timeouts of a capture."""
 
     silent_s: float = 5.0
-    """A process that tells nothing for so long is replaced."""
+    """A screen process that sends nothing for this long is replaced."""
     failing_s: float = 20.0
-    """Processes that keep dying without a picture end the capture."""
+    """The capture ends if screen processes keep exiting without a frame for this long."""
     away_s: float = 86_400.0
-    """So does a display that cannot be seen for so long: a user who logs out may be back the next morning."""
+    """The capture ends if the display is unavailable for this long. A user who logs out may return the next morning."""
 
 
 class Steering:
-    """What others ask of a capture while it runs; it holds for whichever process sees the screen at the time."""
+    """Sends requests to the current screen process of a running capture."""
 
     def __init__(self) -> None:
         self._fd: int | None = None
         self._fps: int | None = None
 
     def keyframe(self) -> None:
-        """The next picture needs none before it, and comes at once."""
+        """Request an immediate keyframe."""
         self._ask(KEYFRAME)
 
     def pace(self, fps: int) -> None:
-        """So many pictures a second at the most, 1 to 60."""
+        """Limit the frame rate to `fps`, from 1 to 60. The limit also applies to later screen processes."""
         self._fps = fps
         self._ask(fps)
 
     def connect(self, fd: int | None) -> None:
-        """For the capture: where wishes go from now on."""
+        """Set the pipe to which requests are written. Called by `capture`."""
         self._fd = fd
         if self._fps is not None:
             self._ask(self._fps)
 
     def _ask(self, wish: int) -> None:
         if self._fd is not None:
-            with suppress(BrokenPipeError, BlockingIOError):  # it has died, or has not read a pipe full of wishes yet
+            with suppress(BrokenPipeError, BlockingIOError):  # the process has exited, or its pipe is full
                 os.write(self._fd, bytes((wish,)))
 
 
 @dataclass(frozen=True, slots=True)
 class Viewing:
-    """What is recorded of a display, and who is told what becomes of it."""
+    """The part of a display to record, and the callbacks that report on the capture."""
 
     monitor: str = ""
-    """Its name, its number from 1, or "primary"; empty for the whole screen."""
+    """A monitor's name, its number starting at 1, or "primary". Empty for the whole screen."""
     window: str = ""
-    """Its id, its title, or a part of it."""
+    """A window's ID, its title, or part of its title."""
     hidden: str = ""
-    """What nobody sees, as pipeline.sources.redaction.Hidden says it."""
+    """The redaction rules, as encoded by `RedactionRules.text`."""
     seen: Callable[[Millis, bool], None] = lambda _at, _changed: None
-    """Each picture: its time, and whether it differs from the one before."""
+    """Called for each frame with its time and whether it differs from the previous one."""
     missing: Callable[[str], None] = lambda _reason: None
-    """Why there is no picture at the moment; told again and again while it lasts."""
+    """Called repeatedly with the reason while no frames can be captured."""
     identity: str = ""
     """The window or monitor that `resolve` found."""
 
 
 async def probe(names: Sequence[str] | None = None) -> Encoder:
-    """The first encoder that really encodes: of those named (one, when the user forces it), else of ENCODERS.
+    """Return the first encoder that works, from `names` if given or else from ENCODERS.
 
-    Raises NoEncoder, with what was said of each that was tried.
+    Raises NoEncoderError with the error of each encoder tried.
     """
     reasons: list[str] = []
     known = [encoder.name for encoder in ENCODERS]
     for name in known if names is None else names:
         if (encoder := named(name)) is None:
-            raise NoEncoderError(f"there is no encoder {name!r}: choose one of {', '.join(known)}")
+            raise NoEncoderError(f"unknown encoder {name!r}: choose one of {', '.join(known)}")
         status, _, said = await _ask("--encoder", name)
         if not status:
             return encoder
         reasons.append(f"{name}: {said}")
-    raise NoEncoderError(f"FFmpeg cannot encode here ({'; '.join(reasons)}): choose one of {', '.join(known)}")
+    raise NoEncoderError(
+        f"FFmpeg cannot encode on this machine ({'; '.join(reasons)}): choose one of {', '.join(known)}"
+    )
 
 
 async def screen_size(display: str, view: Viewing | None = None) -> tuple[int, int]:
-    """Width and height of a picture that was really grabbed. Raises NoDisplay, NoPicture where only that is not to be had."""
+    """Grab one frame and return its width and height.
+
+    Raises NoDisplayError, or CaptureUnavailableError if the display exists but cannot be captured.
+    """
     width, height, _ = await _look(display, view)
     return width, height
 
 
 async def resolve(display: str, view: Viewing) -> Viewing:
-    """Check that a view can be recorded, and bind it to the window or monitor that it names now. Raises as screen_size does."""
+    """Check that a view can be recorded, and bind it to the window or monitor that it names now.
+
+    Raises the same errors as `screen_size`.
+    """
     *_, identity = await _look(display, view)
     return replace(view, identity=identity)
 
@@ -151,7 +158,7 @@ async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
 
 
 def _command(*words: str) -> list[str]:
-    """Our own Python, which imports nothing from the folder that we are in."""
+    """Return the command for the screen process. -P keeps it from importing from the working directory."""
     if shutil.which("setpriv") is None:
         raise NoEncoderError("setpriv is not installed: apt-get install util-linux")
     return [sys.executable, "-P", "-m", "pipeline.sources.screen", *words]
@@ -163,12 +170,12 @@ def _of(view: Viewing | None) -> list[str]:
 
 
 async def _ask(*words: str) -> tuple[int, bytes, str]:
-    """Status, answer and last words of a process that looks once."""
+    """Run the screen process for a single check. Return its exit status, its stdout and the last line of its stderr."""
     result = None
     with trio.move_on_after(PROBE_S):
         result = await trio.run_process(_command(*words), capture_stdout=True, capture_stderr=True, check=False)
     if result is None:
-        return 1, b"", f"no answer within {PROBE_S:.0f} s"
+        return 1, b"", f"no response within {PROBE_S:.0f} s"
     return result.returncode, result.stdout, _last_line(result.stderr)
 
 
@@ -187,13 +194,17 @@ async def capture(
     limits: Limits | None = None,
     on_start: Callable[[int], None] = lambda _: None,
 ) -> None:
-    """Sends what a display shows until `stop` is set, through all that happens to its X server, its size and our processes.
+    """Send the frames of a display until `stop` is set, surviving X server restarts, resizes and process crashes.
 
-    `now` is the session's clock, which never goes back; `since` is the session's opening, from which a recording counts its
-    times (the beginning of this call, unless given). After `stop` the receiver must go on receiving until this returns, and
-    then has the last picture. The channel stays open. A caller that captures more than once passes a `view` from `resolve`.
-    `on_start` hears each process's pid. Raises NoDisplay when there is no
-    picture to begin with, unless it is `patient`, and CaptureLost after one of the Limits; the gap up to then has been sent.
+    `now` is the session clock, which never goes backwards. `since` is the session's start, to which frame times are
+    relative (default: the start of this call). `on_start` is called with the PID of each screen process. A caller that
+    captures more than once must pass a `view` from `resolve`.
+
+    After `stop`, the receiver must keep receiving until this function returns, in order to get the last frame. The
+    channel is left open.
+
+    Raises NoDisplayError if there is no frame at the start, unless `patient` is set. Raises CaptureLostError, after
+    sending the open gap, if one of the `limits` is exceeded.
     """
     bounds, shown, steered = limits or Limits(), view or Viewing(), steering or Steering()
     if (shown.window or shown.monitor) and not shown.identity:
@@ -208,7 +219,7 @@ async def capture(
         if stop.is_set():
             break
         if outlet.sent > sent:
-            # From now on, not from the last picture: we may have stood still with the whole machine since.
+            # Count from now, not from the last frame: the whole machine may have been frozen since then.
             backoff, failing = BACKOFF_S[0], trio.current_time()
         since_when, most = (outlet.seen, bounds.away_s) if outlet.away else (failing, bounds.failing_s)
         if trio.current_time() - since_when >= most:
@@ -222,7 +233,7 @@ async def capture(
 
 
 class _Outlet:
-    """Sends pictures as fragments with their times, and before the first one after a loss the gap that it left."""
+    """Sends frames as timestamped fragments, and sends a gap before the first frame after an interruption."""
 
     def __init__(
         self,
@@ -234,28 +245,28 @@ class _Outlet:
         patient: bool,
     ) -> None:
         self._send, self._now, self._since, self._view = send, now, since, view
-        self._last = now()  # the time of the last picture that was kept
+        self._last = now()  # time of the last recorded frame
         self._beginning, self._number = b"", 0
-        self.reason = ""  # why there has been no picture since then
+        self.reason = ""  # why there has been no frame since then
         self.away = False
-        """Whether it is the display that is missing, and not a process of ours."""
+        """Whether the display is unavailable, as opposed to a failure of the screen process."""
         self.patient = patient
         self.sent, self.seen = 0, trio.current_time()
-        """How many pictures there were, and when there last was one."""
+        """The number of frames sent, and the time of the last one."""
 
     def lost(self, reason: str, *, away: bool = False) -> None:
-        """There is no picture, unless there is no reason; of several reasons in a row the last one is told."""
+        """Note that frames are missing, unless `reason` is empty. The gap reports the last of several reasons."""
         if reason:
             self.reason, self.away = reason, away
             self._view.missing(reason)
 
     async def take(self, message: ScreenMessage) -> None:
-        """Send what has been told."""
+        """Handle a message from the screen process."""
         match message.kind:
             case MessageKind.EPOCH:
                 self._beginning, self._number = message.body, 0
             case MessageKind.LOST:
-                self.patient |= Flag.SEEN in message.flags  # a picture that is still being encoded is one to begin with
+                self.patient |= Flag.SEEN in message.flags  # a frame still in the encoder counts as a successful start
                 self.lost(message.body.decode(errors="replace"), away=True)
             case MessageKind.PICTURE:
                 ago = time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000 - message.at
@@ -270,7 +281,7 @@ class _Outlet:
                 self._view.seen(at, Flag.CHANGED in message.flags)
 
     async def close(self) -> None:
-        """Tell a gap that nothing has ended."""
+        """Send the gap that is still open, if any."""
         await self._gap(self._now())
 
     async def _gap(self, last: Millis) -> None:
@@ -289,7 +300,7 @@ async def _run(
     bounds: Limits,
     on_start: Callable[[int], None],
 ) -> str:
-    """One process from its start to its end, and why it ended; empty when it ended because of `stop`, with nothing lost."""
+    """Run one screen process and return why it exited, or an empty string if it stopped cleanly after `stop`."""
     inbox, tail, silenced = Inbox(), bytearray(), trio.Event()
     (reading, writing), (complaints, complaining), (wishes, wishing) = os.pipe(), os.pipe(), os.pipe()
     os.set_blocking(wishing, False)
@@ -321,7 +332,7 @@ async def _run(
 
 
 async def _read(stdout: trio.abc.ReceiveStream, inbox: Inbox, outlet: _Outlet, bounds: Limits) -> str:
-    """Hands on what is told until it ends; why we stop listening before."""
+    """Forward messages until the output ends. Return the reason if reading is abandoned earlier."""
     while True:
         data = None
         with trio.move_on_after(bounds.silent_s):
@@ -342,7 +353,7 @@ async def _read(stdout: trio.abc.ReceiveStream, inbox: Inbox, outlet: _Outlet, b
 
 
 async def _keep_tail(stream: trio.abc.ReceiveStream, tail: bytearray, over: trio.Event) -> None:
-    """Reads what the process complains about, so that it never blocks on it, and keeps the end of it."""
+    """Drain the process's stderr so that it never blocks, and keep the last bytes."""
     async for data in stream:
         tail += data
         del tail[:-TAIL_BYTES]
@@ -350,7 +361,7 @@ async def _keep_tail(stream: trio.abc.ReceiveStream, tail: bytearray, over: trio
 
 
 async def _end(stop: trio.Event, steering: Steering, asking: trio.abc.AsyncResource, screen: Child) -> None:
-    """On stop, lets the process tell a last picture; a still busy one is killed, which ends its output as well."""
+    """After `stop`, let the process send a last frame. Kill it if it takes too long, which also closes its output."""
     await stop.wait()
     steering.connect(None)
     await asking.aclose()

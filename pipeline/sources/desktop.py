@@ -1,8 +1,8 @@
-"""A desktop without a screen: an X server of our own that a session runs on and is recorded from.
+"""A headless desktop: a private X server on which a session runs and is recorded.
 
-The rule: nobody else gets in. The server has no TCP socket and asks for a cookie that only this process and its
-children know; it dies with us. X clients find cookies through the environment variable XAUTHORITY, the one in this
-process as well, so it is set while a desktop is open; desktops close in the reverse order of their opening.
+The server has no TCP socket, requires a cookie known only to this process and its children, and exits with this
+process. X clients, including the one in this process, find cookies through XAUTHORITY. That variable is set while a
+desktop is open, so desktops must be closed in the reverse order of their opening.
 """
 
 import os
@@ -28,9 +28,9 @@ __all__ = ["NoDisplayError", "virtual_display", "virtual_speaker", "x_server"]
 
 @asynccontextmanager
 async def virtual_display(width: int, height: int, *, options: Sequence[str] = ()) -> AsyncIterator[str]:
-    """The name (`:99`) of a fresh X server with a screen of width × height pixels and 24 bits of colour.
+    """Start Xvfb with a 24-bit screen of the given size, and yield its display name, such as `:99`.
 
-    Children of this process reach it by that name. `options` go to Xvfb as they are. Raises NoDisplay.
+    Children of this process can connect to it. `options` are passed to Xvfb unchanged. Raises NoDisplayError.
     """
     async with x_server(["Xvfb", "-screen", "0", f"{width}x{height}x24", *options], "xvfb") as display:
         yield display
@@ -38,7 +38,10 @@ async def virtual_display(width: int, height: int, *, options: Sequence[str] = (
 
 @asynccontextmanager
 async def x_server(command: Sequence[str], package: str, *settings: str) -> AsyncIterator[str]:
-    """The same of any X server: the command for it, the package that brings it, and NAME=VALUE for its environment."""
+    """Start any X server like `virtual_display`.
+
+    `package` is the Debian package that provides it, and `settings` are NAME=VALUE pairs for its environment.
+    """
     for program, source in ((command[0], package), ("setpriv", "util-linux")):
         if shutil.which(program) is None:
             raise NoDisplayError(f"{os.path.basename(program)} is not installed: apt-get install {source}")
@@ -49,7 +52,7 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
         reading, writing = os.pipe()
         numbers = trio.lowlevel.FdStream(reading)
         with open(complaints, "wb") as log:
-            # SIGTERM, also when we die: the server then removes its socket, which SIGKILL would leave behind.
+            # Use SIGTERM, also on parent death, so that the server removes its socket. SIGKILL would leave it behind.
             running = child(
                 ["env", *settings, *command, "-nolisten", "tcp", "-auth", door, "-noreset", "-displayfd", str(writing)],
                 stderr=log.fileno(),
@@ -64,7 +67,7 @@ async def x_server(command: Sequence[str], package: str, *settings: str) -> Asyn
 
 
 async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str) -> bytes:
-    """The display number, which the server writes when it accepts clients."""
+    """Read the display number, which the server writes once it accepts clients."""
     said = b""
     with trio.move_on_after(START_S):
         while not said.endswith(b"\n"):
@@ -75,25 +78,25 @@ async def _number(server: str, numbers: trio.lowlevel.FdStream, complaints: str)
     if not said.strip().isdigit():
         with open(complaints, "rb") as log:
             lines = log.read()[-4096:].decode(errors="replace").replace("(EE)", "").split("\n")
-        last = next((text.strip() for text in reversed(lines) if text.strip()), "it says nothing")
+        last = next((text.strip() for text in reversed(lines) if text.strip()), "no error output")
         raise NoDisplayError(f"{server} did not start: {last}")
     return said.strip()
 
 
 @contextmanager
 def _known(path: str, number: bytes, cookie: bytes) -> Iterator[None]:
-    """XAUTHORITY names a file with this display's cookie and all that was known before, while the context lasts."""
+    """Point XAUTHORITY to a file with this display's cookie and all existing cookies while the context is active."""
     keys = b""
-    with suppress(OSError), open(authority(), "rb") as known:  # else nobody has logged in on a screen here
+    with suppress(OSError), open(authority(), "rb") as known:  # missing without a graphical login
         keys = known.read()
-    _write(path, _entry(number, cookie).pack() + keys)  # before a stale entry of the same number
+    _write(path, _entry(number, cookie).pack() + keys)  # first, to override a stale entry for the same number
     with _named("XAUTHORITY", path):
         yield
 
 
 @contextmanager
 def _named(variable: str, value: str) -> Iterator[None]:
-    """Our own environment has it, and our children's, while the context lasts."""
+    """Set an environment variable for this process and its children while the context is active."""
     before = os.environ.get(variable)
     os.environ[variable] = value
     try:
@@ -107,9 +110,9 @@ def _named(variable: str, value: str) -> Iterator[None]:
 
 @asynccontextmanager
 async def virtual_speaker() -> AsyncIterator[None]:
-    """What we and our children play goes to nobody's ears, and can be recorded. Raises NoSound."""
+    """Run a private sound server whose output is inaudible but can be recorded. Raises NoSoundError."""
     if shutil.which("pulseaudio") is None:
-        raise NoSoundError("a desktop of its own has no sound without pulseaudio: apt-get install pulseaudio")
+        raise NoSoundError("sound on a virtual desktop requires pulseaudio: apt-get install pulseaudio")
     with tempfile.TemporaryDirectory(prefix="lucid-sound-") as place:
         door = os.path.join(place, "native")
         command = ["env", f"HOME={place}", f"XDG_RUNTIME_DIR={place}", "pulseaudio", "-n", "--daemonize=no"]
@@ -120,7 +123,7 @@ async def virtual_speaker() -> AsyncIterator[None]:
                 while not os.path.exists(door):  # noqa: ASYNC110 - it tells nobody that it listens
                     await trio.sleep(0.05)
             if not os.path.exists(door):
-                raise NoSoundError("pulseaudio did not start: `pulseaudio -n --daemonize=no` says why")
+                raise NoSoundError("pulseaudio did not start: run `pulseaudio -n --daemonize=no` to see why")
             with _named("PULSE_SERVER", f"unix:{door}"):
                 yield
 

@@ -1,8 +1,8 @@
-"""The one way to an X display: which names lead there, and the cookie that lets us in, found as libXau finds it.
+"""Connections to X displays: the accepted display names, and cookie lookup compatible with libXau.
 
-FFmpeg and every other client ask libXau; python-xlib has a search of its own, which knows neither an entry for any host (as
-GDM and SDDM write it, so that a machine may be renamed) nor one for any display. It is given ours instead.
-Source: libXau, AuGetBest.c and AuFileName.c; libxcb, xcb_auth.c.
+FFmpeg and other clients use libXau. python-xlib has its own lookup, which supports neither wildcard hosts (written by
+GDM and SDDM so that a machine can be renamed) nor wildcard display numbers, so this module replaces it. Source: libXau,
+AuGetBest.c and AuFileName.c; libxcb, xcb_auth.c.
 """
 
 import os
@@ -28,11 +28,11 @@ _LOCAL: Final = re.compile(r"(unix/?|localhost|127\.0\.0\.1|)(:[0-9]{1,5}(?:\.[0
 
 
 class NoDisplayError(LucidError):
-    """The X display is missing, refuses us or could not be started; the message says which and what to do."""
+    """The X display is missing, refused the connection or did not start. The message gives the cause and a fix."""
 
 
 class AuthEntry(NamedTuple):
-    """One line of an Xauthority file: who is let in where, by what."""
+    """An entry of an Xauthority file: the credentials for one display."""
 
     family: int
     address: bytes
@@ -41,18 +41,18 @@ class AuthEntry(NamedTuple):
     data: bytes
 
     def pack(self) -> bytes:
-        """Family u16 be, then each field behind its u16 be length."""
+        """Encode the entry: the family as a big-endian u16, then each field prefixed with its big-endian u16 length."""
         return self.family.to_bytes(2, "big") + b"".join(len(field).to_bytes(2, "big") + field for field in self[1:])
 
 
 def authority() -> str:
-    """The file with the cookies: XAUTHORITY, else the one in the home folder."""
+    """Return the path of the Xauthority file: $XAUTHORITY, or else ~/.Xauthority."""
     named = os.environ.get("XAUTHORITY")
     return os.path.expanduser("~/.Xauthority") if named is None else named
 
 
 def entries(data: bytes) -> Iterator[AuthEntry]:
-    """The entries of an Xauthority file, up to the first that is cut off."""
+    """Yield the entries of an Xauthority file, stopping at the first truncated one."""
     at = 0
     while at + 2 <= len(data):
         family, at = int.from_bytes(data[at : at + 2], "big"), at + 2
@@ -67,7 +67,7 @@ def entries(data: bytes) -> Iterator[AuthEntry]:
 
 
 def cookie(known: Sequence[AuthEntry], host: bytes, number: bytes) -> bytes | None:
-    """What opens a display of this machine: the first entry that fits, where an empty number is any."""
+    """Return the cookie of the first entry that matches a local display. An empty number matches any display."""
     for entry in known:
         here = entry.family == FAMILY_WILD or (entry.family, entry.address) == (FAMILY_LOCAL, host)
         if here and entry.number in {b"", number} and entry.name == COOKIE:
@@ -76,11 +76,11 @@ def cookie(known: Sequence[AuthEntry], host: bytes, number: bytes) -> bytes | No
 
 
 def open_display(display: str) -> Any:
-    """A connection of python-xlib's to a display of this machine; blocking. Raises NoDisplay."""
+    """Open a python-xlib connection to a local display. Blocks. Raises NoDisplayError."""
     if not (named := _LOCAL.fullmatch(display)):
-        raise NoDisplayError(f"{display!r} is no display of this machine: those are called :0, :1 and so on")
+        raise NoDisplayError(f"{display!r} is not a display on this machine: use a name such as :0 or :1")
     host, name = named.groups()
-    # A bare ":0" lets python-xlib fall back to TCP when there is no socket of that name; we go there for ssh's displays alone.
+    # With a bare ":0", python-xlib falls back to TCP if the socket is missing. TCP is only for ssh's displays.
     local = f"{'unix/' if host[:4] in {'', 'unix'} else host}{name}"
     try:
         connection = Display(local)
@@ -93,7 +93,7 @@ def open_display(display: str) -> Any:
 
 
 def screen_size(display: str) -> tuple[int, int]:
-    """Width and height in pixels of the display's screen; blocking. Raises NoDisplay."""
+    """Return the width and height of the display's screen in pixels. Blocks. Raises NoDisplayError."""
     connection = open_display(display)
     screen = connection.screen()
     size = int(screen.width_in_pixels), int(screen.height_in_pixels)
@@ -106,7 +106,7 @@ def _known() -> list[AuthEntry]:
         with open(authority(), "rb") as file:
             return list(entries(file.read()))
     except OSError:
-        return []  # nobody has logged in on a screen here, or everybody is let in
+        return []  # no graphical login, or the server needs no cookie
 
 
 def _asked(_socket: object, _name: object, _protocol: object, _host: object, number: int) -> tuple[bytes, bytes]:
@@ -118,9 +118,10 @@ connect.get_auth = _asked
 
 
 class _OwnNumbers(xlib._BaseDisplay):  # type: ignore[misc]
-    """A connection that knows by which numbers its own server calls its extensions, their events and errors.
+    """A connection with its own tables of extension opcodes, events and errors.
 
-    python-xlib keeps them for all connections together, so that a second server of another kind breaks the first one's.
+    python-xlib shares these tables between all connections, so connecting to a second, different server would break the
+    first connection.
     """
 
     def __init__(self, *args: Any, **named: Any) -> None:
@@ -133,12 +134,12 @@ xlib._BaseDisplay = _OwnNumbers
 
 
 def _reason(problem: BaseException) -> str:
-    """What python-xlib says, without the line end that the server's refusal has."""
+    """Return python-xlib's error on one line, without the newline that ends the server's refusal."""
     return " ".join(str(problem).split())
 
 
 def _mend(name: str) -> str:
-    """What to do about a display that does not open, after a look at the cookies."""
+    """Inspect the cookies and suggest a fix for a display that cannot be opened."""
     known, host, number = _known(), socket.gethostname(), name[1:].partition(".")[0].encode()
     if cookie(known, host.encode(), number) is None:
         for entry in known:
@@ -152,7 +153,7 @@ def _mend(name: str) -> str:
 
 
 def _close_leftovers(problem: BaseException | None) -> None:
-    """Closes the sockets of a refused connection, which python-xlib leaves open within reach of its own frames alone."""
+    """Close the sockets of a failed connection. python-xlib leaves them open, reachable only from its stack frames."""
     while problem is not None:
         for frame, _ in traceback.walk_tb(problem.__traceback__):
             for left in (*frame.f_locals.values(), *getattr(frame.f_locals.get("self"), "__dict__", {}).values()):

@@ -1,4 +1,4 @@
-"""The ways of encoding H.264, each by its name in FFmpeg: FFmpeg lists some that do not work here, so each is tried."""
+"""The supported H.264 encoders, by their FFmpeg names. FFmpeg also lists unusable ones, so each must be probed."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -6,19 +6,20 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class Encoder:
-    """An encoder and its settings, in FFmpeg's words."""
+    """An FFmpeg encoder and its options."""
 
     name: str
     options: tuple[tuple[str, str], ...]
     program: tuple[str, ...] = ()
-    """Not among the libraries that we bring: FFmpeg's program has it, with these words before its input."""
+    """If set, the bundled libraries do not have this encoder: the ffmpeg program runs it, with these input options."""
     upload: str = "format=nv12"
-    """How the program hands it pictures."""
+    """The filter with which the ffmpeg program passes frames to the encoder."""
 
 
 _FOR_DESKTOPS: Final = "me=umh:merange=64:ipratio=0.7:scenecut=0:weightp=0"
-"""Finds again what moved up or down by 120 pixels, as a scrolled page does. A keyframe is a little coarser, so that it holds up
-no slow line for long; the picture after it mends that."""
+"""The motion search covers vertical scrolling by 120 pixels. Keyframes are slightly coarser so that they do not block a
+slow connection for long; the next frame restores the quality.
+"""
 
 ENCODERS: Final = (
     Encoder(
@@ -26,8 +27,8 @@ ENCODERS: Final = (
         (
             ("preset", "superfast"),
             ("tune", "zerolatency"),
-            ("qp", "26"),  # the same for all pictures: a page is sharp at once, also while it scrolls
-            ("threads", "1"),  # a second one costs more than it brings
+            ("qp", "26"),  # constant quality: text is sharp immediately, even while scrolling
+            ("threads", "1"),  # a second thread costs more than it gains
             ("x264-params", _FOR_DESKTOPS),
         ),
     ),
@@ -36,9 +37,9 @@ ENCODERS: Final = (
     Encoder("h264_nvenc", (("preset", "p2"), ("tune", "ull"), ("cq", "26"), ("forced-idr", "1"))),
     Encoder("h264_qsv", (("global_quality", "26"), ("async_depth", "1"), ("forced_idr", "1"))),
 )
-"""In the order of trial: libx264 runs everywhere."""
+"""The encoders in the order in which they are probed. libx264 works everywhere."""
 
 
 def encoder(name: str) -> Encoder | None:
-    """The one of this name."""
+    """Return the encoder with this name, or None."""
     return next((known for known in ENCODERS if known.name == name), None)

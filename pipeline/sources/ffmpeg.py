@@ -1,6 +1,7 @@
-"""FFmpeg's program as an encoder, for encoders that the libraries in PyAV's wheels lack: pictures in, the same byte stream out.
+"""Encodes with the ffmpeg program, for encoders that are missing from the libraries in PyAV's wheels.
 
-What comes back is FLV, the plainest of the containers that are written picture by picture and say how long each one is.
+The result is the same H.264 byte stream. ffmpeg writes it as FLV, the simplest container that is written frame by frame
+and gives each frame's length.
 """
 
 import os
@@ -13,7 +14,7 @@ from consensus.errors import LucidError
 from pipeline.sources.encoders import Encoder
 
 KEY_PICTURES: Final = 60
-"""The program cannot be asked for a keyframe."""
+"""A fixed keyframe interval, because the program cannot be asked for a keyframe."""
 
 _HEADER, _TAG, _VIDEO, _TRAILER = 13, 11, 5, 4
 _PATIENCE_S: Final = 0.05
@@ -21,11 +22,11 @@ READ_BYTES: Final = 1 << 18
 
 
 class FfmpegError(LucidError):
-    """FFmpeg's program is missing or ended; the message is its last line."""
+    """The ffmpeg program is missing or has exited. The message is its last line of output."""
 
 
 class Program:
-    """One run of it. An encoder may keep a picture until the next one comes, so each goes with the time it came with."""
+    """A running ffmpeg process. An encoder may delay a frame until the next one, so frame times are queued."""
 
     def __init__(self, chosen: Encoder, width: int, height: int, fps: int) -> None:
         options = [word for name, value in chosen.options for word in (f"-{name}", value)]
@@ -53,14 +54,14 @@ class Program:
         self._times, self._pending, self._skip = deque[int](), bytearray(), _HEADER
 
     def encode(self, picture: Any, at: int, *, key: bool) -> list[tuple[int, bytes]]:  # noqa: ARG002 - as a library does
-        """Time and byte stream of each picture that is ready."""
+        """Submit a frame, and return the time and byte stream of each frame that is ready."""
         planes = zip(picture.planes, (1, 2, 2), strict=True)
         left = memoryview(
             b"".join(_rows(plane, picture.width // part, picture.height // part) for plane, part in planes)
         )
         self._times.append(at)
         ready = list[tuple[int, bytes]]()
-        while left or self._times:  # it takes no more while it has something to say
+        while left or self._times:  # ffmpeg accepts no input while its output is unread
             readable, writable, _ = select.select([self._out], [self._in] if left else [], [], _PATIENCE_S)
             if writable:
                 try:
@@ -78,20 +79,20 @@ class Program:
         return ready
 
     def close(self) -> None:
-        """Ends the program; what it still holds is lost."""
+        """Kill the process. Frames that it still buffers are lost."""
         self._process.kill()
         self._process.communicate()
         os.close(self._said)
 
     def _pictures(self) -> list[bytes]:
-        """The byte streams that are complete, start codes in the place of lengths."""
+        """Return the complete frames received, with start codes instead of length prefixes."""
         found = list[bytes]()
         while len(self._pending) >= self._skip + _TAG:
             tag = self._pending[self._skip :]
             end = _TAG + int.from_bytes(tag[1:4], "big")
             if len(tag) < end + _TRAILER:
                 break
-            if tag[0] & 31 == 9 and tag[_TAG + 1] == 1:  # a picture, not the settings
+            if tag[0] & 31 == 9 and tag[_TAG + 1] == 1:  # a frame, not the decoder configuration
                 at, stream = _TAG + _VIDEO, bytearray()
                 while at < end:
                     length = int.from_bytes(tag[at : at + 4], "big")
@@ -110,7 +111,7 @@ class Program:
 
 
 def _rows(plane: Any, width: int, height: int) -> bytes:
-    """A plane without what its rows are padded with."""
+    """Return a plane's bytes without row padding."""
     data = memoryview(plane)
     if plane.line_size == width:
         return bytes(data[: width * height])

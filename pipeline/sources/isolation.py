@@ -1,8 +1,9 @@
-"""Keep other windows out of the pictures of one window.
+"""Keeps other windows out of the recording of a single window.
 
-Composite gives the window a buffer of its own, so that windows in front of it are not in its pictures. But the X server
-fills each new buffer with what the screen shows at that place, other windows included, and allocates one whenever the
-window appears or changes its size. The program is then asked to repaint, and what it has not yet painted is covered.
+Composite gives the window its own buffer, so windows in front of it do not appear in its frames. However, the X server
+allocates a new buffer whenever the window is mapped or resized, and fills it with the screen's content at that
+position, including other windows. The application is then asked to repaint, and any part that it has not yet painted is
+covered.
 """
 
 import select
@@ -19,11 +20,11 @@ from pipeline.sources.rectangles import SCREEN, Rect, paint
 from pipeline.sources.viewport import Explaining
 
 REPAINT_S: Final = 0.3
-"""How long a picture waits for a program to repaint its window."""
+"""How long a frame waits for an application to repaint its window."""
 
 
 class IsolatedWindow:
-    """A window in a buffer of its own, with a connection of its own. All methods may raise NoDisplay."""
+    """A window redirected to its own buffer, on a separate X connection. All methods may raise NoDisplayError."""
 
     def __init__(self, display: str, window: int) -> None:
         self._name, connection = display, open_display(display)
@@ -46,12 +47,12 @@ class IsolatedWindow:
             connection.sync()
 
     def close(self) -> None:
-        """End the connection, which returns the window to the screen's own buffer."""
+        """Close the connection, which ends the redirection of the window."""
         with suppress(error.ConnectionClosedError, OSError):
             self._connection.close()
 
     def cover(self, grab: Callable[[], Any]) -> Any:
-        """Grab a picture of the window, and cover what its program has not painted."""
+        """Grab a frame of the window, and cover the parts that its application has not painted."""
         with Explaining(self._name):
             self._listen()
             if self._is_new:

@@ -1,7 +1,7 @@
-"""What the process that sees the screen tells its parent, and what it is asked: bytes on two pipes.
+"""The protocol between the screen process and its parent, on two pipes.
 
-told    kind u8, flags u8, BOOTTIME in ms u64, length u32, all big-endian, then the body
-asked   a byte: 0 for a keyframe now, else the pictures a second that are wanted; the end of the pipe asks for the end
+to the parent   kind u8, flags u8, BOOTTIME in ms u64, length u32 (all big-endian), then the body
+to the child    one byte: 0 requests a keyframe, any other value sets the frame rate; EOF requests exit
 """
 
 import struct
@@ -13,35 +13,35 @@ from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError
 
 KEYFRAME: Final = 0
 NO_SERVER: Final = 3
-"""How the process ends that was to look once, where there is no display to look at."""
+"""Exit status of a single check if the display does not exist."""
 
 _HEAD: Final = struct.Struct(">BBQI")
 
 
 class MessageKind(IntEnum):
-    """What a message holds."""
+    """The type of a message from the screen process."""
 
     EPOCH = 1
-    """The beginning of an epoch, `ftyp` and `moov`: another one's pictures follow."""
+    """The `ftyp` and `moov` boxes that start a new segment."""
     PICTURE = 2
-    """One picture, as it stands in `mdat`."""
+    """One frame, as stored in `mdat`."""
     LOST = 3
-    """Why no picture can be had, in UTF-8; told again every few seconds, so that silence means something else."""
+    """Why no frame can be captured, in UTF-8. It is repeated every few seconds, so that silence indicates a hang."""
 
 
 class Flag(IntFlag):
-    """What is to be known of a picture, or of its loss."""
+    """The flags of a frame or of a LOST message."""
 
     KEY = 1
     CHANGED = 2
-    """It differs from the one before."""
+    """The frame differs from the previous one."""
     LAST = 4
     SEEN = 8
-    """The display was seen before it was lost."""
+    """At least one frame was captured before the display was lost."""
 
 
 class ScreenMessage(NamedTuple):
-    """One of them."""
+    """A message from the screen process."""
 
     kind: MessageKind
     at: int
@@ -49,7 +49,7 @@ class ScreenMessage(NamedTuple):
     flags: Flag = Flag(0)
 
     def pack(self) -> bytes:
-        """As it goes into the pipe."""
+        """Encode the message for the pipe."""
         return _HEAD.pack(self.kind, self.flags, self.at, len(self.body)) + self.body
 
 
@@ -57,13 +57,13 @@ _KINDS: Final = frozenset(int(kind) for kind in MessageKind)
 
 
 class Inbox:
-    """Bytes as they come, messages as they are complete."""
+    """An incremental parser for the messages of the screen process."""
 
     def __init__(self) -> None:
         self._pending = bytearray()
 
     def feed(self, data: bytes) -> Iterator[ScreenMessage]:
-        """The messages that these bytes complete. Raises MalformedVideo after the last one before something else."""
+        """Yield the messages that `data` completes. Raises MalformedVideoError on reaching invalid data."""
         self._pending += data
         while len(self._pending) >= _HEAD.size:
             kind, flags, ms, length = _HEAD.unpack_from(self._pending)

@@ -1,4 +1,4 @@
-"""The monitors of an X display, and the one that a person means."""
+"""Lists the monitors of an X display and selects one by name or number."""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -7,7 +7,7 @@ from pipeline.sources.display import NoDisplayError
 
 
 class Monitor(NamedTuple):
-    """One of them, and where it lies on the screen."""
+    """A monitor and its position on the screen."""
 
     name: str
     x: int
@@ -18,7 +18,7 @@ class Monitor(NamedTuple):
 
 
 def monitors(connection: Any) -> list[Monitor]:
-    """What a display has at this moment."""
+    """List the current monitors of a display."""
     if not connection.query_extension("RANDR"):
         return []
     return [
@@ -41,9 +41,9 @@ def is_xwayland(connection: Any) -> bool:
 
 
 def chosen(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
-    """The one of this name, of this number from 1, or "primary"; raises NoDisplay with what there is."""
+    """Select a monitor by name, by number starting at 1, or as "primary". Raises NoDisplayError with the choices."""
     if wanted == "primary" and known:
-        return next((one for one in known if one.is_primary), known[0])  # where none was chosen the first has the panel
+        return next((one for one in known if one.is_primary), known[0])  # without a primary, the first has the panel
     named = [one for one in known if one.name == wanted] or [one for one in known if one.name.lower() == wanted.lower()]
     found = named or [one for number, one in enumerate(known, 1) if wanted == str(number)]
     if len(found) == 1:
@@ -54,4 +54,4 @@ def chosen(known: Sequence[Monitor], wanted: str, display: str) -> Monitor:
             f"{len(found)} monitors match “{wanted}” on {display}: {names}; give --monitor the exact name"
         )
     there = ", ".join(f"{number} {one.name} ({one.width}×{one.height})" for number, one in enumerate(known, 1))
-    raise NoDisplayError(f"{display} has no monitor “{wanted}”; there is {there or 'none'}")
+    raise NoDisplayError(f"{display} has no monitor “{wanted}”; available: {there or 'none'}")

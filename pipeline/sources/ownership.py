@@ -1,9 +1,9 @@
 """Decide which windows are covered: those that a policy names, and everything that belongs to them.
 
-Menus, lists, tooltips, dialogs and drag images are windows of their own, with another title and often another class or none.
-Such a secondary window is covered if the owner that it names is covered. If it names no reliable owner, it is covered while
-its program has any covered window. A pop-up of a program without windows, such as an input method, belongs to the window
-that had the keyboard focus when it opened.
+Menus, lists, tooltips, dialogs and drag images are windows of their own, with another title and often another class or
+none. Such a secondary window is covered if the owner that it names is covered. If it names no reliable owner, it is
+covered while its program has any covered window. A pop-up of a program without windows, such as an input method,
+belongs to the window that had the keyboard focus when it opened.
 """
 
 import json
@@ -15,22 +15,22 @@ from fnmatch import fnmatchcase
 
 @dataclass(frozen=True, slots=True)
 class Hidden:
-    """What nobody sees."""
+    """The redaction rules: the windows and areas that are never shown."""
 
     windows: tuple[str, ...] = ()
-    """By class or title, with * and ?."""
+    """Patterns (with * and ?) for the classes or titles of covered windows."""
     applications: tuple[str, ...] = ()
-    """The only ones that are seen, by class; without any all are."""
+    """Patterns for the classes of the only windows that are shown. If empty, all are shown."""
     zones: tuple[tuple[int, int, int, int], ...] = ()
-    """x, y, width, height."""
+    """Covered areas as x, y, width and height."""
 
     def text(self) -> str:
-        """For the process that sees the screen; empty where all is seen."""
+        """Encode the rules for the screen process. The result is empty if nothing is covered."""
         return json.dumps(asdict(self)) if self != Hidden() else ""
 
     @classmethod
     def read(cls, text: str) -> "Hidden":
-        """The same there."""
+        """Decode the output of `text`."""
         told = json.loads(text) if text else {"windows": (), "applications": (), "zones": ()}
         return cls(tuple(told["windows"]), tuple(told["applications"]), tuple(map(tuple, told["zones"])))
 
@@ -39,7 +39,7 @@ class Hidden:
         return any(_fits(name, self.windows) for name in names)
 
     def hides(self, kinds: Iterable[str], titles: Iterable[str]) -> bool:
-        """Whether a window of these classes and titles is one that nobody sees."""
+        """Check whether a window with these classes and titles must be covered."""
         named = [*kinds]
         if self.names((*named, *titles)):
             return True
@@ -51,7 +51,7 @@ def _fits(name: str, patterns: Sequence[str]) -> bool:
 
 
 class WindowRole(Enum):
-    """What a window is for."""
+    """The role of a window."""
 
     MAIN = auto()
     DIALOG = auto()
@@ -59,12 +59,14 @@ class WindowRole(Enum):
     MENU = auto()
     """A pop-up that is opened for one owner."""
     FLOATING = auto()
-    """A tooltip or a drag image. Toolkits move these from window to window without updating the owner that they name."""
+    """A tooltip or a drag image. Toolkits move these from window to window without updating the owner that they
+    name.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class WindowFacts:
-    """What a top-level window states about itself."""
+    """The properties that a top-level window declares."""
 
     role: WindowRole = WindowRole.MAIN
     classes: frozenset[str] = frozenset()
@@ -76,7 +78,9 @@ class WindowFacts:
     opened_over: int | None = None
     """The top-level window that had the keyboard focus when this one appeared."""
     in_use: bool = False
-    """Whether it is on the screen, minimised or on another workspace. Programs also have windows that they never show."""
+    """Whether it is on the screen, minimised or on another workspace. Programs also have windows that they never
+    show.
+    """
 
     @property
     def is_popup(self) -> bool:

@@ -1,4 +1,4 @@
-"""Read what an X window states about itself. All functions may raise Xlib's XError for a window that has closed.
+"""Reads the properties of X windows. All functions may raise Xlib's XError if the window has closed.
 
 Source: ICCCM §4.1.2 and §5.1, EWMH "Application Window Properties".
 """

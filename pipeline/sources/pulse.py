@@ -1,11 +1,11 @@
-"""Record one device of a PulseAudio or PipeWire server, and never another.
+"""Records one device of a PulseAudio or PipeWire server, and never another.
 
-    python -P -m pipeline.sources.pulse SOCKET DEVICE               print the name that DEVICE, such as @DEFAULT_SOURCE@, stands for
-    python -P -m pipeline.sources.pulse SOCKET DEVICE COMMAND…      pipe its sound to a command, as 16-bit stereo
+    python -P -m pipeline.sources.pulse SOCKET DEVICE             print the real name of DEVICE (e.g. @DEFAULT_SOURCE@)
+    python -P -m pipeline.sources.pulse SOCKET DEVICE COMMAND…    pipe its sound to a command, as 16-bit stereo
 
-A sound server moves a stream to another device when its own is unplugged or the default changes, even from a loudspeaker's
-monitor to a microphone. A client can forbid that, but neither FFmpeg nor parec has an option for it, so this calls libpulse.
-Source: pulse/stream.h, pulse/context.h, pulse/def.h.
+A sound server moves a stream to another device when its device is unplugged or the default changes, even from a
+loudspeaker's monitor to a microphone. A client can forbid that, but neither FFmpeg nor parec has an option for it, so
+this module calls libpulse directly. Source: pulse/stream.h, pulse/context.h, pulse/def.h.
 """
 
 import ctypes
@@ -21,9 +21,9 @@ from consensus.errors import LucidError
 
 RATE: Final = 48_000
 _FRAGMENT_BYTES: Final = RATE // 50 * 4
-"""20 ms. Without a size the server delivers sound when two seconds are full."""
+"""20 ms. Without a fragment size, the server buffers two seconds of sound."""
 _S16LE, _NO_AUTOSPAWN, _DONT_MOVE, _ADJUST_LATENCY = 3, 1, 0x200, 0x2000
-_CONTEXT_READY, _STREAM_READY = 4, 2  # lower states are on the way there, higher ones are failures
+_CONTEXT_READY, _STREAM_READY = 4, 2  # lower states are transitional, higher ones are failures
 _SAMPLE_SPEC: Final = struct.pack("=iIB3x", _S16LE, RATE, 2)
 _DEFAULT: Final = 0xFFFFFFFF
 _SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {

@@ -1,4 +1,4 @@
-"""Rectangles of a screen, and the stripes that cover them in a picture."""
+"""Screen rectangles, and the stripes that cover them in a frame."""
 
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -10,7 +10,7 @@ _GRID: Final = 32
 
 
 class Rect(NamedTuple):
-    """A rectangle from one corner to the other, which lies outside."""
+    """A rectangle. `right` and `bottom` are exclusive."""
 
     left: int
     top: int
@@ -18,16 +18,16 @@ class Rect(NamedTuple):
     bottom: int
 
     def within(self, other: "Rect") -> "Rect":
-        """What both have; empty where it ends before it begins."""
+        """Return the intersection with another rectangle, which may be empty."""
         return Rect(*map(max, self[:2], other[:2]), *map(min, self[2:], other[2:]))
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing in it."""
+        """Whether the rectangle has no area."""
         return self.left >= self.right or self.top >= self.bottom
 
     def without(self, other: "Rect") -> "Iterator[Rect]":
-        """What is left of it, in up to four parts."""
+        """Yield the parts outside `other`, as up to four rectangles."""
         cut = self.within(other)
         if cut.is_empty:
             yield self
@@ -46,21 +46,21 @@ class Rect(NamedTuple):
         return self.right - self.left, self.bottom - self.top
 
     def rounded(self) -> "Rect":
-        """One around it on a coarse grid: what moves has few of them."""
+        """Return the enclosing rectangle on a coarse grid, so that a moving window produces few distinct ones."""
         left, top = self.left // _GRID * _GRID, self.top // _GRID * _GRID
         return Rect(left, top, -(-self.right // _GRID) * _GRID, -(-self.bottom // _GRID) * _GRID)
 
     def moved(self, x: int, y: int) -> "Rect":
-        """The same elsewhere."""
+        """Return the rectangle translated by x and y."""
         return Rect(self.left + x, self.top + y, self.right + x, self.bottom + y)
 
 
 SCREEN: Final = Rect(0, 0, 1 << 15, 1 << 15)
-"""More than any has."""
+"""A rectangle larger than any screen."""
 
 
 def paint(picture: Any, places: Iterable[Rect]) -> None:
-    """Stripes in the picture's own pixels, so that nothing of what was there is left."""
+    """Overwrite areas of a frame with stripes, in place, so that none of the original pixels remain."""
     plane = picture.planes[0]
     pixel = picture.format.padded_bits_per_pixel // 8
     whole, line = Rect(0, 0, picture.width, picture.height), plane.line_size
@@ -69,7 +69,7 @@ def paint(picture: Any, places: Iterable[Rect]) -> None:
     stripes = (dark + light) * (picture.width // (2 * STRIPE) + 2)
     cuts = {cut for one in places if not (cut := one.within(whole)).is_empty}
     for top, bottom in pairwise(sorted({edge for one in cuts for edge in (one.top, one.bottom)})):
-        painted = 0  # each pixel once, however many places have it
+        painted = 0  # paint each pixel once, even if areas overlap
         for left, right in sorted((one.left, one.right) for one in cuts if one.top <= top and bottom <= one.bottom):
             begin, length = max(left, painted), (right - max(left, painted)) * pixel
             for row in range(top, bottom) if length > 0 else ():

@@ -1,10 +1,10 @@
-"""Windows and parts of an X screen that no picture shows: they are painted over before anything is encoded.
+"""Redaction: paints over windows and areas of an X screen before a frame is encoded.
 
-    events ─ sync ─→ picture ─→ sync ─ events        each place that a window had in between is covered, and for a while after
+    events ─ sync ─→ frame ─→ sync ─ events        every position that a window had in between is covered
 
-The rule: a picture that was taken while windows came, moved or changed their order is covered for all of these layouts. Painters
-are slower than the server's layout: programs draw what was uncovered, compositors show what has moved. So what was covered
-stays so for LINGER_MS. pipeline.sources.ownership decides which windows are covered.
+If windows appeared, moved or were restacked while a frame was grabbed, the frame is covered for all of those layouts.
+Painting lags behind the server's layout: applications must redraw exposed areas, and compositors must show the move. An
+area therefore stays covered for LINGER_MS. pipeline.sources.ownership decides which windows are covered.
 """
 
 import time
@@ -26,23 +26,23 @@ LINGER_MS: Final = 1_000
 
 
 class Shield:
-    """Covers a display's pictures, over a connection of its own. All of it may raise NoDisplay."""
+    """Redacts the frames of a display, using a separate X connection. All methods may raise NoDisplayError."""
 
     def __init__(self, display: str, hidden: Hidden) -> None:
         self._name, self._hidden = display, hidden
         self._connection = open_display(display)
         self._windows = WindowTracker(self._connection, hidden)
         self._covered, self._lingering = set[Rect](), dict[Rect, int]()
-        """What is covered now; what was, and until when it stays so."""
+        """The areas covered now, and previously covered areas with their expiry times."""
         self._lay(0)
 
     def close(self) -> None:
-        """Ends its connection."""
+        """Close the connection."""
         with suppress(error.ConnectionClosedError, OSError):
             self._connection.close()
 
     def cover(self, grab: Callable[[], Any], x: int, y: int) -> Any:
-        """A picture of the screen from this place on, with everything covered that nobody shall see."""
+        """Grab a frame whose top left corner is at x, y on the screen, and cover everything that must be hidden."""
         try:
             self._listen()
             picture = grab()
@@ -54,7 +54,7 @@ class Shield:
         return picture
 
     def _listen(self) -> None:
-        """Takes in all that has happened, one layout after the other."""
+        """Process all pending events, recording each intermediate layout."""
         self._connection.sync()
         now = time.monotonic_ns() // 1_000_000
         self._lingering = {place: until for place, until in self._lingering.items() if until > now}

@@ -1,11 +1,13 @@
-"""The process that sees the screen: it grabs pictures and encodes them through FFmpeg's libraries, which may crash it.
+"""The screen process: grabs frames and encodes them with FFmpeg's libraries, which may crash it.
 
-    python -P -m pipeline.sources.screen --display :0 --encoder libx264 --wishes FD     tells pictures on stdout (pipeline.sources.messages)
-    … --look                                                                    what a grabbed picture measures, or why none can be
-    python -P -m pipeline.sources.screen --encoder libx264                              whether the encoder encodes
+`python -P -m pipeline.sources.screen` has three modes:
 
-The rules: each picture is told the moment it is encoded, with the time at which it was grabbed; nothing is encoded while
-nothing changes, but a picture comes every STILL_MS at the latest; where pictures were missing, it says why and begins anew.
+    --display :0 --encoder libx264 --wishes FD     write frames to stdout (see pipeline.sources.messages)
+    --display :0                                   print the size of one grabbed frame, or why grabbing fails
+    --encoder libx264                              test the encoder
+
+Each frame is sent as soon as it is encoded, with the time at which it was grabbed. An unchanged screen is encoded only
+once every STILL_MS. If frames were missed, the process reports the reason and starts a new segment.
 """
 
 import argparse
@@ -37,21 +39,21 @@ from pipeline.sources.wayland import Compositor, Pixels, ScreencopyUnavailableEr
 from pipeline.video.boxes import STILL_MS, beginning, parameters_and_picture
 
 KEY_MS, KEY_PICTURES = 20_000, 120
-"""A keyframe after so long or so many pictures: what a player decodes to show any moment."""
+"""Maximum time and number of frames between keyframes. This limits how much a player must decode to seek."""
 MISSING_MS: Final = 2 * STILL_MS
-"""Without a picture for so long, some were missing."""
+"""An interval between frames of this length or more is a gap."""
 DARK_MS: Final = 30_000
-"""A screen that is black for so long is no picture."""
+"""A screen that stays black for this long is treated as a gap."""
 TRIAL_PICTURES: Final = 8
 DOUBT_MS: Final = 5_000
-"""So long every picture is looked at, after one changed and the server had not said so."""
+"""How long every frame is compared after a change that the server did not report."""
 BACKOFF_S: Final = (0.1, 2.0)
 AHEAD: Final = 2
-"""So many pictures may come sooner than the pace has it: a key that is typed on a page that scrolls shows at once."""
+"""Frames that may be sent ahead of the frame rate, so that a key typed while a page scrolls appears immediately."""
 CALM_MS: Final = (1_000, 230)
-"""After so long without a change the pointer, of which no server tells, is looked for less often: that far apart."""
+"""Idle time after which the pointer, whose motion is not reported, is polled less often; and the interval used then."""
 DRAWN_MS: Final = 4
-"""So long a program may take to draw what belongs together."""
+"""Time allowed for an application to finish drawing one update."""
 
 _memcmp: Final = ctypes.CDLL(None).memcmp
 _memcmp.argtypes = [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
@@ -61,18 +63,18 @@ Cover = Callable[[Callable[[], av.VideoFrame]], av.VideoFrame]
 
 
 def clock(which: int = time.CLOCK_BOOTTIME) -> int:
-    """Milliseconds since the machine started, suspends included."""
+    """Return the milliseconds since boot, by default including suspends."""
     return time.clock_gettime_ns(which) // 1_000_000
 
 
 class Wishes:
-    """What the parent asks for, read while we wait for the next picture."""
+    """Reads the parent's requests while waiting for the next frame."""
 
     def __init__(self, fd: int, fps: int) -> None:
         self._fd, self.fps, self.key, self.stopped = fd, fps, False, False
 
     def wait(self, seconds: float, news: int | None = None) -> None:
-        """Until the time is over, something is to be read from `news`, or the parent asks for a keyframe or the end."""
+        """Wait until the timeout expires, `news` becomes readable, or the parent requests a keyframe or exit."""
         until, both = time.monotonic() + seconds, [self._fd] if news is None else [self._fd, news]
         while not self.stopped:
             ready = select.select(both, [], [], max(0.0, until - time.monotonic()))[0]
@@ -87,20 +89,20 @@ class Wishes:
 
 
 class Grabber:
-    """Pictures of one area, as they are on the screen or with a part of it covered, with the pointer or without it."""
+    """Grabs frames of one area, optionally redacted and optionally with the pointer."""
 
     def __init__(self, display: str, area: Area, cover: Cover | None = None, *, pointer: bool = True) -> None:
         self._cover = cover
         options = {"framerate": "1000", "draw_mouse": str(int(pointer)), "video_size": f"{area.width}x{area.height}"}
         options |= {"grab_x": str(area.x), "grab_y": str(area.y)}
-        options |= {"fflags": "nobuffer"}  # else what FFmpeg took to get to know its input would come first, outdated
+        options |= {"fflags": "nobuffer"}  # otherwise FFmpeg first returns the stale frames read while probing
         if area.window:
             options["window_id"] = str(area.window)
         self._input: Any = av.open(display, format="x11grab", options=options)
         self._frames = self._input.decode(video=0)
 
     def grab(self) -> av.VideoFrame:
-        """The picture of this moment."""
+        """Grab the current frame."""
         return self._frame() if self._cover is None else self._cover(self._frame)
 
     def _frame(self) -> av.VideoFrame:
@@ -108,19 +110,19 @@ class Grabber:
         return frame
 
     def close(self) -> None:
-        """Ends its connection."""
+        """Close the connection."""
         self._input.close()
 
 
 class XScreen(Viewport):
-    """A part of an X display, and its pictures, without what is hidden."""
+    """A part of an X display whose frames are grabbed with redaction."""
 
     def __init__(self, display: str, part: Portion, hidden: Hidden) -> None:
         if part.window and hidden != Hidden():
             raise NoDisplayError(
                 "one window alone cannot be recorded while others are covered: record the whole screen"
             )
-        self._shield: Shield | IsolatedWindow | None = None  # closed as well where the screen is refused
+        self._shield: Shield | IsolatedWindow | None = None  # set first: close() also runs if the screen is rejected
         super().__init__(display, part)
         try:
             if part.window:
@@ -132,19 +134,19 @@ class XScreen(Viewport):
             raise
 
     def close(self) -> None:
-        """Ends its connections, the server's as well."""
+        """Close all connections to the X server."""
         super().close()
         if self._shield is not None:
             self._shield.close()
 
     def grabber(self, area: Area) -> Grabber:
-        """What takes pictures of an area that stays."""
+        """Create a grabber for a fixed area."""
         if isinstance(self._shield, Shield):
             return Grabber(self.name, area, partial(self._shield.cover, x=area.x, y=area.y))
         return Grabber(self.name, area, None if self._shield is None else self._shield.cover)
 
     def is_dark(self, area: Area) -> bool:
-        """Whether all is black but for the pointer."""
+        """Return whether the area is completely black, ignoring the pointer."""
         with closing(Grabber(self.name, area, pointer=False)) as grabber:
             frame = grabber.grab().reformat(format="rgb24")
         plane, row = bytes(frame.planes[0]), 3 * frame.width
@@ -153,7 +155,7 @@ class XScreen(Viewport):
 
 
 class WaylandScreen(Compositor):
-    """A monitor of a Wayland session, and its pictures."""
+    """A monitor of a Wayland session, as a source of frames."""
 
     def __init__(self, path: str, part: Portion) -> None:
         super().__init__(path, part)
@@ -161,11 +163,11 @@ class WaylandScreen(Compositor):
         self.again()
 
     def grabber(self, _area: Area) -> "WaylandScreen":
-        """What takes its pictures."""
+        """Return this object, which grabs its own frames."""
         return self
 
     def grab(self) -> av.VideoFrame:
-        """The picture as the compositor copied it last; in a new size it makes one at once."""
+        """Return the compositor's latest copy. After a change of size, wait for a new one, which comes immediately."""
         while self.changed() or (self._taken.width, self._taken.height) != (self.area().width, self.area().height):
             self.wait()
             self._taken = _copied(self.pixels())
@@ -173,7 +175,7 @@ class WaylandScreen(Compositor):
         return self._taken
 
     def is_dark(self, _area: Area) -> bool:
-        """Its black is that of the screen."""
+        """Return False: a black frame from the compositor is the real content of the screen."""
         return False
 
 
@@ -190,7 +192,7 @@ def _copied(pixels: Pixels) -> av.VideoFrame:
 
 
 def filtered(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
-    """A picture after FFmpeg's filters."""
+    """Apply a chain of FFmpeg filters to a frame."""
     graph = Graph()
     source = graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=Fraction(1, 1000))
     steps: list[Any] = [graph.add(*one.split("=", 1)) for one in filters.split(",")] + [graph.add("buffersink")]
@@ -202,11 +204,12 @@ def filtered(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
 
 
 def opened(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScreen:
-    """The screen of a name. An X server that belongs to a Wayland session has nothing but its own windows: then it is that one's."""
-    session = None if hidden != Hidden() else place(display)  # whose windows nobody could cover
+    """Open a display by name. For Xwayland, which sees only X windows, open its Wayland session instead."""
+    session = None if hidden != Hidden() else place(display)  # Wayland windows cannot be covered
     if ":" not in display and hidden != Hidden():
         raise NoDisplayError(
-            f"nothing can be covered on {display}, a Wayland session, as the policy wants it: {X_SESSION}"
+            f"the policy covers parts of the screen, but nothing can be covered on {display}, a Wayland session: "
+            f"{X_SESSION}"
         )
     if ":" not in display:
         if session is None:
@@ -227,7 +230,7 @@ def opened(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScre
 
 
 class Library:
-    """An encoder among FFmpeg's libraries."""
+    """An encoder from FFmpeg's libraries."""
 
     def __init__(self, chosen: Encoder, width: int, height: int, fps: int) -> None:
         context: Any = av.CodecContext.create(chosen.name, "w")
@@ -239,44 +242,44 @@ class Library:
         self._context = context
 
     def encode(self, picture: av.VideoFrame, at: int, *, key: bool) -> list[tuple[int, bytes]]:
-        """Time and byte stream of each picture that is ready."""
+        """Submit a frame, and return the time and byte stream of each frame that is ready."""
         picture.pts, picture.time_base = at, Fraction(1, 1000)
         picture.pict_type = PictureType.I if key else PictureType.NONE
         return [(packet.pts, bytes(packet)) for packet in self._context.encode(picture)]
 
     def close(self) -> None:
-        """Nothing is held back that would be lost."""
+        """Do nothing: this encoder buffers no frames."""
 
 
 class Reel:
-    """One epoch: an area that keeps its size, the pictures of it and their encoder."""
+    """Grabs and encodes one segment: the frames of an area of constant size."""
 
     def __init__(self, screen: XScreen | WaylandScreen, chosen: Encoder, fps: int) -> None:
         self.area = area = screen.area()
         self._screen = screen
         self._grabber = screen.grabber(area)
-        self._size = area.width + area.width % 2, area.height + area.height % 2  # H.264 takes even sizes
+        self._size = area.width + area.width % 2, area.height + area.height % 2  # H.264 requires even sizes
         self._encoder = (Program if chosen.program else Library)(chosen, *self._size, fps)
         self._begun, self._keyed, self._since_key = clock(), 0, 0
         self._light = self._begun
-        """When the screen last changed, or was looked at and was not black."""
+        """The last time at which the screen changed or was found not to be black."""
         self._parameters: list[bytes] = []
         self._last: av.VideoFrame | None = None
         self._picture: av.VideoFrame | None = None
 
     def close(self) -> None:
-        """Ends the grabbing and the encoding."""
+        """Close the grabber and the encoder."""
         if isinstance(self._grabber, Grabber):
             self._grabber.close()
         self._encoder.close()
 
     @property
     def is_fresh(self) -> bool:
-        """Whether nothing of it has been told yet."""
+        """Whether nothing of this segment has been sent yet."""
         return not self._parameters
 
     def look(self) -> bool:
-        """Takes a picture; whether it differs from the last one."""
+        """Grab a frame and return whether it differs from the previous one."""
         frame = self._grabber.grab()
         last, self._last = self._last, frame
         if last is not None:
@@ -287,7 +290,7 @@ class Reel:
         return True
 
     def encode(self, at: int, flags: Flag, tell: Tell) -> None:
-        """Tells the last picture, which was grabbed at this time, and first the beginning that it needs."""
+        """Encode and send the last frame, grabbed at time `at`, preceded by a segment header if it needs one."""
         if self._picture is None:
             assert self._last is not None
             self._picture = self._converted(self._last)
@@ -305,7 +308,7 @@ class Reel:
             tell(ScreenMessage(MessageKind.PICTURE, self._begun + ms, data, told))
 
     def has_been_dark(self, at: int) -> bool:
-        """Whether the screen has been black for too long; to be asked while it stands still."""
+        """Return whether the screen has been black for DARK_MS. Call this while it is not changing."""
         if at < self._light + DARK_MS:
             return False
         if self._screen.is_dark(self.area):
@@ -320,7 +323,7 @@ class Reel:
 
 
 class Camera:
-    """Sees one display for as long as it is wanted, through all that happens to it."""
+    """Captures one display until the parent requests exit, recovering from any interruption."""
 
     def __init__(
         self,
@@ -334,18 +337,18 @@ class Camera:
         self._display, self._part, self._encoder, self._wishes = display, part, chosen, wishes
         self._tell, self._hidden = tell, hidden
         self._at = 0
-        """When the last picture was grabbed."""
+        """The time at which the last frame was grabbed."""
         self._awake = 0
-        """The same on a clock that stands still while the machine sleeps."""
+        """The same time on the monotonic clock, which stops during a suspend."""
         self._paced = 0
-        """When the next picture would come if all came at the same distance."""
+        """The time of the next frame at a constant frame rate."""
         self._slowest = (0, "")
         self._why = ""
         self._lost = False
-        """Whether pictures are missing since the last one: the next one begins anew."""
+        """Whether frames are missing since the last one, so that the next frame starts a new segment."""
 
     def run(self) -> None:
-        """Until the parent asks for the end; what keeps pictures away is told, and tried again."""
+        """Capture until the parent requests exit. Failures are reported and retried."""
         wait = BACKOFF_S[0]
         while not self._wishes.stopped:
             before = self._at
@@ -353,13 +356,13 @@ class Camera:
                 with closing(opened(self._display, self._part, self._hidden)) as view:
                     self._watch(view)
             except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
-                # That it cannot be reached either is no news about a server that has gone.
+                # If the server is already known to be gone, keep the original reason.
                 self._lose(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
                 wait = BACKOFF_S[0] if self._at > before else min(2 * wait, BACKOFF_S[1])
                 self._wishes.wait(wait)
 
     def _watch(self, view: XScreen | WaylandScreen) -> None:
-        """Pictures over one connection, until the end is asked for; the last one tells how the screen was then."""
+        """Capture on one connection until exit is requested, then send a last frame of the screen at that time."""
         reel: Reel | None = None
         doubtful = 0
         try:
@@ -375,9 +378,9 @@ class Camera:
                     fresh = reel.is_fresh
                     due = fresh or last or self._wishes.key or begun + again - self._at >= STILL_MS
                     new = (changed or due or begun < doubtful) and reel.look()
-                    at = clock()  # it shows nothing later than this
+                    at = clock()  # the frame shows nothing later than this
                     if view.area() != area:
-                        continue  # nobody knows of which size that picture is
+                        continue  # the size of that frame is unknown
                 if self._missed(at):
                     continue
                 if new and not changed and not fresh:
@@ -396,7 +399,7 @@ class Camera:
                 reel.close()
 
     def _rest(self, view: XScreen | WaylandScreen, until: int, interval: int) -> None:
-        """Until the next change, as soon as the pace allows it, or until it is time to look all the same."""
+        """Wait for the next change, as far as the frame rate allows, or until the next poll is due."""
         if (early := self._paced - AHEAD * interval - clock()) > 0:
             self._wishes.wait(early / 1000)
         if (news := view.news()) is not None:
@@ -411,7 +414,7 @@ class Camera:
         self._at, self._awake, self._slowest = at, clock(time.CLOCK_MONOTONIC), (0, "")
 
     def _missed(self, at: int) -> bool:
-        """Whether pictures were missing since the last one, which is then told."""
+        """Report a gap if too much time has passed since the last frame, and return whether there was one."""
         if self._lost or not self._at or at - self._at < MISSING_MS:
             return False
         asleep = at - self._at - (clock(time.CLOCK_MONOTONIC) - self._awake)
@@ -420,7 +423,7 @@ class Camera:
         return True
 
     def _wait_for_light(self, view: XScreen | WaylandScreen, reel: Reel) -> None:
-        """Takes no pictures of nothing."""
+        """Report a gap instead of sending frames while the screen is black."""
         while (
             not self._wishes.stopped and view.area() == reel.area and not (reel.look() and not view.is_dark(reel.area))
         ):
@@ -433,16 +436,16 @@ class Camera:
 
     @contextmanager
     def _during(self, reason: str) -> Iterator[None]:
-        """What is done here may take long, and is then why pictures are missing."""
+        """Time a block. The `reason` of the slowest block is reported if frames turn out to be missing."""
         begun = clock()
         yield
         self._slowest = max(self._slowest, (clock() - begun, reason))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """What the module's docstring shows."""
+    """Run the command shown in the module's docstring."""
     parser = argparse.ArgumentParser(
-        prog="python -P -m pipeline.sources.screen", description="Sees a screen for its parent."
+        prog="python -P -m pipeline.sources.screen", description="Capture a screen for the recorder."
     )
     parser.add_argument("--display")
     parser.add_argument("--monitor", default="")
@@ -477,7 +480,7 @@ def _tell(message: ScreenMessage) -> None:
 
 
 def _look(display: str, part: Portion, hidden: Hidden) -> None:
-    """Grabs one picture; its size and the identity of what it shows go to stdout."""
+    """Grab one frame, and print its size and the identity of its window or monitor."""
     with closing(opened(display, part, hidden)) as screen:
         frame = screen.grabber(screen.area()).grab()
         identity = [screen.identity()] if part.monitor or part.window else []
@@ -485,14 +488,14 @@ def _look(display: str, part: Portion, hidden: Hidden) -> None:
 
 
 def _try(chosen: Encoder) -> None:
-    """Encodes a few pictures of nothing; raises what goes wrong."""
+    """Test an encoder on a few blank frames, and raise or exit if it fails."""
     side, told = 320, list[bytes]()
     with closing((Program if chosen.program else Library)(chosen, side, side, 15)) as encoding:
         for number in range(TRIAL_PICTURES):
             picture = av.VideoFrame(side, side, "yuv420p")
             told += [stream for _, stream in encoding.encode(picture, number * 66, key=not number)]
     if not any(parameters_and_picture(stream)[2] for stream in told):
-        sys.exit("no picture came out of it")
+        sys.exit("the encoder produced no keyframe")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Resolve the window that the owner names, and find that same window again.
 
-Titles change, and an X server gives the ID of a closed window to the next program. The window is therefore marked with a
-random property, which ends with it. Its identity is the text ID:MARK.
+Titles change, and an X server gives the ID of a closed window to the next program. The window is therefore marked with
+a random property, which ends with it. Its identity is the text ID:MARK.
 """
 
 import secrets
@@ -19,7 +19,7 @@ _LISTED: Final = 20
 
 
 def find_window(connection: Any, wanted: str, display: str) -> Any:
-    """Find the one window with this ID, else this title, else this part of a title or this class. Raises NoDisplay."""
+    """Find a window by ID, else by exact title, else by part of its title or by class. Raises NoDisplayError."""
     known = {int(window.id): _names(connection, window) for window in _windows(connection)}
     with suppress(ValueError, error.XError):
         number = int(wanted, 0)
@@ -40,7 +40,7 @@ def find_window(connection: Any, wanted: str, display: str) -> Any:
         raise NoDisplayError(
             f"{len(found)} windows match “{wanted}” on {display}: {listed}; give --window one of these IDs"
         )
-    raise NoDisplayError(f"no window is called “{wanted}” on {display}; there is {listed or 'none'}")
+    raise NoDisplayError(f"no window is called “{wanted}” on {display}; available: {listed or 'none'}")
 
 
 def identify(connection: Any, window: Any) -> str:

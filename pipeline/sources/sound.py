@@ -1,12 +1,13 @@
-"""The sound of a session: what its desktop plays, or its microphone hears, as AAC in fragmented MP4.
+"""Sound capture: the desktop's output or the microphone, as AAC in fragmented MP4.
 
-    sound server ─→ pipeline.sources.pulse ─→ FFmpeg ─→ frames of 1024 samples ─→ SoundClock ─→ fragments of half a second
+    sound server ─→ pipeline.sources.pulse ─→ FFmpeg ─→ frames of 1024 samples ─→ SoundClock ─→ half-second fragments
 
-FFmpeg is a process of its own and may die; it reads from a pipe and nothing else. It counts
-samples by the sound card's clock, which is not ours: SoundClock follows the moments at which frames arrive, so that sound
-stays beside the picture for hours. Decode times are samples since the session's opening, through all epochs. AAC, because
-every player that shows H.264 in MP4 plays it, which none can say of Opus.
-Source: ISO/IEC 14496-3 §1.A.2 (ADTS), 14496-12 §8, 14496-1 §7.2.6 (esds).
+FFmpeg runs as a separate process, which may crash and reads only from a pipe. It counts samples by the sound card's
+clock, which drifts from the session clock. SoundClock tracks the arrival times of frames to keep sound and video in
+sync for hours. Decode times are samples since the start of the session, across all segments.
+
+AAC is used because every player that supports H.264 in MP4 supports it, unlike Opus. Source: ISO/IEC 14496-3 §1.A.2
+(ADTS), 14496-12 §8, 14496-1 §7.2.6 (esds).
 """
 
 import math
@@ -29,21 +30,21 @@ from pipeline.stream import Fragment, Gap, Piece
 from pipeline.video.boxes import BRAND, box
 
 SOURCES: Final = {"desktop": "@DEFAULT_MONITOR@", "mic": "@DEFAULT_SOURCE@"}
-"""What can be heard, and what the sound server calls it."""
+"""The sound sources, and the sound server's names for them."""
 SAMPLES: Final = 1024
 FRAMES: Final = 23
-"""Frames of a fragment: 491 ms."""
+"""Frames per fragment (491 ms)."""
 FRAMES_LIVE: Final = 5
-"""The same where somebody listens while it is recorded: 107 ms."""
+"""Frames per fragment if the sound is also played live (107 ms)."""
 BITS: Final = 96_000
 LATE: Final = 3 * SAMPLES
-"""How long after a frame's first sample was heard it arrives here, at the earliest: the encoder holds two frames more."""
+"""Minimum delay between a frame's first sample and its arrival here. The encoder buffers two further frames."""
 LEAP: Final = RATE // 4
-"""What a fragment may be away from its time; beyond it something was missed."""
+"""Maximum deviation of a fragment from its expected time. A larger one means that samples were lost."""
 SLEW: Final = RATE // 1000
-"""How much a fragment is moved towards its time."""
+"""Maximum correction of a fragment's time."""
 WAITED_S: Final = 0.005
-"""A frame that was waited for so long has just come, and not from a backlog."""
+"""A frame that was awaited for this long is fresh and does not come from a backlog."""
 SILENT_S: Final = 5.0
 RETRY_S: Final = (0.25, 10.0)
 START_S: Final = 10.0
@@ -53,25 +54,26 @@ _MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x400000
 
 
 class NoSoundError(LucidError):
-    """There is no sound to record; the message says why and what to do."""
+    """Sound cannot be recorded. The message gives the cause and a fix."""
 
 
 def server(named: str | None, runtime: str | None) -> str:
-    """The sound server's socket: the one that PULSE_SERVER names, else the user's, else the system's. Raises NoSound."""
+    """Find the sound server's socket: from PULSE_SERVER, else the user's, else the system's. Raises NoSoundError."""
     places = [one.rpartition("}")[2].removeprefix("unix:") for one in (named or "").split()]
     if named and not any(place.startswith("/") for place in places):
-        raise NoSoundError(f"PULSE_SERVER={named} is not on this machine: sound is recorded where it is played")
+        raise NoSoundError(f"PULSE_SERVER={named} is not on this machine: record on the machine that plays the sound")
     user = os.path.join(runtime or f"/run/user/{os.getuid()}", "pulse/native")
     for place in [place for place in places if place.startswith("/")] or [user, "/run/pulse/native"]:
         if os.path.exists(place):
             return place
     raise NoSoundError(
-        f"no sound server runs for this user ({places[0] if named else user} is missing): log in on the desktop, or start pipewire-pulse or pulseaudio"
+        f"no sound server is running for this user ({places[0] if named else user} is missing): "
+        "log in on the desktop, or start pipewire-pulse or pulseaudio"
     )
 
 
 def command(place: str, source: str) -> list[str]:
-    """The command that writes what a source hears as AAC to its standard output, a frame at once."""
+    """Return the command that writes a source's sound to stdout as AAC, flushing after each frame."""
     # fmt: off
     return [
         *_listener(place, source),
@@ -87,7 +89,9 @@ def _listener(place: str, source: str) -> list[str]:
 
 
 def frames(pending: bytearray) -> Iterator[bytes]:
-    """The whole AAC frames at the beginning, taken out, without their headers; raises ValueError for anything else."""
+    """Remove the complete AAC frames from `pending` and yield them without headers. Raises ValueError for other
+    data.
+    """
     while len(pending) >= _HEADER:
         size = (pending[3] & 3) << 11 | pending[4] << 3 | pending[5] >> 5
         if pending[0] != 0xFF or pending[1] & 0xF7 != 0xF1 or size < _HEADER:
@@ -100,28 +104,30 @@ def frames(pending: bytearray) -> Iterator[bytes]:
 
 
 class SoundClock:
-    """Where frames belong on the session's clock, in samples since its opening, from when they arrive."""
+    """Places frames on the session clock, in samples since the session's start, based on their arrival times."""
 
     def __init__(self, end: int, count: int = FRAMES) -> None:
-        """`count`: frames of a fragment."""
+        """Start at sample `end`, with `count` frames per fragment."""
         self._slew = SLEW * count // FRAMES
         self.end = end
-        """Where the last fragment ended."""
+        """The end of the last fragment."""
         self._base: int | None = None
         self._arrived = self._placed = 0
         self._soonest: int | None = None
         self._lately: deque[int] = deque(maxlen=40 * FRAMES // count)
-        """Of each fragment how late the frame came that was held up least."""
+        """For each recent fragment, the delay of its least delayed frame."""
 
     def arrive(self, count: int, at: int, *, at_once: bool) -> None:
-        """Take note of frames that came together; `at_once`: they were waited for, and no backlog comes in with them."""
+        """Record the arrival of `count` frames. `at_once` means that they were awaited and are not from a backlog."""
         self._arrived += count
         if at_once or (self._soonest is None and self._base is None):
             late = at - (self._arrived - 1) * SAMPLES
             self._soonest = late if self._soonest is None else min(self._soonest, late)
 
     def place(self, count: int) -> tuple[int, int]:
-        """The first sample of the next fragment of so many frames, and how many samples are missing before it."""
+        """Return the first sample of the next fragment of `count` frames, and the number of samples missing before
+        it.
+        """
         if self._soonest is not None:
             if self._base is None or abs(self._soonest - LATE - self._base) > LEAP:
                 self._lately.clear()
@@ -130,7 +136,7 @@ class SoundClock:
             self._base += max(-self._slew, min(self._slew, min(self._lately) - LATE - self._base))
             self._soonest = None
         assert self._base is not None
-        # A card that counts slowly gives fragments that are shorter than their samples say: they overlap by a little.
+        # If the card's clock drifts, fragments can be shorter than their sample count implies, and overlap slightly.
         start = max(self.end - (self._slew if self._placed else 0), self._base + self._placed * SAMPLES)
         missing, self._placed = max(0, start - self.end), self._placed + count
         self.end = start + count * SAMPLES
@@ -138,8 +144,8 @@ class SoundClock:
 
 
 def beginning() -> bytes:
-    """`ftyp` and `moov` of an epoch: stereo, 48 kHz, AAC of low complexity."""
-    setup = b"\x11\x90"  # object type 2, frequency 3, two channels
+    """Return the `ftyp` and `moov` boxes of a segment: stereo, 48 kHz, AAC-LC."""
+    setup = b"\x11\x90"  # object type 2, frequency index 3, two channels
     decoder = b"\x04" + bytes((13 + 2 + len(setup),)) + struct.pack(">BB3sII", 0x40, 0x15, bytes(3), BITS, BITS)
     inner = decoder + b"\x05" + bytes((len(setup),)) + setup + b"\x06\x01\x02"
     esds = box(b"esds", 0, b"\x03" + bytes((3 + len(inner),)) + b"\0\1\0" + inner)
@@ -155,7 +161,7 @@ def beginning() -> bytes:
 
 
 def fragment(number: int, start: int, frames: Sequence[bytes]) -> bytes:
-    """Frames that follow each other as one fragment; `number` counts them from 1 within an epoch."""
+    """Encode consecutive frames as one fragment. `number` counts fragments from 1 within a segment."""
     sizes = b"".join(len(frame).to_bytes(4, "big") for frame in frames)
     time = box(b"tfdt", 1 << 24, struct.pack(">Q", start))
     head = len(
@@ -166,22 +172,22 @@ def fragment(number: int, start: int, frames: Sequence[bytes]) -> bytes:
 
 
 class _Sounding:
-    """Sound on its way out, and the gap before it."""
+    """Sends sound fragments, each preceded by any pending gap."""
 
     def __init__(
         self, send: "trio.MemorySendChannel[Piece]", now: Callable[[], Millis], since: Millis, count: int
     ) -> None:
         self._send, self._now, self._since, self.count = send, now, since, count
-        self._last = now()  # up to when there is sound
+        self._last = now()  # end of the recorded sound
         self.end = 0
         self.lost = ""
 
     def at(self) -> int:
-        """Now, in samples since the session's opening."""
+        """Return the current time in samples since the start of the session."""
         return (self._now() - self._since) * RATE // 1000
 
     async def take(self, timeline: SoundClock, number: int, ready: Sequence[bytes]) -> None:
-        """Send frames as the fragment of this number."""
+        """Send frames as fragment `number`."""
         start, missing = timeline.place(len(ready))
         first = self._moment(start)
         if not self.lost and number > 1 and missing > LEAP:
@@ -192,7 +198,7 @@ class _Sounding:
         await self._send.send(Fragment(beginning() + data if number == 1 else data, first, self._last))
 
     async def close(self) -> None:
-        """Tell the gap that nothing has ended."""
+        """Send the gap that is still open, if any."""
         await self._gap(self._now())
 
     async def _gap(self, until: Millis) -> None:
@@ -214,11 +220,11 @@ async def listen(
     stop: trio.Event,
     count: int = FRAMES,
 ) -> None:
-    """Sends what a source hears until `stop`; `place` is the sound server's socket, `since` the session's opening.
+    """Send a source's sound until `stop` is set.
 
-    `source` is the device that `check` returned, or a key of SOURCES. `count` is how many frames a fragment has.
-
-    A server that ends, stalls or is not there yet leaves a gap, and is tried again until `stop`.
+    `place` is the sound server's socket, and `since` is the start of the session. `source` is the device returned by
+    `check`, or a key of SOURCES. `count` is the number of frames per fragment. If the server exits, stalls or is not
+    yet running, a gap is recorded and the connection is retried.
     """
     out, wait = _Sounding(send, now, since, count), RETRY_S[0]
     while True:
@@ -233,7 +239,7 @@ async def listen(
 
 
 async def check(place: str, source: str) -> str:
-    """Resolve a source to the name of its device, and listen to it for a moment. Raises NoSound."""
+    """Resolve a source to its device name, and check that it delivers sound. Raises NoSoundError."""
     send, receive = trio.open_memory_channel[Piece](math.inf)
     stop, reason = trio.Event(), ""
 
@@ -251,12 +257,14 @@ async def check(place: str, source: str) -> str:
                 reason = await _run(command(place, device), out, stop)
                 nursery.cancel_scope.cancel()
     if not stop.is_set():
-        raise NoSoundError(f"the sound server gives no sound ({reason or 'it does not answer'}): see `pactl info`")
+        raise NoSoundError(
+            f"the sound server delivers no sound ({reason or 'it does not respond'}): check `pactl info`"
+        )
     return device
 
 
 async def _run(program: Sequence[str], out: _Sounding, stop: trio.Event) -> str:
-    """One FFmpeg from its start to its end, and why it ended; empty when that was because of `stop`."""
+    """Run FFmpeg once and return why it exited, or an empty string if `stop` was set."""
     reading, writing = pipe()
     with tempfile.TemporaryFile() as complaints:
         async with trio.lowlevel.FdStream(reading) as sound, child(program, stdout=writing, stderr=complaints.fileno()):
@@ -270,7 +278,7 @@ async def _run(program: Sequence[str], out: _Sounding, stop: trio.Event) -> str:
 
 
 async def _hear(sound: trio.lowlevel.FdStream, out: _Sounding, stop: trio.Event) -> str:
-    """Send what comes until nothing does; what is wrong, if it is not FFmpeg that knows."""
+    """Send frames until the output ends. Return the reason for a failure, or an empty string to use FFmpeg's error."""
     timeline, pending, ready, number, reason = SoundClock(out.end, out.count), bytearray(), list[bytes](), 0, ""
     while True:
         before = trio.current_time()

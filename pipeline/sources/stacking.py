@@ -1,4 +1,4 @@
-"""Follow the top-level windows of an X screen through its events: their order, their places, and which are covered.
+"""Tracks the top-level windows of an X screen through its events: their order, their geometry, and which are covered.
 
 A window that cannot be queried counts as covered.
 """
@@ -16,15 +16,15 @@ from pipeline.sources.properties import DESCRIBING, describe, is_client, top_lev
 from pipeline.sources.rectangles import Rect
 
 DEPTH_MAX: Final = 3
-"""So deep in a window manager's frames lie the windows of programs."""
+"""Maximum depth of an application's window inside a window manager's frame."""
 _OPAQUE: Final = 0xFFFFFFFF
 _WITH_ALPHA: Final = 32
-"""Bits of a pixel."""
+"""The colour depth of windows with an alpha channel."""
 _SHAPING: Final = ("_NET_WM_WINDOW_OPACITY", "_NET_WM_OPAQUE_REGION")
 
 
 class _Doubt(IntFlag):
-    """What may have changed of a window since it was looked at."""
+    """The aspects of a window that may have changed since it was last queried."""
 
     PARTS = 1
     NAMES = 2
@@ -34,15 +34,15 @@ class _Doubt(IntFlag):
 
 @dataclass(slots=True)
 class _Window:
-    """One right below the root: a program's own, or a window manager's frame around it."""
+    """A child of the root window: an application's window, or a window manager's frame around one."""
 
     place: Rect
     is_shown: bool = False
     is_hidden: bool = True
     solid: list[Rect] = field(default_factory=list)
-    """What of it nothing shines through, from its own corner."""
+    """The opaque parts, relative to the window's top left corner."""
     programs: list[Any] = field(default_factory=list)
-    """The windows in it, or itself, that say whose they are."""
+    """The application windows inside this window, or the window itself."""
     doubt: _Doubt = _Doubt.ALL
     facts: WindowFacts = field(default_factory=WindowFacts)
     owner: int = 0
@@ -50,19 +50,21 @@ class _Window:
     focus: int = 0
     """The top-level window that had the keyboard focus when this one appeared."""
     inherited: bool = False
-    """Whether it was shown for a covered window. Its content stays the same if that window closes or changes its title."""
+    """Whether it was shown for a covered window. Its content stays the same if that window closes or changes its
+    title.
+    """
 
 
 class Stack:
-    """The windows of a screen from the lowest to the highest, and what of it has to be covered."""
+    """The windows of a screen from bottom to top, from which the areas to cover are computed."""
 
     def __init__(self, *, alone: bool) -> None:
-        """`alone`: what is no window is covered as well."""
+        """Create an empty stack. With `alone`, areas outside all windows are covered too."""
         self.windows: dict[int, _Window] = {}
         self._alone = alone
 
     def put(self, window: int, above: int | None) -> None:
-        """Have a window lie right above another one, at the bottom for 0, on top for None."""
+        """Move a window directly above `above`, to the bottom if that is 0, or to the top if it is None."""
         one = self.windows.pop(window)
         order = [*self.windows.items()]
         at = (
@@ -75,7 +77,7 @@ class Stack:
         self.windows = dict([*order[:at], (window, one), *order[at:]])
 
     def covers(self, screen: Rect) -> Iterator[Rect]:
-        """Where hidden windows can be seen."""
+        """Yield the areas in which covered windows are visible."""
         rest, shown = [screen], [one for one in self.windows.values() if one.is_shown]
         while shown and (self._alone or any(one.is_hidden for one in shown)):
             one = shown.pop()
@@ -92,12 +94,12 @@ class WindowTracker:
     """The stack of a screen, kept current by the events of a connection that the caller reads."""
 
     def __init__(self, connection: Any, hidden: Hidden, root_events: int = 0) -> None:
-        """`root_events` is the mask of the root window's events that the caller needs besides."""
+        """Query the current windows. `root_events` is the mask of further root window events that the caller needs."""
         self._connection, self._hidden = connection, hidden
         self._root = connection.screen().root
         self.stack = Stack(alone=bool(hidden.applications))
         self._within = dict[int, int]()
-        """Of a window inside another one, the one right below the root."""
+        """Maps each nested window to its top-level window."""
         self._telling = {connection.get_atom(name): _Doubt.SHAPE for name in _SHAPING}
         self._telling |= {connection.get_atom(name): _Doubt.NAMES for name in DESCRIBING}
         self._telling |= {connection.get_atom(name): _Doubt.ALL for name in ("WM_CLASS", "WM_STATE")}
@@ -126,7 +128,7 @@ class WindowTracker:
             return None
         return one.facts.titles[0] if one.facts.titles else None
 
-    # ------------------------------------------------------------------ what the server tells
+    # ------------------------------------------------------------------ X events
 
     def _hear(self, event: Any) -> None:
         windows, here = self.stack.windows, getattr(event, "event", None) == self._root
@@ -165,17 +167,17 @@ class WindowTracker:
             one.inherited, one.focus = False, 0
 
     def _doubt(self, window: int, what: _Doubt) -> None:
-        """Have a window looked at again, or the one that it is in."""
+        """Mark a window, or the top-level window that contains it, to be queried again."""
         if (one := self.stack.windows.get(self._within.get(window, window))) is not None:
             one.doubt |= what
 
     def _add(self, window: Any, place: Rect) -> None:
         number, one = int(window.id), _Window(place)
         if number & ~self._connection.display.info.resource_id_mask == 0:
-            return  # the server's own, on which a compositor paints what the others show
+            return  # the server's own overlay window, on which a compositor paints the others
         self.stack.windows.pop(number, None)
         self.stack.windows[number] = one
-        with suppress(error.XError):  # it is gone again; what is still to be heard of it tells whether it was shown
+        with suppress(error.XError):  # already destroyed; its pending events show whether it was mapped
             self._watch(window, number)
             one.place, attributes = _outer(window.get_geometry()), window.get_attributes()
             one.is_shown = attributes.map_state != X.IsUnmapped
@@ -188,7 +190,7 @@ class WindowTracker:
         if self._has_shapes:
             window.shape_select_input(1)
 
-    # ------------------------------------------------------------------ what a window is
+    # ------------------------------------------------------------------ window queries
 
     def _examine(self) -> bool:
         """Query the windows that may have changed, and return whether there were any.
@@ -198,7 +200,7 @@ class WindowTracker:
         doubtful = [(number, one) for number, one in self.stack.windows.items() if one.doubt]
         for number, one in doubtful:
             window = self._connection.create_resource_object("window", number)
-            with suppress(error.XError):  # it has just been closed, or a part of it; the doubt remains
+            with suppress(error.XError):  # the window or a child has just closed; it stays marked as stale
                 if one.doubt & _Doubt.PARTS:
                     one.programs = self._programs(window)
                 if one.doubt & (_Doubt.PARTS | _Doubt.NAMES):
@@ -223,14 +225,14 @@ class WindowTracker:
             one.inherited |= number in covered and one.is_shown and not is_named(self._hidden, one.facts)
 
     def _focus(self) -> int:
-        """Find the top-level window that gets the keys."""
+        """Find the top-level window that has the keyboard focus."""
         window = self._connection.get_input_focus().focus
         if isinstance(window, int) or window == self._root:  # the focus follows the pointer
             return int(getattr(self._root.query_pointer().child, "id", 0))
         return top_level(window)
 
     def _programs(self, window: Any) -> list[Any]:
-        """The windows of programs in a frame, which lie at one depth; or the window itself."""
+        """Find the application windows in a frame, which are all at the same depth, or the window itself."""
         level, top = [window], int(window.id)
         for _ in range(DEPTH_MAX):
             for one in level:
@@ -241,7 +243,7 @@ class WindowTracker:
         return []
 
     def _solid(self, window: Any, one: _Window) -> list[Rect]:
-        """Where nothing shines through a window; nobody knows it of one without a name."""
+        """Return the opaque parts of a window. A window without a class is not assumed to have any."""
         whole, border = [Rect(0, 0, *one.place.size)], int(window.get_geometry().border_width)
         if self._has_shapes:
             shapes = window.shape_get_rectangles(0).rectangles
@@ -253,7 +255,7 @@ class WindowTracker:
         return whole if one.facts.classes else []
 
     def _opaque(self, window: Any, program: Any, border: int) -> list[Rect] | None:
-        """The same where a compositor mixes windows, as programs tell; None where it is everywhere."""
+        """Return the parts that an application declares opaque to the compositor, or None if all of it is opaque."""
         for told in (window, program):
             opacity = told.get_full_property(self._connection.get_atom("_NET_WM_WINDOW_OPACITY"), Xatom.CARDINAL)
             if opacity is not None and int(opacity.value[0]) < _OPAQUE:
@@ -268,6 +270,6 @@ class WindowTracker:
 
 
 def _outer(shape: Any) -> Rect:
-    """A window with its border."""
+    """Return a window's rectangle including its border."""
     across, down = shape.width + 2 * shape.border_width, shape.height + 2 * shape.border_width
     return Rect(shape.x, shape.y, shape.x + across, shape.y + down)

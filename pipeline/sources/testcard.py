@@ -1,12 +1,12 @@
-"""A desktop's worth of motion with the time burned in, to record and to check recordings by.
+"""A test card for checking recordings: desktop-like motion with the current time burned in.
 
-`python -m pipeline.sources.testcard --display :N [--seconds S] [--busy PERCENT]` covers a display with scrolling lines, moving
-boxes and noise. The noise is what makes bytes: at 1280x720 and 15 frames a second a minute at the default level fills
-about three chunks.
+`python -m pipeline.sources.testcard --display :N [--seconds S] [--busy PERCENT]` fills a display with scrolling lines,
+moving boxes and noise. The noise determines the bit rate: at 1280x720, 15 frames per second and the default level, one
+minute fills about three chunks.
 
-The clock is a band of 2 x 28 squares along the top edge: Unix milliseconds, 48 bits, highest first, and their CRC-8,
-white for 1. Squares are a 32nd of the width, so that it survives compression and scaling and can be read from a frame
-of any size; their neighbours' blur and ringing stay outside the middle half that is read.
+The clock is a band of 2 x 28 squares along the top edge, white for 1: 48 bits of Unix milliseconds, most significant
+first, then their CRC-8. Each square is 1/32 of the width, so the clock survives compression and scaling. Only the
+middle half of a square is read, which avoids blur and ringing from its neighbours.
 """
 
 import argparse
@@ -31,7 +31,9 @@ _PUT_BYTES: Final = 200_000  # below X11's largest request, 256 KiB
 
 
 def clock_bits(ms: Millis) -> tuple[bool, ...]:
-    """The clock's 56 squares in reading order: 48 bits of time, 8 of CRC. Raises ValueError when the time needs more."""
+    """Return the clock's 56 bits in reading order: 48 of time and 8 of CRC. Raises ValueError if `ms` is out of
+    range.
+    """
     whole = ms.to_bytes(TIME_BITS // 8, "big") if 0 <= ms < 1 << TIME_BITS else b""
     if not whole:
         raise ValueError(f"the clock shows 0 to 2^{TIME_BITS} - 1 ms, not {ms}")
@@ -40,7 +42,7 @@ def clock_bits(ms: Millis) -> tuple[bool, ...]:
 
 
 def squares(width: int) -> list[tuple[int, int, int, int]]:
-    """Where the clock's squares are in a picture of this width: x, y, width and height of each, in reading order."""
+    """Return x, y, width and height of each of the clock's squares in a frame of this width, in reading order."""
     edges = [(column + 2) * width // 32 for column in range(COLUMNS + 1)]
     rows = [row * width // 32 for row in range(ROWS + 1)]
     return [
@@ -51,7 +53,7 @@ def squares(width: int) -> list[tuple[int, int, int, int]]:
 
 
 def read_clock(gray: bytes, width: int, height: int) -> Millis | None:
-    """The time shown in a picture of one byte of brightness a pixel, row by row; None when no clock can be read."""
+    """Read the clock from a row-major 8-bit greyscale frame. Return None if it is unreadable."""
     if width < 128 or height < width // 16 or len(gray) < width * height:
         return None
     value = 0
@@ -69,7 +71,7 @@ def read_clock(gray: bytes, width: int, height: int) -> Millis | None:
 
 
 def _crc(data: bytes) -> int:
-    """CRC-8, polynomial 0x07, from 0x5A: neither an all-black nor an all-white band is a time."""
+    """Compute CRC-8 with polynomial 0x07 and initial value 0x5A, so that an all-black or all-white band is invalid."""
     crc = 0x5A
     for byte in data:
         crc ^= byte
@@ -79,7 +81,9 @@ def _crc(data: bytes) -> int:
 
 
 class Card:
-    """The picture on one display: drawn on a pixmap and shown by one copy, so that no grab sees half a frame."""
+    """The test card on one display. Each frame is drawn on a pixmap and copied at once, so no grab sees half a
+    frame.
+    """
 
     def __init__(self, connection: Any, busy: int) -> None:
         screen = connection.screen()
@@ -121,7 +125,7 @@ class Card:
         self._back.fill_rectangle(self._gc, x, y, width, height)
 
     def _text(self) -> Any:
-        """A page two screens long whose halves are equal, so that scrolling never jumps; words are bars."""
+        """Draw a page two screens high with identical halves, so that scrolling wraps. Bars represent words."""
         page = self._window.create_pixmap(self._width, 2 * self._height, self._depth)
         self._gc.change(foreground=0xF4F4F4)
         page.fill_rectangle(self._gc, 0, 0, self._width, 2 * self._height)
@@ -137,7 +141,7 @@ class Card:
         return page
 
     def _static(self) -> Any:
-        """Gray noise, twice the side of what is copied from it, so that every copy differs."""
+        """Draw grey noise twice as wide and high as the tiles copied from it, so that every copy differs."""
         side = 2 * _NOISE_SIDE
         noise = self._window.create_pixmap(side, side, self._depth)
         rows = _PUT_BYTES // (4 * side)
@@ -153,9 +157,9 @@ def _bounce(place: int, room: int) -> int:
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Show the card on a display for some seconds, or until we are killed."""
+    """Show the card on a display for the given time, or until the process is killed."""
     parser = argparse.ArgumentParser(
-        prog="python -m pipeline.sources.testcard", description="A moving picture with a clock."
+        prog="python -m pipeline.sources.testcard", description="Show a moving test card with a clock."
     )
     parser.add_argument("--display", required=True)
     parser.add_argument("--seconds", type=float, default=float("inf"))

@@ -1,8 +1,8 @@
-"""The part of an X display that is recorded: where it is at the moment, and whether anything in it may have changed.
+"""The recorded part of an X display: its current geometry, and whether its content may have changed.
 
-The rule: a picture that would be empty or partial is never taken for the screen. What cannot be seen through X (Wayland's
-windows, other colour depths) is refused with what to do about it, and a change of size is known before the next picture.
-Everything here waits for the X server and belongs into a process that may be killed.
+An empty or partial frame is never passed off as the screen. Content that X cannot capture (Wayland windows, unsupported
+colour depths) is rejected with a suggested fix, and a change of size is detected before the next frame. Everything here
+blocks on the X server, so it must run in a process that can be killed.
 """
 
 from collections.abc import Iterator
@@ -27,22 +27,22 @@ X_SESSION: Final = (
 
 
 class NoXServerError(NoDisplayError):
-    """There is no X server at the moment; it may come back."""
+    """The X server is currently unavailable. It may return."""
 
 
 @dataclass(frozen=True, slots=True)
 class Portion:
-    """What is to be recorded: all of the screen, or what one of the two names."""
+    """The part of the screen to record: a monitor, a window, or the whole screen if both are empty."""
 
     monitor: str = ""
     window: str = ""
     identity: str = ""
-    """What that name was resolved to, if it has been. Nothing else is then recorded, whatever the name matches later."""
+    """The resolved monitor or window, if known. Only this is recorded, even if the name later matches another."""
 
 
 @dataclass(frozen=True, slots=True)
 class Area:
-    """A rectangle of a window's pixels; 0 is the screen's own window."""
+    """A rectangle within a window. Window 0 is the root window."""
 
     x: int
     y: int
@@ -52,7 +52,7 @@ class Area:
 
 
 class Viewport:
-    """A part of a display as it is now, over a connection of its own. All of it may raise NoDisplay."""
+    """Tracks a part of a display on a separate X connection. All methods may raise NoDisplayError."""
 
     def __init__(self, display: str, part: Portion) -> None:
         self.name, self._part = display, part
@@ -80,20 +80,20 @@ class Viewport:
             raise
 
     def close(self) -> None:
-        """Ends the connection, the server's as well."""
+        """Close the connection to the X server."""
         with suppress(error.ConnectionClosedError, OSError):
             self._connection.close()
 
     def identity(self) -> str:
-        """Return what identifies the window or monitor for a later Portion; empty for the whole screen."""
+        """Return the identity of the window or monitor for a later CaptureTarget, or "" for the whole screen."""
         self.area()
         return self._identity
 
     def area(self) -> Area:
-        """Where the part is at this moment."""
+        """Return the current geometry of the recorded part."""
         if self._part.window or self._part.monitor:
             with self._explaining():
-                self._connection.sync()  # a picture that was just grabbed may already show what took its place
+                self._connection.sync()  # a frame that was just grabbed may already show whatever replaced it
         self._hear()
         if self._area is None:
             with self._explaining():
@@ -101,26 +101,26 @@ class Viewport:
         return self._area
 
     def whole(self) -> Area:
-        """All of the screen."""
+        """Return the area of the whole screen."""
         with self._explaining():
             shape = self._root.get_geometry()
             return Area(0, 0, shape.width, shape.height)
 
     def changed(self) -> bool:
-        """Whether a picture may differ from one taken when this was last asked; True where the server does not tell."""
+        """Return whether the content may have changed since the last call. Always True without damage reports."""
         self._hear()
         with self._explaining():
             told, self._damaged = self._damaged, self._damage is None
             if told and self._damage is not None:
                 self._connection.damage_subtract(self._damage)
-            # The reply to this comes after the damage has been taken note of, so that nothing falls between two pictures.
+            # The reply arrives after the damage has been cleared, so no change is lost between two frames.
             at = self._root.query_pointer()
             place = (at.root_x, at.root_y)
             moved, self._pointer = place != self._pointer, place
         return told or moved
 
     def news(self) -> int | None:
-        """What becomes readable with the next change; None after one that `changed` has not told yet."""
+        """Return a descriptor that becomes readable on the next change, or None if a change is already pending."""
         self._hear()
         return None if self._damaged else int(self._connection.fileno())
 
@@ -128,17 +128,18 @@ class Viewport:
         return Explaining(self.name)
 
     def belongs_to_wayland(self) -> bool:
-        """Whether its server is there for old programs in a Wayland session."""
+        """Return whether the server is Xwayland."""
         return self._connection.query_extension("XWAYLAND") is not None or any(
             name.startswith("XWAYLAND") for name in self._outputs()
         )
 
     def _visible(self) -> None:
-        """Refuses colours that cannot be grabbed."""
+        """Raise NoDisplayError if the colour depth cannot be captured."""
         screen = self._screen
         if screen.root_depth not in DEPTHS:
             raise NoDisplayError(
-                f"{self.name} has colours of {screen.root_depth} bits, which cannot be recorded: start its X server with "
+                f"{self.name} has colours of {screen.root_depth} bits, which cannot be recorded: "
+                "start its X server with "
                 "24 (`DefaultDepth 24` in the Screen section of /etc/X11/xorg.conf, `-depth 24` for Xvnc and Xvfb)"
             )
 
@@ -149,7 +150,7 @@ class Viewport:
                 yield self._connection.xrandr_get_output_info(output, found.config_timestamp).name
 
     def _listen(self) -> None:
-        """Asks to be told of new sizes, monitors and pixels."""
+        """Subscribe to changes of size, monitors and content."""
         connection = self._connection
         self._root.change_attributes(event_mask=X.StructureNotifyMask)
         if connection.query_extension("RANDR"):
@@ -159,7 +160,7 @@ class Viewport:
             self._damage = self._drawn.damage_create(damage.DamageReportNonEmpty)
 
     def _hear(self) -> None:
-        """Takes in what the server has told."""
+        """Process pending X events."""
         connection = self._connection
         with self._explaining():
             while connection.pending_events():
@@ -183,7 +184,8 @@ class Viewport:
     def _sized(self, area: Area) -> Area:
         if min(area.width, area.height) < SIDE_MIN:
             raise NoDisplayError(
-                f"{self.name} shows {area.width}×{area.height} pixels, which is no picture: connect a screen or a viewer, "
+                f"{self.name} shows {area.width}×{area.height} pixels, which is no picture: "
+                "connect a screen or a viewer, "
                 f"or set a size with `xrandr -display {self.name}`"
             )
         return area
@@ -215,7 +217,7 @@ class Viewport:
 
 @dataclass(frozen=True, slots=True)
 class Explaining:
-    """Says in a sentence what became of a display whose connection breaks."""
+    """A context manager that converts X connection and protocol errors to NoDisplayError."""
 
     display: str
 

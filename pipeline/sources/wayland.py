@@ -1,7 +1,7 @@
-"""The picture of a Wayland session whose compositor hands it out: wlroots' screencopy, as Raspberry Pi OS, Sway and others have it.
+"""Screen capture on Wayland with the wlroots screencopy protocol, as supported by Raspberry Pi OS, Sway and others.
 
-One copy is always asked for, which the compositor makes once something has changed; it lies in memory that both of us see.
-Source: wayland.xml, wlr-screencopy-unstable-v1.xml (version 3).
+One copy request is always pending. The compositor fulfils it in shared memory as soon as something changes. Source:
+wayland.xml, wlr-screencopy-unstable-v1.xml (version 3).
 """
 
 import mmap
@@ -19,25 +19,25 @@ from pipeline.sources.viewport import X_SESSION, Area, NoXServerError, Portion
 SHM, OUTPUT, SCREENCOPY = "wl_shm", "wl_output", "zwlr_screencopy_manager_v1"
 VERSIONS: Final = {SHM: 1, OUTPUT: 4, SCREENCOPY: 3}
 FORMATS: Final = {0: "bgr0", 1: "bgr0", 0x34324258: "rgb0", 0x34324241: "rgb0"}
-"""wl_shm's numbers, and FFmpeg's names."""
+"""Maps wl_shm pixel formats to FFmpeg's names."""
 TURNS: Final = ("", "transpose=clock", "hflip,vflip", "transpose=cclock", "hflip")
-"""How a picture becomes upright again, by the output's transform; what is turned and mirrored at once is rare."""
+"""The filters that make a frame upright, by output transform. The rare rotated and mirrored ones are unsupported."""
 
 FAILURES: Final = 5
-"""In a row, each of which may be a new size."""
+"""Consecutive failed copies that are tolerated. Each may be caused by a change of size."""
 
 _DISPLAY, _REGISTRY = 1, 2
 _READ_BYTES: Final = 1 << 16
 _FDS_MAX: Final = 28
-"""That libwayland sends at once."""
+"""The maximum number of descriptors that libwayland sends in one message."""
 
 
 class ScreencopyUnavailableError(NoDisplayError):
-    """The compositor keeps its pictures to itself."""
+    """The compositor does not support screencopy."""
 
 
 class Pixels(NamedTuple):
-    """A picture in the compositor's memory, to be copied at once."""
+    """A frame in the memory shared with the compositor. Copy it immediately."""
 
     data: memoryview
     width: int
@@ -45,11 +45,11 @@ class Pixels(NamedTuple):
     stride: int
     form: str
     filters: str
-    """What makes it upright."""
+    """The FFmpeg filters that make the frame upright."""
 
 
 def place(display: str) -> str | None:
-    """The socket of a session by its name, or of the one that an X display belongs to; None when there is none."""
+    """Return the socket of a Wayland session, given its name or that of its X display, or None if there is none."""
     folder = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
     name = os.environ.get("WAYLAND_DISPLAY", "wayland-0") if ":" in display else display
     found = os.path.join(folder, name)
@@ -57,10 +57,10 @@ def place(display: str) -> str | None:
 
 
 class WaylandSession:
-    """One monitor of a session, and what its compositor offers there. All of it may raise NoDisplay."""
+    """A connection to a Wayland compositor, bound to one monitor. All methods may raise NoDisplayError."""
 
     wanted: Mapping[str, int] = VERSIONS
-    """What it is asked for, each in the version that is spoken here."""
+    """The interfaces to bind, with the versions that this client implements."""
 
     def __init__(self, path: str, portion: Portion) -> None:
         self._name = os.path.basename(path)
@@ -71,7 +71,7 @@ class WaylandSession:
         self._outputs: dict[int, tuple[str, int]] = {}
         self._awaited = 0
         self._files = list[int]()
-        """Open ones that came with events."""
+        """File descriptors received with events."""
         try:
             self._socket.connect(path)
             self._send(_DISPLAY, 1, struct.pack("=I", _REGISTRY))
@@ -90,22 +90,22 @@ class WaylandSession:
             raise
 
     def close(self) -> None:
-        """Leaves the session."""
+        """Close the connection."""
         self._socket.close()
 
     def identity(self) -> str:
-        """Return the monitor's name, which identifies it for a later Portion."""
+        """Return the monitor's name, which identifies it for a later CaptureTarget."""
         return self._outputs[self._output][0]
 
     def fileno(self) -> int:
-        """What becomes readable when the compositor tells something."""
+        """Return the descriptor that becomes readable when the compositor sends an event."""
         return self._socket.fileno()
 
     def _bind(self) -> None:
-        """Take what is needed of what there is."""
+        """Bind the required globals. A hook for subclasses."""
 
     def _begin(self) -> None:
-        """Everything is there."""
+        """Start work once the globals are bound and the monitor is selected. A hook for subclasses."""
 
     def _bound(self, interface: str, number: int) -> int:
         new = self._new()
@@ -115,7 +115,7 @@ class WaylandSession:
 
     def _chosen(self, portion: Portion) -> int:
         if portion.window:
-            raise NoDisplayError("a Wayland session does not show single windows: record a monitor")
+            raise NoDisplayError("a single window cannot be recorded in a Wayland session: record a monitor")
         outputs = {name or str(number): new for number, (new, (name, _)) in enumerate(self._outputs.items(), 1)}
         wanted = portion.monitor
         if portion.identity:
@@ -128,14 +128,14 @@ class WaylandSession:
             return outputs.get(wanted) or next(iter(outputs.values()))
         there = ", ".join(f"{number} {name}" for number, name in enumerate(outputs, 1)) or "none"
         what = f"has no monitor “{wanted}”" if wanted else "shows one monitor at a time: choose it with --monitor"
-        raise NoDisplayError(f"the Wayland session {self._name} {what}; there is {there}")
+        raise NoDisplayError(f"the Wayland session {self._name} {what}; available: {there}")
 
     def _new(self) -> int:
         self._objects += 1
         return self._objects
 
     def _round(self) -> None:
-        """Until the compositor has answered all that was asked."""
+        """Wait until the compositor has processed all requests (a round trip)."""
         asked = self._new()
         self._send(_DISPLAY, 0, struct.pack("=I", asked))
         self._awaited = asked
@@ -147,7 +147,7 @@ class WaylandSession:
         socket.send_fds(self._socket, [message], fds)
 
     def _hear(self, *, wait: bool) -> None:
-        """Takes in what the compositor tells; `wait`: at least something."""
+        """Process the compositor's events. With `wait`, block until at least some data arrives."""
         while wait or select.select([self._socket], [], [], 0)[0]:
             try:
                 data, fds, *_ = socket.recv_fds(self._socket, _READ_BYTES, _FDS_MAX)
@@ -184,7 +184,7 @@ class WaylandSession:
 
 
 class Compositor(WaylandSession):
-    """The pictures of one monitor."""
+    """A screencopy client that captures the frames of one monitor."""
 
     def __init__(self, path: str, portion: Portion) -> None:
         self._memory: mmap.mmap | None = None
@@ -194,28 +194,28 @@ class Compositor(WaylandSession):
         super().__init__(path, portion)
 
     def area(self) -> Area:
-        """The size of the upright picture."""
+        """Return the size of the upright frame."""
         self._hear(wait=False)
         _, width, height, _ = self._shape
         turned = self._outputs[self._output][1] % 2
         return Area(0, 0, *((height, width) if turned else (width, height)))
 
     def changed(self) -> bool:
-        """Whether the compositor has made a new copy."""
+        """Return whether the compositor has made a new copy."""
         self._hear(wait=False)
         return self._ready
 
     def news(self) -> int | None:
-        """What becomes readable with the next copy; None when there is one."""
+        """Return a descriptor that becomes readable with the next copy, or None if one is ready."""
         return None if self._ready else self._socket.fileno()
 
     def wait(self) -> None:
-        """Until there is a copy."""
+        """Wait until a copy is ready."""
         while not self._ready:
             self._hear(wait=True)
 
     def pixels(self) -> Pixels:
-        """The copy that was made; to be used before `again`."""
+        """Return the current copy. It is valid until the next one is requested."""
         assert self._memory is not None
         form, width, height, stride = self._shape
         transform = self._outputs[self._output][1]
@@ -224,12 +224,14 @@ class Compositor(WaylandSession):
         return Pixels(memoryview(self._memory), width, height, stride, FORMATS[form], ",".join(filters))
 
     def again(self) -> None:
-        """Asks for another copy as soon as something changes."""
+        """Request another copy as soon as something changes."""
         self._ask()
 
     def _bind(self) -> None:
         if not self._globals[SCREENCOPY]:
-            raise ScreencopyUnavailableError(f"the compositor of {self._name} hands out no pictures: {X_SESSION}")
+            raise ScreencopyUnavailableError(
+                f"the compositor of {self._name} does not support screen capture: {X_SESSION}"
+            )
         self._shm, self._manager = (self._bound(name, self._globals[name][0]) for name in (SHM, SCREENCOPY))
 
     def _begin(self) -> None:
@@ -241,7 +243,7 @@ class Compositor(WaylandSession):
         self._send(self._manager, 0, struct.pack("=IiI", self._frame, 1, self._output))
 
     def _copy(self) -> None:
-        """The compositor has said how large a picture is: give it the room."""
+        """Provide a buffer of the size that the compositor announced, and request the copy."""
         form, width, height, stride = self._shape
         if form not in FORMATS:
             raise NoDisplayError(f"the compositor of {self._name} hands out pictures in a form that cannot be recorded")
@@ -276,17 +278,17 @@ class Compositor(WaylandSession):
             self._ready, self._failures = opcode == 2, 0 if opcode == 2 else self._failures + 1
             if self._failures > FAILURES:
                 raise NoDisplayError(f"the monitor of {self._name} shows nothing: it is switched off")
-            if self._failures:  # the output has another size by now
+            if self._failures:  # the output may have been resized
                 self._ask()
 
 
 def packed_text(text: str) -> bytes:
-    """A text as an argument."""
+    """Encode a string argument."""
     data = text.encode() + b"\0"
     return struct.pack("=I", len(data)) + data + bytes(-len(data) % 4)
 
 
 def text_in(body: bytes, at: int = 0) -> str:
-    """The text among the arguments that begins there."""
+    """Decode the string argument at offset `at`."""
     length = struct.unpack_from("=I", body, at)[0]
     return body[at + 4 : at + 3 + length].decode(errors="replace")

@@ -1,1 +1,1 @@
-"""H.264 in fragmented MP4: written, indexed, and joined for players."""
+"""H.264 in fragmented MP4: writing, indexing and remuxing for players."""

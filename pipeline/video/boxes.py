@@ -1,11 +1,12 @@
-"""Fragmented MP4 as we write it: one H.264 track whose every frame is a fragment of its own, so that none waits for the next.
+"""Writes fragmented MP4 with one H.264 track. Each frame is its own fragment, so no frame waits for the next.
 
-    epoch     `ftyp` `moov`, then its frames; another one begins where the size or the encoder's settings change
+    segment   `ftyp` `moov`, then its frames; a new one starts when the size or the encoder's settings change
     frame     `moof` `mdat`
-    times     ms since the session's opening, through all epochs, never going back
+    times     ms since the start of the session, monotonic across all segments
 
-A frame is said to last as long as a still picture may, since nobody knows yet when the next one comes: that one's time
-corrects it. Source: ISO/IEC 14496-12 §8 (boxes), 14496-15 §5.3.3 (avcC), ITU-T H.264 §7.4.1 and annex B (units).
+The time of the next frame is unknown when a frame is written, so each frame declares the maximum duration, and the next
+frame's time corrects it. Source: ISO/IEC 14496-12 §8 (boxes), 14496-15 §5.3.3 (avcC), ITU-T H.264 §7.4.1 and annex B
+(NAL units).
 """
 
 import struct
@@ -14,28 +15,30 @@ from typing import Final
 
 TIMESCALE: Final = 1000
 BRAND: Final = b"lucd"
-"""Among an epoch's compatible brands: its times count from the session's opening."""
+"""The compatible brand that marks a segment whose times are relative to the start of the session."""
 STILL_MS: Final = 500
-"""The longest time without a frame while the capture works."""
+"""The maximum interval between frames while the capture is working."""
 
 MATRIX: Final = struct.pack(">9I", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
-"""No turning and no stretching."""
+"""The identity transformation matrix."""
 _DPI: Final = 72 << 16
-_UNDEFINED: Final = 0x55C40000  # the language "und", and what follows it
+_UNDEFINED: Final = 0x55C40000  # the language "und" and the field after it
 _MAIN_PROFILES: Final = {66, 77, 88}
 _SPS, _PPS, _DELIMITER, _IDR = 7, 8, 9, 5
-_INTRA, _INTER = 0x2000000, 0x1010000  # sample flags: depends on no other; depends, and is no sync sample
-_BEFORE_DATA: Final = 108  # a frame's bytes up to those of the picture
+_INTRA, _INTER = 0x2000000, 0x1010000  # sample flags: independent; dependent and not a sync sample
+_BEFORE_DATA: Final = 108  # bytes of a fragment before the frame data
 
 
 def box(name: bytes, *parts: bytes | int) -> bytes:
-    """One box; a number stands for its four bytes."""
+    """Encode a box. An integer part is written as a big-endian u32."""
     body = b"".join(part if isinstance(part, bytes) else struct.pack(">I", part) for part in parts)
     return struct.pack(">I4s", 8 + len(body), name) + body
 
 
 def beginning(parameters: Sequence[bytes], width: int, height: int, *, bt709: bool = True) -> bytes:
-    """`ftyp` and `moov` of an epoch whose pictures need these parameter sets. `bt709` declares BT.709 in limited range."""
+    """Return the `ftyp` and `moov` boxes of a segment with these parameter sets. `bt709` declares limited-range
+    BT.709.
+    """
     colours = box(b"colr", b"nclx", b"\0\1\0\1\0\1\0") if bt709 else b""
     # fmt: off
     entry = box(
@@ -55,14 +58,14 @@ def beginning(parameters: Sequence[bytes], width: int, height: int, *, bt709: bo
 
 
 def frame(number: int, ms: int, picture: bytes, *, key: bool, lasts: int = STILL_MS) -> bytes:
-    """One frame as a fragment; `number` counts them from 1 within an epoch, `key`: it needs none before it."""
+    """Encode one frame as a fragment. `number` counts frames from 1 within a segment, and `key` marks a keyframe."""
     run = [0x701, 1, _BEFORE_DATA, lasts, len(picture), _INTRA if key else _INTER]
     track = box(b"traf", box(b"tfhd", 0x20000, 1), box(b"tfdt", 1 << 24, struct.pack(">Q", ms)), box(b"trun", *run))
     return box(b"moof", box(b"mfhd", 0, number), track) + box(b"mdat", picture)
 
 
 def parts_of(fragment: bytes) -> tuple[bytes, bytes, bool]:
-    """An epoch's beginning, if it stands before the frame, the frame itself, and whether that one needs none before it."""
+    """Split a fragment into its segment header (possibly empty), its frame, and whether that is a keyframe."""
     at = 0
     while fragment[at + 4 : at + 8] != b"moof":
         at += int.from_bytes(fragment[at : at + 4], "big")
@@ -71,17 +74,17 @@ def parts_of(fragment: bytes) -> tuple[bytes, bytes, bool]:
 
 
 def time_of(frame: bytes) -> int:
-    """When a frame was taken, in ms since the session's opening."""
+    """Return a frame's capture time in ms since the start of the session."""
     return int.from_bytes(frame[60:68], "big")
 
 
 def at(frame: bytes, ms: int) -> bytes:
-    """The same frame at another time."""
+    """Return a copy of a frame with another time."""
     return frame[:60] + ms.to_bytes(8, "big") + frame[68:]
 
 
 def parameters_and_picture(stream: bytes) -> tuple[list[bytes], bytes, bool]:
-    """An encoder's byte stream as MP4 holds it: parameter sets, the other units with their lengths, whether it is a keyframe."""
+    """Split an Annex B stream into parameter sets, the other NAL units with length prefixes, and a keyframe flag."""
     parameters, picture, key = list[bytes](), list[bytes](), False
     for unit in stream.split(b"\0\0\1")[1:]:
         whole = unit.rstrip(b"\0")  # the next start code may have a fourth byte, and a unit never ends with zero
@@ -95,11 +98,11 @@ def parameters_and_picture(stream: bytes) -> tuple[list[bytes], bytes, bool]:
 
 
 def _configuration(parameters: Sequence[bytes]) -> bytes:
-    """The record that a decoder is set up with: profile and level, then the parameter sets."""
+    """Build the decoder configuration record: profile and level, then the parameter sets."""
     sets = [[one for one in parameters if one[0] & 31 == kind] for kind in (_SPS, _PPS)]
     sequences, pictures = (b"".join(struct.pack(">H", len(one)) + one for one in ones) for ones in sets)
     profile = sets[0][0][1:4]
-    # High profiles repeat their chroma format and depths: 4:2:0 and 8 bits, no extensions of the sequence sets.
+    # High profiles also state chroma format and bit depths: 4:2:0, 8 bits, and no SPS extensions.
     high = b"" if profile[0] in _MAIN_PROFILES else b"\xfd\xf8\xf8\0"
     counts = bytes((0xE0 | len(sets[0]),)), bytes((len(sets[1]),))
     return b"\1" + profile + b"\xff" + counts[0] + sequences + counts[1] + pictures + high

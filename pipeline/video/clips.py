@@ -1,8 +1,8 @@
 """Cut a track so that its samples hold nothing from outside a time span.
 
-A video frame depends on the frames since the last keyframe, so copying from that keyframe on would hand over what was cut
-away, even if an edit list hid it. The frames from the cut to the next keyframe are re-encoded instead, and the rest is copied.
-An audio frame that reaches across a cut is replaced by silence.
+A video frame depends on the frames since the last keyframe, so copying from that keyframe on would hand over what was
+cut away, even if an edit list hid it. The frames from the cut to the next keyframe are re-encoded instead, and the rest
+is copied. An audio frame that reaches across a cut is replaced by silence.
 """
 
 import copy
@@ -25,9 +25,10 @@ _REORDER_MS: Final = 5_000
 def cut_video(
     samples: Samples, span: tuple[int, int], gaps: Sequence[tuple[int, int]], mux: Callable[[Samples], Iterable[bytes]]
 ) -> bytes:
-    """Reduce a video track to a span, in ms of its own clock. `mux` makes an MP4 of a table. Raises MalformedVideo.
+    """Reduce a video track to a span, in ms of its own clock. `mux` builds an MP4 from a sample table.
 
-    Returns the re-encoded frames. The table then refers to a stream in which these bytes precede the recording.
+    Returns the re-encoded frames. The table then refers to a stream in which these bytes precede the recording. Raises
+    MalformedVideoError.
     """
     since, until = span
     key, shown = samples.key_before(since), samples.shown_at(since)

@@ -1,8 +1,8 @@
-"""Fragmented MP4 as a stream of bytes: where its fragments end and where its epochs begin.
+"""Finds the boxes and segments in a stream of fragmented MP4.
 
-The rule: nothing is changed, nothing is lost. Whatever portions the bytes arrive in, the pieces that come out are the
-same, and joined they are the input. Only box headers are looked at (ISO/IEC 14496-12 §4.2: size u32 be, type 4 B, then
-size u64 be when the first is 1). An *epoch* is the output of one encoder, from its `ftyp` to the next one's.
+The result does not depend on how the input is divided into parts. Only box headers are parsed (ISO/IEC 14496-12 §4.2:
+big-endian u32 size, 4-byte type, then a u64 size if the first is 1). A *segment* (an "epoch" in some identifiers) is
+the output of one encoder, from its `ftyp` box to the next.
 """
 
 from collections.abc import Callable, Container, Iterable, Iterator
@@ -11,7 +11,7 @@ from typing import Final
 from consensus.errors import LucidError
 
 PIECE_BYTES_MAX: Final = 64 << 20
-"""A piece above this is garbage from a dying encoder: 500 ms of video are far below 1 MiB."""
+"""A larger box is garbage from a failing encoder: 500 ms of video take far less than 1 MiB."""
 
 _SHORT: Final = 8
 _LONG: Final = 16
@@ -19,7 +19,7 @@ _USUAL: Final = {b"ftyp", b"moov", b"moof", b"mdat"}
 
 
 class MalformedVideoError(LucidError):
-    """The bytes are not fragmented MP4; the encoder that wrote them is broken or died while writing."""
+    """The data is not valid fragmented MP4, for example because the encoder is broken or crashed while writing."""
 
 
 class Splitter:
@@ -76,15 +76,17 @@ def boxes(
     wanted: Container[bytes] = frozenset(),
     taken: Callable[[bytearray, int, int], int] = lambda _data, at, _position: at,
 ) -> Iterator[tuple[bytes, int, int, bytes]]:
-    """Type, place, size and bytes of each box of a recording given in any portions; only those of wanted types have bytes.
+    """Yield the type, offset, size and bytes of each box in a recording. Bytes are empty except for `wanted` types.
 
-    A wanted box that is cut short is left out; another is there as soon as its head is. Raises MalformedVideo where a
-    box is impossible. `taken` may take up boxes itself: it is given bytes, where a box begins in them, and the place of
-    the first one in the stream, and says where the next box begins that is not its own.
+    A truncated box of a wanted type is omitted; any other box is yielded as soon as its header is complete. Raises
+    MalformedVideoError for an invalid box.
+
+    `taken` may consume boxes itself. It receives a buffer, the index of a box in it and the buffer's offset in the
+    stream, and returns the index of the first box that it did not consume.
     """
-    position = 0  # in the stream, of the first byte in `head`
+    position = 0  # stream offset of the first byte in `head`
     head = bytearray()
-    skip = 0  # bytes of the present box that are still to come
+    skip = 0  # remaining bytes of the current box
     for portion in data:
         passed = min(skip, len(portion))
         position, skip = position + passed, skip - passed
@@ -105,15 +107,15 @@ def boxes(
 
 
 def epochs(data: Iterable[bytes]) -> Iterator[int]:
-    """Positions of the `ftyp` boxes, each the first byte of an epoch, in a recording given in any portions.
+    """Yield the offset of each `ftyp` box, which is the start of a segment.
 
-    A last box that is cut short counts for what is there of it. Raises MalformedVideo where a box is impossible.
+    A truncated last box counts if its header is complete. Raises MalformedVideoError for an invalid box.
     """
     return (place for name, place, _, _ in boxes(data) if name == b"ftyp")
 
 
 def _header(data: bytearray, at: int, size_max: int = PIECE_BYTES_MAX) -> tuple[bytes, int] | None:
-    """Type and whole size of the box at a position, None when its header is not all there."""
+    """Return the type and total size of the box at `at`, or None if its header is incomplete."""
     head = data[at : at + _LONG]
     if len(head) < _SHORT:
         return None
@@ -124,5 +126,5 @@ def _header(data: bytearray, at: int, size_max: int = PIECE_BYTES_MAX) -> tuple[
         size, least = int.from_bytes(head[8:], "big"), _LONG
     # Size 0, "to the end of the file", is legal in a file and useless in a stream: FFmpeg does not write it.
     if not least <= size <= size_max or not (name in _USUAL or all(0x20 <= letter <= 0x7E for letter in name)):
-        raise MalformedVideoError(f"no box of fragmented MP4 has type {name!r} and {size} bytes here")
+        raise MalformedVideoError(f"invalid fragmented MP4 box: type {name!r}, {size} bytes")
     return name, size

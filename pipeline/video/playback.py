@@ -1,14 +1,14 @@
-"""One MP4 that every player opens, shows at the right speed and seeks in, from what a session's streams hold.
+"""Remuxes a session's streams into one MP4 that any player can open, play at the right speed and seek in.
 
-    ftyp · moov: the index, a table of all samples · mdat: a second of each track after the other
+    ftyp · moov: the index of all samples · mdat: the tracks, interleaved second by second
 
-A recording is fragments, each written before the next one was known, and where its encoder was started anew it has
-several beginnings. It is read twice: for the index, and for the pictures, which are copied as they are. Between the two
-stands only the table of pipeline/video/samples. Where a stream has a gap, its last picture stands still.
+A recording consists of fragments that were written without knowledge of the next, and has a new segment wherever its
+encoder restarted. It is read twice: once to build the index, and once to copy the frames unchanged. Only the sample
+table (pipeline.video.samples) stays in memory in between. During a gap, the last frame stays on screen.
 
-Pictures of several sizes or settings share one track. Each keyframe then brings its parameter sets along: decoders take
-those wherever they come, while few players follow a second sample entry.
-Source: ISO/IEC 14496-12 §8 (boxes), 14496-15 §5.3.3 (avcC).
+Frames of different sizes or settings share one track. Each keyframe then carries its parameter sets, because decoders
+accept those anywhere, whereas few players support a second sample entry. Source: ISO/IEC 14496-12 §8 (boxes), 14496-15
+§5.3.3 (avcC).
 """
 
 import heapq
@@ -28,29 +28,29 @@ from pipeline.video.fmp4 import MalformedVideoError, epochs
 from pipeline.video.samples import MS, NOWHERE, Samples, read, rescaled
 
 _VIDEO: Final = b"vide"
-_CHAPTERS, _TITLE_BYTES = 255, 255  # a byte counts them
-_AVCC_AT: Final = 86  # in a sample entry of pictures, of the boxes that it holds
+_CHAPTERS, _TITLE_BYTES = 255, 255  # both counts are stored in one byte
+_AVCC_AT: Final = 86  # offset of the child boxes in a visual sample entry
 
 
 @dataclass(frozen=True, slots=True)
 class Take:
-    """A stream as it was recorded."""
+    """A recorded stream, as input for playback."""
 
     parts: Callable[[], Iterable[bytes]]
-    """Its bytes from the beginning, each time it is called."""
+    """Returns the stream's bytes from the start, on every call."""
     starts: Mapping[int, int] = field(default_factory=dict)
-    """At which ms the epochs begin whose times do not count from the session's opening, by their place in the bytes."""
+    """Start times in ms, by byte offset, of the segments whose times are not relative to the start of the session."""
     ends: int = 0
-    """The ms up to which its last picture stands, if it would end before."""
+    """The time in ms to which the last frame is extended if it would end earlier."""
     piece: Callable[[int, int], bytes | memoryview] | None = None
-    """At most so many of its bytes from a place on, for whoever seeks."""
+    """Takes an offset and a maximum size, and returns those bytes. Required for seeking."""
     gaps: Sequence[tuple[int, int]] = ()
-    """From which ms to which nothing was recorded."""
+    """The start and end of each gap, in ms."""
 
 
 @dataclass(frozen=True, slots=True)
 class Movie:
-    """What `movie` made: its length in bytes is known before the first of them is."""
+    """A streamed MP4 whose size is known before its first byte is produced."""
 
     size: int
     duration_ms: int
@@ -58,7 +58,7 @@ class Movie:
 
 
 class SeekableMovie:
-    """A movie of which any part is made when it is asked for: only the index stays in memory."""
+    """An MP4 whose byte ranges are produced on demand. Only the index stays in memory."""
 
     def __init__(self, head: bytes, tracks: "Sequence[_Track]", order: Sequence[int]) -> None:
         self._head, self._tracks, self._order = head, tracks, order
@@ -70,11 +70,11 @@ class SeekableMovie:
 
     @property
     def size(self) -> int:
-        """Its length in bytes."""
+        """The size in bytes."""
         return self._starts[-1]
 
     def read(self, first: int, after: int) -> Iterator[bytes]:
-        """The bytes from one place up to another, a second of a track at the most at once."""
+        """Yield the bytes from `first` up to `after`, at most one second of a track at a time."""
         if first < len(self._head):
             yield self._head[first:after]
         at, sources = max(0, bisect_right(self._starts, first) - 1), [track.source() for track in self._tracks]
@@ -86,18 +86,19 @@ class SeekableMovie:
 
 
 def seekable(takes: Sequence[Take], chapters: Sequence[tuple[int, str]] = ()) -> SeekableMovie:
-    """What `movie` makes, to be read anywhere. Reads each take once for the index; raises MalformedVideo."""
+    """Build the same MP4 as `movie` for random access. Indexing reads each stream once. Raises MalformedVideoError."""
     return SeekableMovie(*_laid_out(_tracks(takes, None), chapters)[:3])
 
 
 def movie(
     takes: Sequence[Take], chapters: Sequence[tuple[int, str]] = (), span: tuple[int, int] | None = None
 ) -> Movie:
-    """The takes as the tracks of one MP4, and where chapters begin in ms, with their titles; a take without samples is left out.
+    """Build one MP4 with a track for each stream that has samples. `chapters` are start times in ms with titles.
 
-    `span` asks for a clip, in ms from the start of the whole movie; the clip holds nothing from outside that span. Reads each
-    take once now, and once more as the parts are taken; holds a part of each, and some 30 bytes a sample. Raises
-    MalformedVideo for a take that is not fragmented MP4 of one track.
+    `span` selects a clip, in ms from the start of the whole movie. The clip contains nothing from outside that span.
+
+    Each stream is read once now, and again as the parts are consumed. Memory use is one part per stream plus about 30
+    bytes per sample. Raises MalformedVideoError if a stream is not single-track fragmented MP4.
     """
     return _streamed(*_laid_out(_tracks(takes, span), chapters))
 
@@ -113,25 +114,25 @@ def _streamed(head: bytes, tracks: "Sequence[_Track]", order: Sequence[int], las
 
 
 def _tracks(takes: Sequence[Take], span: tuple[int, int] | None) -> "list[_Track]":
-    """Index the takes that have samples, and cut them to a span."""
+    """Index the streams that have samples, and cut them to a span."""
     indexed = [(read(take.parts(), take.starts, span), take) for take in takes]
     held = [(samples, take) for samples, take in indexed if samples.sizes]
     if not held:
-        raise MalformedVideoError("it holds no whole picture")
+        raise MalformedVideoError("it contains no complete frame")
     for samples, take in held:
         samples.lengthen(take.ends)
     if span is not None:
         zero = min(samples.origin for samples, _ in held)
         held = [(samples, _cut(samples, take, (zero + span[0], zero + span[1]))) for samples, take in held]
     if not any(samples.sizes for samples, _ in held):
-        raise MalformedVideoError("it ends before the part that is asked for")
+        raise MalformedVideoError("it ends before the requested part")
     return [_Track(samples, take) for samples, take in held if samples.sizes]
 
 
 def _laid_out(
     tracks: "list[_Track]", chapters: Sequence[tuple[int, str]]
 ) -> "tuple[bytes, list[_Track], list[int], int]":
-    """All before the first picture, the tracks, whose chunk stands where, and how many ms it lasts."""
+    """Return the bytes before the first sample, the tracks, the track number of each chunk, and the duration in ms."""
     begins = min(track.ms(track.samples.begins) for track in tracks)
     seconds = [zip(track.samples.seconds, itertools.repeat(number)) for number, track in enumerate(tracks)]
     order = [number for _, number in heapq.merge(*seconds)]
@@ -152,7 +153,7 @@ def _laid_out(
 
 
 def _cut(samples: Samples, take: Take, span: tuple[int, int]) -> Take:
-    """Reduce a table to a span, and return the take that it then refers to."""
+    """Reduce a sample table to a span, and return the stream that it then refers to."""
     if rescaled(samples.ends, samples.scale, MS) <= span[0]:
         samples.keep(len(samples.sizes), span[1])
     elif samples.handler == _VIDEO:
@@ -164,7 +165,7 @@ def _cut(samples: Samples, take: Take, span: tuple[int, int]) -> Take:
 
 
 def _mux(take: Take, samples: Samples) -> Iterator[bytes]:
-    """Make an MP4 of some samples, without reading the take from its start if it can seek."""
+    """Build an MP4 of some samples, without reading the stream from its start if it is seekable."""
     layout = _laid_out([_Track(samples, take)], ())
     if take.piece is None:
         return _streamed(*layout).parts
@@ -177,22 +178,22 @@ def _lasts(tracks: "Sequence[_Track]", begins: int) -> int:
 
 
 class _Track:
-    """A take as a track."""
+    """A recorded stream as an MP4 track."""
 
     def __init__(self, samples: Samples, take: Take) -> None:
         self.samples, self._take = samples, take
         self.offsets = array("Q")
-        """Where each chunk begins in the `mdat` box."""
+        """The offset of each chunk in the `mdat` box."""
         self.lengths = array("Q")
-        """The bytes of each chunk."""
+        """The size of each chunk."""
         self._sets: dict[int, bytes] = {}
-        """The parameter sets that a keyframe needs before it, by its number."""
+        """The parameter sets to insert before each keyframe, by sample number."""
         self.entries = list(dict.fromkeys(epoch.entry for epoch in samples.epochs))
         if len(self.entries) > 1 and all(entry[4:8] in H264 for entry in self.entries):
             self._bring_sets()
 
     def _bring_sets(self) -> None:
-        """Have every keyframe carry its parameter sets, and keep one entry: decoders learn all else from those."""
+        """Put the parameter sets before every keyframe and keep one sample entry. Decoders need nothing else."""
         samples = self.samples
         for epoch, after in itertools.zip_longest(samples.epochs, samples.epochs[1:]):
             sets = _parameter_sets(epoch.entry)
@@ -204,19 +205,19 @@ class _Track:
         del self.entries[1:]
 
     def ms(self, ticks: int) -> int:
-        """A time of this track's in ms."""
+        """Convert a time in this track's ticks to ms."""
         return rescaled(ticks, self.samples.scale, MS)
 
     def _bounds(self) -> Iterator[tuple[int, int]]:
-        """The first sample of each chunk, and that of the next."""
+        """Yield the first sample number of each chunk and of its successor."""
         return itertools.pairwise([*self.samples.chunks, len(self.samples.sizes)])
 
     def chunk_sizes(self) -> Iterator[int]:
-        """The bytes of each chunk."""
+        """Yield the size of each chunk."""
         return (sum(self.samples.sizes[first:after]) for first, after in self._bounds())
 
     def chunks(self) -> Iterator[bytes]:
-        """The bytes of each chunk, from the recording."""
+        """Yield the bytes of each chunk, reading the recording sequentially."""
         parts = iter(self._take.parts())
         part, begins = memoryview(b""), 0
 
@@ -231,8 +232,8 @@ class _Track:
             yield self._joined(first, after, piece)
 
     def source(self) -> Callable[[int, int], memoryview]:
-        """Reads a take anywhere, and keeps what it was given last: of ten who watch each reads on where he is."""
-        assert self._take.piece is not None, "a take without pieces is read from its beginning"
+        """Return a random-access reader that caches its last part, so that each concurrent viewer has its own cache."""
+        assert self._take.piece is not None, "a stream without `piece` can only be read sequentially"
         given, part, begins = self._take.piece, memoryview(b""), 0
 
         def piece(place: int, size: int) -> memoryview:
@@ -244,13 +245,13 @@ class _Track:
         return piece
 
     def chunk(self, number: int, piece: Callable[[int, int], memoryview]) -> bytes:
-        """The bytes of one chunk, by a source of this track."""
+        """Return the bytes of one chunk, using a reader from `source`."""
         chunks = self.samples.chunks
         after = chunks[number + 1] if number + 1 < len(chunks) else len(self.samples.sizes)
         return self._joined(chunks[number], after, piece)
 
     def _joined(self, first: int, after: int, piece: Callable[[int, int], bytes | memoryview]) -> bytes:
-        """Some samples as they stand in the MP4; `piece` gives at most so many bytes of the recording from a place on."""
+        """Return a range of samples as stored in the MP4. `piece` reads the recording by offset and maximum size."""
         samples, pieces = self.samples, list[bytes | memoryview]()
         for number in range(first, after):
             place, size = samples.places[number], samples.sizes[number]
@@ -267,7 +268,7 @@ class _Track:
         return b"".join(pieces)
 
     def spelled(self, number: int, begins: int, before: int) -> bytes:
-        """The `trak` box; `begins` is when the movie does, in ms, `before` how many bytes stand before all chunks."""
+        """Encode the `trak` box. `begins` is the movie's start in ms, and `before` is the offset of the first chunk."""
         samples, is_video = self.samples, self.samples.handler == _VIDEO
         delay, lasts = self.ms(samples.begins) - begins, self.ms(samples.ends - samples.begins)
         edits = [struct.pack(">QqI", lasts, samples.epochs[0].edit, 1 << 16)]
@@ -298,7 +299,7 @@ class _Track:
         return box(b"trak", shape, box(b"edts", box(b"elst", 1 << 24, len(edits), *edits)), media)
 
     def _table(self, before: int) -> bytes:
-        """The `stbl` box."""
+        """Encode the `stbl` box."""
         samples = self.samples
         runs = [(len(list(group)), duration) for duration, group in itertools.groupby(samples.durations)]
         of_chunks = list[int]()
@@ -333,7 +334,9 @@ def _moov(tracks: Sequence[_Track], begins: int, before: int, marks: bytes) -> b
 
 
 def _marks(chapters: Mapping[int, str]) -> bytes:
-    """Chapters as Nero's `chpl` box has them, which VLC, mpv and FFmpeg read: time in 100 ns, and a short title."""
+    """Encode chapters as Nero's `chpl` box, which VLC, mpv and FFmpeg read: a time in 100 ns units and a short
+    title.
+    """
     if not chapters:
         return b""
     marks, listed = list[bytes](), [*chapters.items()]
@@ -347,7 +350,7 @@ def _marks(chapters: Mapping[int, str]) -> bytes:
 
 
 def _numbers(values: Iterable[int], kind: str = "I") -> bytes:
-    """Numbers big-endian, side by side."""
+    """Encode numbers as a big-endian array."""
     column = array(kind, values)
     if sys.byteorder == "little":
         column.byteswap()
@@ -355,10 +358,10 @@ def _numbers(values: Iterable[int], kind: str = "I") -> bytes:
 
 
 def _parameter_sets(entry: bytes) -> bytes:
-    """The parameter sets of an H.264 sample entry as units of a picture, each after its length."""
+    """Return the parameter sets of an H.264 sample entry as length-prefixed NAL units."""
     at = entry.find(b"avcC", _AVCC_AT) + 4
     if at < _AVCC_AT or at + 6 > len(entry) or entry[at + 4] & 3 != 3:
-        raise MalformedVideoError("the settings of its pictures are not those of H.264 with lengths of 4 bytes")
+        raise MalformedVideoError("its video is not H.264 with 4-byte length prefixes")
     units, at = list[bytes](), at + 5
     for mask in (0x1F, 0xFF):
         count, at = entry[at] & mask, at + 1
@@ -370,6 +373,8 @@ def _parameter_sets(entry: bytes) -> bytes:
 
 
 def join_epochs(parts: Iterable[bytes], starts_ms: Sequence[int]) -> Iterator[bytes]:
-    """A recording in memory as one MP4; `starts_ms` says when each of its epochs begins. `movie` reads it from a disk."""
+    """Join an in-memory recording into one MP4. `starts_ms` gives each segment's start. Use `movie` to read from
+    disk.
+    """
     held = list(parts)
     return movie([Take(lambda: held, dict(zip(epochs(held), starts_ms, strict=False)))]).parts

@@ -2,8 +2,8 @@
 
     python -P -m pipeline.video.reencode START_MS END_MS [--blank]      an MP4 on stdin, fragmented MP4 on stdout
 
-This is a process of its own because FFmpeg's libraries may crash on a recording that someone else made. It uses pipes only,
-so no plaintext reaches the disk.
+This is a process of its own because FFmpeg's libraries may crash on a recording that someone else made. It uses pipes
+only, so no plaintext reaches the disk.
 """
 
 import argparse
@@ -26,7 +26,10 @@ TimedFrame = tuple[int, av.VideoFrame]
 
 
 def select(frames: Iterable[TimedFrame], start: int, end: int, *, blank: bool) -> Iterator[TimedFrame]:
-    """Yield the frames shown from `start` to `end`, timed from `start`. With `blank`, black replaces the one shown at `start`."""
+    """Yield the frames shown from `start` to `end`, timed from `start`.
+
+    With `blank`, the frame shown at `start` is replaced by a black one.
+    """
     current: av.VideoFrame | None = None
     for ms, frame in frames:
         if ms <= start:

@@ -1,9 +1,11 @@
-"""The samples of a recording in one table: how long each lasts, which stand alone, and where their bytes lie.
+"""The sample table of a recording: each sample's duration, size and offset, and which samples are keyframes.
 
-It is made in one pass over fragmented MP4 of one track and any number of epochs, and takes 20 bytes a sample, so that
-days fit into memory. Two kinds are read. An epoch of the brand `lucd` (pipeline/video/boxes) counts its times from the
-session's opening. Any other counts from its own first picture and in a time scale of its own: where it begins has to be
-told. Source: ISO/IEC 14496-12 §8.8 (fragments), §8.6.6 (edit lists).
+The table is built in one pass over single-track fragmented MP4 with any number of segments. It takes 20 bytes per
+sample, so days of video fit into memory.
+
+A segment with the brand `lucd` (pipeline.video.boxes) has times relative to the start of the session. Any other segment
+counts from its own first frame in its own timescale, so the caller must supply its start time. Source: ISO/IEC 14496-12
+§8.8 (fragments), §8.6.6 (edit lists).
 """
 
 import contextlib
@@ -20,17 +22,15 @@ from pipeline.video.boxes import BRAND, frame
 from pipeline.video.fmp4 import MalformedVideoError, boxes
 
 SAMPLES_MAX: Final = 10_000_000
-"""Held in one table: 46 hours at 60 pictures a second. Any part of a longer recording can be read."""
+"""The capacity of one table: 46 hours at 60 frames per second. A longer recording can be read in parts."""
 MS: Final = 1000
-"""The time scale in which everything but samples is told."""
+"""The timescale of all times other than those of samples."""
 NOWHERE: Final = (1 << 64) - 1
-"""The place of silence that no recording holds."""
+"""The offset that marks inserted silence, which is not stored in the recording."""
 
 _CONTAINERS: Final = {b"trak", b"mdia", b"minf", b"stbl", b"mvex", b"edts", b"traf"}
 _IS_NO_KEY: Final = 0x10000
-_GAP_MS: Final = (
-    50  # shorter ones of sound are left alone: nobody sees that the picture is late, everybody hears a click
-)
+_GAP_MS: Final = 50  # shorter gaps in the sound are ignored: the offset is invisible, but a click is audible
 _SILENCE: Final = {
     (b"mp4a", 1): bytes.fromhex("00c800802380"),
     (b"mp4a", 2): bytes.fromhex("210049900219002380"),
@@ -40,12 +40,14 @@ _SILENCE: Final = {
 _FRAME: Final = frame(1, 0, b"", key=True)
 _TIME, _ONE = struct.Struct(">Q"), struct.Struct(">III")
 _HEAD: Final = struct.Struct(">20s4x36sQ20sIIII4s")
-"""Of a frame as pipeline/video/boxes spells it: its time, duration, size and flags between what is the same in all, but for its number."""
+"""The header of a frame from pipeline.video.boxes: time, duration, size and flags, between constant fields. The
+sequence number is skipped.
+"""
 _SAME: Final = _FRAME[:20], _FRAME[24:60], _FRAME[68:88], _FRAME[104:108]
 
 
 class Defaults(NamedTuple):
-    """What holds for a sample of which its fragment says nothing."""
+    """The values that apply to a sample whose fragment does not specify them."""
 
     duration: int
     size: int
@@ -54,35 +56,35 @@ class Defaults(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Epoch:
-    """One encoder's settings."""
+    """A segment: a run of samples with the same encoder settings."""
 
     first: int
     """The number of its first sample."""
     entry: bytes
-    """The sample entry: codec, size, and what the decoder is set up with."""
+    """The sample entry: codec, frame size and decoder configuration."""
     scale: int
-    """Ticks a second of its times."""
+    """The timescale, in ticks per second."""
     edit: int
-    """Where presentation begins, in its ticks: above 0 where an encoder needs a start, or samples are stored out of order."""
+    """The start of presentation in ticks. It is positive if the encoder has priming samples or reorders samples."""
     defaults: Defaults
 
 
 class TrackRun(NamedTuple):
-    """Samples that lie side by side in one fragment."""
+    """Contiguous samples in one fragment."""
 
     durations: Sequence[int]
     sizes: Sequence[int]
     flags: Sequence[int]
     shifts: Sequence[int]
-    """How much later each is shown than decoded; empty where none is."""
+    """Each sample's presentation time minus its decode time. Empty if all are zero."""
 
 
 class _PartReadError(LucidError):
-    """The table is full, and holds all of the part that was asked for."""
+    """Stops reading: the table is full and already contains the whole requested part."""
 
 
 class Samples:
-    """What `read` found; its times are in ticks of `scale`, which is the first epoch's."""
+    """A sample table. Its times are in ticks of `scale`, the timescale of the first segment."""
 
     def __init__(self, part: tuple[int, int] | None = None) -> None:
         self._part = part
@@ -90,30 +92,30 @@ class Samples:
         self.scale = MS
         self.epochs: list[Epoch] = []
         self.begins = 0
-        """When the first sample does."""
+        """The start time of the first sample in the table."""
         self.origin = 0
-        """When the recording's first sample does, in ms, whether or not the table still holds it."""
+        """The start time in ms of the recording's first sample, even if the table no longer contains it."""
         self.sizes, self.durations, self.places = array("I"), array("Q"), array("Q")
         self.shifts = array("i")
-        """Empty where no sample is shown later than decoded."""
+        """Composition offsets. Empty if all are zero."""
         self.keys = array("I")
-        """The numbers of those that need none before them."""
+        """The sample numbers of the keyframes."""
         self.seconds, self.chunks = array("I"), array("I")
-        """In which seconds samples begin, and the number of the first in each."""
+        """The seconds in which samples start, and the number of the first sample in each."""
         self.silence = b""
-        """The sample that lies NOWHERE."""
-        self._last = -1  # when the last sample begins
-        self._offset = 0  # of the present epoch's clock
-        self._lasted = 0  # all samples together, each as long as its fragment said
-        self._first_duration = 0  # of the recording's first sample, once the table has dropped it
+        """The bytes of a silent sample, used for the offset NOWHERE."""
+        self._last = -1  # start of the last sample
+        self._offset = 0  # offset of the current segment's clock
+        self._lasted = 0  # sum of the durations that the fragments declare
+        self._first_duration = 0  # duration of the recording's first sample, once the table has dropped it
 
     @property
     def ends(self) -> int:
-        """When the last sample does."""
+        """The end time of the last sample."""
         return self._last + self.durations[-1] if self.durations else 0
 
     def begin(self, handler: bytes, epoch: Epoch, start_ms: int | None) -> None:
-        """Take up an epoch; `start_ms` is when its clock is at zero, None: where the one before ended."""
+        """Start a segment. `start_ms` is the time of its clock's zero, or None to continue from the previous one."""
         if not self.epochs:
             self.handler, self.scale = handler, epoch.scale
             if handler == b"soun":
@@ -122,14 +124,14 @@ class Samples:
         self._offset = self.ends if start_ms is None else start_ms * self.scale // MS
 
     def add(self, time: int, run: TrackRun, place: int) -> None:
-        """Samples that follow each other from a time of the present epoch's clock on, and from a place in the stream."""
+        """Add a run of samples that starts at `time` on the current segment's clock and at stream offset `place`."""
         scale = self.epochs[-1].scale
         at = self._offset + rescaled(time, scale, self.scale)
-        if at <= self._last:  # a clock that went back: from here on it is later by as much
+        if at <= self._last:  # the clock went backwards: shift all later samples by that amount
             self._offset += self._last + 1 - at
             at = self._last + 1
         ahead = (self.begins + self._lasted - at) * MS
-        if self.silence and self.sizes and ahead > _GAP_MS * self.scale:  # a sound card that counts slowly
+        if self.silence and self.sizes and ahead > _GAP_MS * self.scale:  # the card's clock has drifted
             place, at = place + run.sizes[0], at + rescaled(run.durations[0], scale, self.scale)
             run = TrackRun(*(column[1:] for column in run))
         if self.sizes:
@@ -157,9 +159,10 @@ class Samples:
         self._lasted += at - begun
 
     def frames(self, data: bytearray, at: int, position: int) -> int:
-        """Take up the whole frames of this program that stand from a position on, as `add` does, and ten times as fast.
+        """Add the complete frames written by pipeline.video.boxes that start at `at`, and return where they end.
 
-        Returns where they end. It leaves to `add` what is not so simple: sound, other time scales, a clock that went back.
+        This fast path is ten times as fast as `add`. It leaves sound, other timescales and backward clock jumps to
+        `add`.
         """
         if not self.sizes or self.silence or self.shifts or (self.scale, self.epochs[-1].scale) != (MS, MS):
             return at
@@ -187,10 +190,10 @@ class Samples:
         return at
 
     def _reach(self, time: int) -> None:
-        """Have the last sample stand until the next one's time; a gap in the sound is filled with silence.
+        """Extend the last sample to the start of the next one. A gap in the sound is filled with silence.
 
-        Browsers play sound without a pause, whatever the table says: what follows a gap would come too early. For the
-        same reason `add` leaves out a frame where they would be late by then.
+        Browsers play audio samples back to back, whatever the table says, so the sound after a gap would come too
+        early. For the same reason, `add` drops a frame if the sound would be late.
         """
         missing, each = time - self.begins - self._lasted, self._first_duration or self.durations[0]
         if self.silence and each and missing * MS > _GAP_MS * self.scale:
@@ -208,7 +211,7 @@ class Samples:
         self.durations[-1] = time - self._last
 
     def make_room(self, count: int) -> None:
-        """Make room for more samples by dropping those before the part that was asked for; raises MalformedVideo."""
+        """Free space for `count` samples by dropping those before the requested part. Raises MalformedVideoError."""
         if len(self.sizes) + count > SAMPLES_MAX and self._part is not None and self.sizes:
             since, until = self._part
             if rescaled(self._last, self.scale, MS) > self.origin + until:
@@ -225,11 +228,11 @@ class Samples:
         self._first_duration = self._first_duration or self.durations[0]
         self.keep(first, NOWHERE)
         self._lasted -= self.begins - begins
-        if epoch.first == count:  # its first sample is the one that needs the room
+        if epoch.first == count:  # the sample about to be added is this segment's first
             self.epochs.append(replace(epoch, first=len(self.sizes)))
 
     def finish(self, length: int) -> None:
-        """Leave out what lies beyond the recording's end, and count in ms where a gap of a day asks for it."""
+        """Drop samples beyond the end of the recording. Switch to ms if a long gap overflows a 32-bit duration."""
         while self.sizes and NOWHERE != self.places[-1] > length - self.sizes[-1]:
             for column in (self.sizes, self.durations, self.places, self.shifts):
                 del column[-1:]
@@ -252,12 +255,12 @@ class Samples:
         self.shifts = array("i", (rescaled(shift, fine, MS) for shift in self.shifts))
 
     def shown_at(self, ms: int) -> int:
-        """The number of the sample that is shown at a moment; the first one's before it."""
+        """Return the number of the sample shown at time `ms`, or 0 if that is before the first sample."""
         times = accumulate(self.durations, initial=self.begins)
         return max(0, sum(1 for _ in takewhile(lambda time: time * MS <= ms * self.scale, times)) - 1)
 
     def key_before(self, ms: int) -> int:
-        """Find the number of the keyframe that decoding has to start with to show a moment."""
+        """Return the number of the keyframe from which to decode in order to show time `ms`."""
         at = bisect_right(self.keys, self.shown_at(ms))
         return self.keys[at - 1] if at else 0
 
@@ -266,7 +269,7 @@ class Samples:
         return rescaled(self.begins + sum(self.durations[:number]), self.scale, MS)
 
     def keep(self, first: int, until_ms: int) -> None:
-        """Keep the samples from this number on that begin before a moment."""
+        """Keep only the samples from number `first` on that start before `until_ms`."""
         times = array("Q", accumulate(self.durations, initial=self.begins))
         after = max(first, min(len(self.sizes), bisect_left(times, until_ms * self.scale // MS)))
         self.begins, self._last = times[first], times[max(after, 1) - 1]
@@ -290,7 +293,7 @@ class Samples:
         ]
 
     def start_at(self, ms: int) -> None:
-        """Shorten the first sample so that it begins no earlier than a moment."""
+        """Shorten the first sample so that it starts no earlier than `ms`."""
         if self.durations:
             late = max(0, min(ms * self.scale // MS - self.begins, self.durations[0] - 1))
             self.begins, self.durations[0] = self.begins + late, self.durations[0] - late
@@ -319,28 +322,29 @@ class Samples:
         self.sizes = head.sizes + self.sizes
 
     def lengthen(self, until_ms: int) -> None:
-        """Have the last sample stand until then, if it would end before."""
+        """Extend the last sample to `until_ms` if it would end earlier."""
         if self.durations:
             self.durations[-1] = max(self.durations[-1], until_ms * self.scale // MS - self._last)
 
 
 def rescaled(ticks: int, scale: int, wanted: int) -> int:
-    """The nearest time in another scale."""
+    """Convert ticks to another timescale, rounding to the nearest tick."""
     return ticks if scale == wanted else (2 * ticks * wanted + scale) // (2 * scale)
 
 
 def is_timed(ftyp: bytes) -> bool:
-    """Whether a recording that begins so counts its times from the session's opening."""
+    """Return whether an `ftyp` box marks a segment whose times are relative to the start of the session."""
     return ftyp[4:8] == b"ftyp" and BRAND in {ftyp[at : at + 4] for at in range(16, int.from_bytes(ftyp[:4], "big"), 4)}
 
 
 def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int] | None = None) -> Samples:
-    """The samples of a recording; `starts` says at which ms an epoch without the session's clock begins, by its place.
+    """Build the sample table of a recording. Raises MalformedVideoError unless it is single-track fragmented MP4.
 
-    An epoch that is not named follows the one before it. Raises MalformedVideo for what is not fragmented MP4 of one
-    track. A fragment that the recording breaks off in is left out.
+    `starts` gives the start time in ms, by byte offset, of segments that do not use the session clock. A segment that
+    is not listed follows the previous one. A truncated last fragment is omitted.
 
-    `part` names what is needed of a recording that outgrows the table: from a ms of its own clock, to a ms after its first sample.
+    `part` is the range needed from a recording that exceeds the table: its start in ms of the recording's own clock,
+    and its end in ms after the first sample.
     """
     samples, moof, began, timed, length = Samples(part), (0, b""), 0, False, 0
 
@@ -356,10 +360,10 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
                 moof = place, body
             elif name == b"mdat" and moof[1]:
                 if not samples.epochs:
-                    raise MalformedVideoError("a fragment comes before any settings")
+                    raise MalformedVideoError("a fragment precedes the first moov box")
                 for time, run, at in _runs(moof[1], moof[0], began, samples.epochs[-1].defaults):
                     if at < place or at + sum(run.sizes) > place + size:
-                        raise MalformedVideoError("a fragment names bytes that it does not hold")
+                        raise MalformedVideoError("a fragment refers to bytes outside its mdat box")
                     samples.make_room(len(run.sizes))
                     samples.add(time, run, at)
                 moof = 0, b""
@@ -377,21 +381,21 @@ def _bounded() -> Iterator[None]:
     try:
         yield
     except (struct.error, IndexError, OverflowError) as error:
-        raise MalformedVideoError("one of its boxes is too short, or has a number beyond its range") from error
+        raise MalformedVideoError("one of its boxes is too short or has a value out of range") from error
 
 
 def _children(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Type, first byte of the content and end of each box between two positions."""
+    """Yield the type, content offset and end of each box in a range."""
     while start + 8 <= end:
         size, name = struct.unpack_from(">I4s", data, start)
         if size < 8 or start + size > end:
-            raise MalformedVideoError(f"a box of {size} bytes where {end - start} are left")
+            raise MalformedVideoError(f"a box declares {size} bytes, but {end - start} remain")
         yield name, start + 8, start + size
         start += size
 
 
 def _leaves(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """The boxes between two positions that hold no others, with those inside containers."""
+    """Yield the leaf boxes in a range, descending into containers."""
     for name, first, last in _children(data, start, end):
         if name in _CONTAINERS:
             yield from _leaves(data, first, last)
@@ -400,33 +404,33 @@ def _leaves(data: bytes, start: int, end: int) -> Iterator[tuple[bytes, int, int
 
 
 def _settings(moov: bytes, first: int) -> tuple[bytes, Epoch]:
-    """What kind of track a `moov` describes, and its settings."""
+    """Return the handler type and the settings of the track in a `moov` box."""
     tracks = sum(name == b"trak" for name, _, _ in _children(moov, 8, len(moov)))
     found = {name: (start, end) for name, start, end in _leaves(moov, 8, len(moov))}
     if tracks != 1 or not {b"mdhd", b"hdlr", b"stsd", b"trex"} <= found.keys():
         raise MalformedVideoError(
-            f"it has {tracks} tracks where one can be played" if tracks > 1 else "it is not fragmented"
+            f"it has {tracks} tracks, but only one is supported" if tracks > 1 else "it is not fragmented"
         )
     (mdhd, _), (hdlr, _), (stsd, end), (trex, _) = (found[name] for name in (b"mdhd", b"hdlr", b"stsd", b"trex"))
     (scale,) = struct.unpack_from(">I", moov, mdhd + (20 if moov[mdhd] else 12))
     (size,) = struct.unpack_from(">I", moov, stsd + 8)
     if not 36 <= size <= end - stsd - 8 or not scale:
-        raise MalformedVideoError("its settings are cut short")
+        raise MalformedVideoError("its track settings are truncated")
     edit = _edit(moov, *found[b"elst"]) if b"elst" in found else 0
     defaults = Defaults(*_ONE.unpack_from(moov, trex + 12))
     return moov[hdlr + 8 : hdlr + 12], Epoch(first, moov[stsd + 8 : stsd + 8 + size], scale, edit, defaults)
 
 
 def _edit(moov: bytes, start: int, end: int) -> int:
-    """The media time of the first edit that is not empty."""
+    """Return the media time of the first non-empty edit."""
     entry = struct.Struct(">QqI" if moov[start] else ">IiI")
     times = (entry.unpack_from(moov, at)[1] for at in range(start + 8, end - entry.size + 1, entry.size))
     return next((time for time in times if time >= 0), 0)
 
 
 def _runs(moof: bytes, place: int, began: int, defaults: Defaults) -> Iterator[tuple[int, TrackRun, int]]:
-    """The time of each run of samples in a fragment, the run, and where its bytes lie in the stream."""
-    if moof[24:60] == _FRAME[24:60] and moof[68:88] == _FRAME[68:88]:  # as pipeline/video/boxes spells it: most by far
+    """Yield each run of samples in a fragment, with its time and its offset in the stream."""
+    if moof[24:60] == _FRAME[24:60] and moof[68:88] == _FRAME[68:88]:  # fast path: written by pipeline.video.boxes
         (time,), (duration, size, flags) = _TIME.unpack_from(moof, 60), _ONE.unpack_from(moof, 88)
         yield time, TrackRun((duration,), (size,), (flags,), ()), place + len(_FRAME)
         return
@@ -450,10 +454,10 @@ def _runs(moof: bytes, place: int, began: int, defaults: Defaults) -> Iterator[t
 
 
 def _run(moof: bytes, start: int, defaults: Defaults) -> tuple[int | None, TrackRun]:
-    """A `trun` box: where its data begins if it says so, and its samples."""
+    """Parse a `trun` box. Return its data offset, if it has one, and its samples."""
     flags, count = struct.unpack_from(">II", moof, start)
     if count > SAMPLES_MAX:
-        raise MalformedVideoError(f"a fragment of {count} samples")
+        raise MalformedVideoError(f"a fragment has too many samples ({count})")
     head = struct.unpack_from(f">{'i' * (flags & 1)}{'I' * (flags >> 2 & 1)}", moof, start + 8)
     given = [column for column in range(4) if flags & (0x100 << column)]
     values = struct.unpack_from(f">{count * len(given)}I", moof, start + 8 + 4 * len(head))

@@ -99,7 +99,7 @@ class Canvas:
         context = self._library.pango_font_map_create_context(self._library.pango_cairo_font_map_get_default())
         self._layout = self._library.pango_layout_new(context)
         self._library.g_object_unref(context)
-        self._library.pango_layout_set_auto_dir(self._layout, False)  # a name must not turn its sentence around
+        self._library.pango_layout_set_auto_dir(self._layout, False)  # a right-to-left name must not flip the line
         self._library.pango_layout_set_wrap(self._layout, _WRAP_WORD_CHAR)
         self._library.pango_layout_set_ellipsize(self._layout, _ELLIPSIZE_MIDDLE)
 

@@ -22,17 +22,17 @@ RETRY_S: Final = 2.0
 
 
 class DisplayCallbacks(NamedTuple):
-    """What the loop calls, in its own thread."""
+    """The callbacks of the loop, which are called in its thread."""
 
     view: Callable[[], DesktopView]
     on_action: Callable[[Action, Question | None], None]
     on_ready: Callable[[str], None]
-    """Gets the hotkey's name after each attempt to connect."""
+    """Called with the hotkey's name after each attempt to connect."""
     warn: Callable[[str], None]
 
 
 class DisplayLoop:
-    """The thread's work. A byte on `wakeups` announces a new view, and closing the other end stops the loop."""
+    """The thread's event loop. A byte on `wakeups` announces a new view, and closing the other end stops the loop."""
 
     def __init__(self, display: str, wakeups: socket.socket, callbacks: DisplayCallbacks) -> None:
         self._display, self._wakeups, self._callbacks = display, wakeups, callbacks
@@ -44,7 +44,8 @@ class DisplayLoop:
         with self._wakeups:
             if ":" not in self._display:
                 self._warn_of_no_indicator(
-                    f"{self._display!r} is no X display: enable Xwayland and share with --display set to its DISPLAY"
+                    f"{self._display!r} is not an X display: enable Xwayland and share with --display set to its "
+                    "DISPLAY"
                 )
                 self._callbacks.on_ready("")
                 return

@@ -11,7 +11,7 @@ from Xlib import XK, X, error
 from pipeline.sources.monitors import is_xwayland
 
 KEYS: Final = ("End", "Insert", "Pause")
-"""With Ctrl+Alt. The first one that no other program has taken is used."""
+"""The candidate keys, each with Ctrl+Alt. The first one that no other program has taken is used."""
 _REQUIRED: Final = X.ControlMask | X.Mod1Mask
 _LOCKS: Final = (X.LockMask, X.Mod2Mask, X.Mod3Mask, X.Mod5Mask)
 _STATES: Final = [_REQUIRED | sum(locks) for count in range(len(_LOCKS) + 1) for locks in combinations(_LOCKS, count)]
@@ -25,7 +25,7 @@ class Hotkey:
         self._keycode, self._released_ms = 0, -1
         self.name = self.problem = ""
         if is_xwayland(connection):  # a grab would work only while an X window has the focus
-            self.problem = "Wayland lets no program register one"
+            self.problem = "Wayland does not let programs register one"
             return
         self._key = next((key for key in KEYS if self._grab(key)), "")
         if self._key:

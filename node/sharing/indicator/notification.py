@@ -61,7 +61,7 @@ async def _ask(bus: Any, question: Question, capabilities: list[str]) -> Decisio
                 if invoked.matches(message) and message.body == (number, decision):
                     return decision if decision == "deny" or trio.current_time() >= arms_at else None
     finally:
-        # By its unique name: a server that has replaced this one uses the number for something else.
+        # Address the server by its unique name: a replacement server would use the number for something else.
         owner = DBusAddress(SERVER.object_path, server, SERVICE)
         with trio.move_on_after(CLEANUP_S, shield=True), suppress(*_FAILURES):
             await _call(bus, new_method_call(owner, "CloseNotification", "u", (number,)))

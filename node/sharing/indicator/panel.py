@@ -15,7 +15,7 @@ RED, GREEN, GREY, DISABLED = 0xC5221F, 0x188038, 0x4A4D52, 0x303134
 
 
 class PanelPlace(NamedTuple):
-    """Where the indicator is: its monitor, the monitor's scale factor, and the edge."""
+    """The indicator's position: its monitor, the monitor's scale factor, and the edge."""
 
     monitor: Box
     scale: float
@@ -91,7 +91,7 @@ class _PanelBuilder:
         self.y += self._button + self._gap
 
     def _add_guest(self, guest: GuestView) -> None:
-        """Draw the name as a label of its own, so that it can neither reorder nor displace the facts after it."""
+        """Draw the name as a separate label, so that it can neither reorder nor displace the text after it."""
         name = plain_text(guest.name)
         facts = Label(f"(unverified name) {guest.node}" if name else f"Guest {guest.node}", self._font)
         left = self._left

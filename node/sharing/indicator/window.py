@@ -21,11 +21,14 @@ from pipeline.sources.monitors import chosen, is_xwayland, monitors
 
 WINDOW_CLASS: Final = "lucid-indicator"
 _REQUEST_BYTES: Final = 200_000
-"""Of pixels in one request; the core protocol takes 256 KiB."""
+"""Maximum pixel data in one request. The core protocol allows 256 KiB."""
 
 
 class IndicatorWindow:
-    """Shows a view on one connection, and reports each click with the question that was visible. Raises CannotDrawError."""
+    """Shows a view on one connection, and reports each click with the question that was visible.
+
+    Raises CannotDrawError.
+    """
 
     def __init__(self, connection: Any, on_click: Callable[[Action, Question | None], None]) -> None:
         self._connection, self._on_click = connection, on_click
@@ -41,11 +44,11 @@ class IndicatorWindow:
         self._arms_at = 0.0
         """When to draw Allow and Once as enabled, on the monotonic clock."""
         self._appeared_ms: int | None = None
-        """When the question appeared, on the X server's clock: a click counts by when it happened, not when it is read."""
+        """When the question appeared, on the X server's clock. A click is timed by when it happened, not was read."""
         self._stamps_pending = 0
 
     def close(self) -> None:
-        """Free the renderer. The window goes with the connection."""
+        """Free the renderer. The window is destroyed with the connection."""
         self._canvas.close()
 
     def update(self, view: DesktopView, *, is_at_top: bool) -> None:
@@ -74,7 +77,7 @@ class IndicatorWindow:
             self._restart_arming()
 
     def handle(self, event: Any) -> None:
-        """Process an X event. Events that another program sent are no clicks."""
+        """Process an X event. Synthetic events from other programs do not count as clicks."""
         if event.send_event or self._window is None:
             return
         if event.type == X.PropertyNotify and event.window == self._window and event.atom == Xatom.WM_ICON_NAME:
@@ -135,7 +138,7 @@ class IndicatorWindow:
             return False
 
     def _is_covered(self) -> bool:
-        """Look at the stacking order, because a compositing manager suppresses visibility events."""
+        """Check the stacking order, because a compositing manager suppresses visibility events."""
         stack = self._root.query_tree().children
         if self._panel is None or self._window not in stack:
             return False
@@ -168,7 +171,7 @@ class IndicatorWindow:
         self._buttons, self._stamps_pending = {}, 0
 
     def _draw(self, panel: PanelLayout) -> None:
-        """Make the picture the window's background, which the server repaints without asking."""
+        """Set the rendered panel as the window's background, which the server repaints automatically."""
         window, (_, _, width, height) = self._window, panel.box
         pixels = self._canvas.render(width, height, panel.shapes)
         pixmap = self._root.create_pixmap(width, height, self._depth)
