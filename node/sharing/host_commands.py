@@ -1,6 +1,6 @@
 """The owner's commands for a shared desktop. The terminal and the web UI use the same implementation.
 
-terminal ── `parse_command` ─────────────────────────────────────┐
+terminal ── `parse_command` ──────────────────────────────────────┐
 web UI ─→ daemon ─→ journals/SESSION/owner ── `command_from_args` ┴─→ `execute` ─→ result shown in the terminal
 """
 

@@ -279,8 +279,9 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
             (place / "layouts").write_text(_layouts())
             server = await trio.to_thread.run_sync(RdpServer, display, lock, place)
             # fmt: off
-            wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc", "--tmpfs", "/run",
-                    "--dir", "/run/xrdp/sockdir", "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini",
+            wall = ["bwrap", "--die-with-parent", "--unshare-pid", "--dev-bind", "/", "/", "--proc", "/proc",
+                    "--tmpfs", "/run", "--dir", "/run/xrdp/sockdir",
+                    "--ro-bind", f"{place}/channels", "/etc/xrdp/sesman.ini",
                     "--ro-bind", f"{place}/layouts", LAYOUTS, "--"]
             # fmt: on
             begin = f"DISPLAY={lock} HOME={place} {XRDP}-chansrv & exec {XRDP} -n -c {place}/config"

@@ -13,14 +13,17 @@ from node.exits import CommandError
 from node.sharing.host_commands import DeskOrder, DeskOrders, typed
 from node.sharing.permissions import COPY, PASTE
 
-HELP: Final = """allow            let guests use keyboard and mouse; `allow paste` lets them bring text, `allow copy` take what is copied here,
-                 `allow upload` send files, `allow download` fetch what you put beside them, `allow sound` hear what is recorded
-allow … once     one text or file, or keyboard and mouse until the last guest leaves
+HELP: Final = """allow            let guests use keyboard and mouse, or name other rights:
+                 `allow paste` to paste here, `allow copy` to receive what is copied here,
+                 `allow upload` to send files, `allow download` to fetch files from the shared directory,
+                 `allow sound` to hear the recorded sound
+allow … once     allow one text or file, or keyboard and mouse until the last guest leaves
 deny             revoke every right at once, or `deny keyboard` and so on
 who              list the guests and their round-trip times
 invite           invite one more guest; `invite watch` invites an observer
 end NODE         disconnect a guest
-again NODE       let a guest join later sessions without an invitation, for 30 days; `again NODE 90` for 90, at most 730
+again NODE       let a guest join later sessions without an invitation, for 30 days;
+                 `again NODE 90` for 90 days (at most 730)
 Ctrl-C           end the session"""
 
 

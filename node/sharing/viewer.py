@@ -121,7 +121,9 @@ class Visit:
                 here = f"127.0.0.1:{self._port}"
                 is_ours = headers.get("host") == here and headers.get("origin") in {None, f"http://{here}"}
                 if not is_ours or not secrets.compare_digest(token, self._token):
-                    await connection.answer(403, b"this desktop is shown in the browser of its guest alone\n")
+                    await connection.answer(
+                        403, b"this desktop is available only at the address that its guest was given\n"
+                    )
                     return
                 if name.startswith(FILES):
                     if not await self._files.serve(connection, request, name.removeprefix(FILES)):

@@ -13,7 +13,7 @@ from pipeline.sealing.sealed_file import Flags
 from pipeline.stream import Stream
 
 Repair = Callable[[], str]
-"""Tries to replace a session's damaged or missing chunks, and returns what to tell the user if one is still bad."""
+"""Tries to replace a session's damaged or missing chunks, and returns the advice for the user if one is still bad."""
 
 
 class DamagedChunkError(LucidError):

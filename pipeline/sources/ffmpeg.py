@@ -33,7 +33,8 @@ class Program:
         # fmt: off
         command = [
             "ffmpeg", "-hide_banner", "-nostats", "-loglevel", "error", *chosen.program,
-            "-f", "rawvideo", "-pix_fmt", "yuv420p", "-video_size", f"{width}x{height}", "-framerate", str(fps), "-i", "pipe:0",
+            "-f", "rawvideo", "-pix_fmt", "yuv420p", "-video_size", f"{width}x{height}", "-framerate", str(fps),
+            "-i", "pipe:0",
             "-vf", chosen.upload, "-fps_mode", "passthrough", "-c:v", chosen.name, *options,
             "-g", str(KEY_PICTURES), "-bf", "0", "-bsf:v", "dump_extra=freq=keyframe",
             "-colorspace", "bt709", "-color_range", "tv", "-color_primaries", "bt709", "-color_trc", "bt709",

@@ -87,7 +87,7 @@ def parameters_and_picture(stream: bytes) -> tuple[list[bytes], bytes, bool]:
     """Split an Annex B stream into parameter sets, the other NAL units with length prefixes, and a keyframe flag."""
     parameters, picture, key = list[bytes](), list[bytes](), False
     for unit in stream.split(b"\0\0\1")[1:]:
-        whole = unit.rstrip(b"\0")  # the next start code may have a fourth byte, and a unit never ends with zero
+        whole = unit.rstrip(b"\0")  # the next start code may have a fourth byte, and a NAL unit never ends with zero
         kind = whole[0] & 31 if whole else _DELIMITER
         key |= kind == _IDR
         if kind in {_SPS, _PPS}:

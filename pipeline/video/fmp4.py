@@ -22,55 +22,6 @@ class MalformedVideoError(LucidError):
     """The data is not valid fragmented MP4, for example because the encoder is broken or crashed while writing."""
 
 
-class Splitter:
-    """Cuts one encoder's output into pieces that a player can take one by one.
-
-    The first piece is everything up to the end of the first `mdat` after a `moof`: the initialisation (`ftyp`, `moov`)
-    and the first fragment. Every later piece ends with the next such `mdat`; other boxes stay with what follows them.
-    """
-
-    def __init__(self) -> None:
-        self._pending = bytearray()
-        self._at = 0  # of the next box header in `_pending`
-        self._fragment = False  # a `moof` has been passed since the last cut
-
-    @property
-    def pending(self) -> int:
-        """Bytes taken in that do not make a whole piece yet."""
-        return len(self._pending)
-
-    def feed(self, data: bytes) -> list[bytes]:
-        """The pieces that these bytes complete, in order.
-
-        Raises MalformedVideo at the first impossible box, but not before what was complete ahead of it has been
-        returned: in that case the next call raises.
-        """
-        self._pending += data
-        pieces: list[bytes] = []
-        try:
-            while (box := _header(self._pending, self._at, PIECE_BYTES_MAX - self._at)) is not None:
-                name, size = box
-                if self._at + size > len(self._pending):
-                    break
-                self._at += size
-                self._fragment |= name == b"moof"
-                if self._fragment and name == b"mdat":
-                    pieces.append(bytes(self._pending[: self._at]))
-                    del self._pending[: self._at]
-                    self._at, self._fragment = 0, False
-        except MalformedVideoError:
-            if not pieces:
-                raise
-        return pieces
-
-    def finish(self) -> bytes:
-        """What was fed and returned in no piece: empty after an orderly end, else the start of something unfinished."""
-        tail = bytes(self._pending)
-        self._pending.clear()
-        self._at, self._fragment = 0, False
-        return tail
-
-
 def boxes(
     data: Iterable[bytes],
     wanted: Container[bytes] = frozenset(),
@@ -114,7 +65,7 @@ def epochs(data: Iterable[bytes]) -> Iterator[int]:
     return (place for name, place, _, _ in boxes(data) if name == b"ftyp")
 
 
-def _header(data: bytearray, at: int, size_max: int = PIECE_BYTES_MAX) -> tuple[bytes, int] | None:
+def _header(data: bytearray, at: int) -> tuple[bytes, int] | None:
     """Return the type and total size of the box at `at`, or None if its header is incomplete."""
     head = data[at : at + _LONG]
     if len(head) < _SHORT:
@@ -125,6 +76,6 @@ def _header(data: bytearray, at: int, size_max: int = PIECE_BYTES_MAX) -> tuple[
             return None
         size, least = int.from_bytes(head[8:], "big"), _LONG
     # Size 0, "to the end of the file", is legal in a file and useless in a stream: FFmpeg does not write it.
-    if not least <= size <= size_max or not (name in _USUAL or all(0x20 <= letter <= 0x7E for letter in name)):
+    if not least <= size <= PIECE_BYTES_MAX or not (name in _USUAL or all(0x20 <= letter <= 0x7E for letter in name)):
         raise MalformedVideoError(f"invalid fragmented MP4 box: type {name!r}, {size} bytes")
     return name, size

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipeline.video.boxes import BRAND, STILL_MS, beginning, box, frame, parameters_and_picture, parts_of
-from pipeline.video.fmp4 import Splitter, epochs
+from pipeline.video.fmp4 import boxes, epochs
 
 SPS, PPS = bytes.fromhex("6742c00ad90b09a8"), bytes.fromhex("68cb83cb20")
 
@@ -34,7 +34,7 @@ def test_a_frame_says_where_its_picture_is_and_when(number: int, ms: int, pictur
 
 def test_each_frame_is_a_piece_and_the_first_has_its_epochs_beginning() -> None:
     head, frames = beginning([SPS, PPS], 64, 48), [frame(n, 10 * n, b"x" * n, key=n == 1) for n in range(1, 4)]
-    assert Splitter().feed(head + b"".join(frames)) == [head + frames[0], *frames[1:]]
+    assert [name for name, _, _, _ in boxes([head, *frames])] == [b"ftyp", b"moov", *[b"moof", b"mdat"] * 3]
     assert list(epochs([head, *frames, head, *frames])) == [0, len(head + b"".join(frames))]
     assert head[8:12] == b"iso5"
     assert BRAND in head[16 : int.from_bytes(head[:4], "big")]

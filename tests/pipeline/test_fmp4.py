@@ -1,10 +1,10 @@
-from itertools import pairwise
+from itertools import islice, pairwise
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError, Splitter, epochs
+from pipeline.video.fmp4 import PIECE_BYTES_MAX, MalformedVideoError, boxes, epochs
 
 
 def box(name: bytes, body: bytes = b"", *, long: bool = False) -> bytes:
@@ -36,38 +36,6 @@ def portions(draw: st.DrawFn, data: bytes) -> list[bytes]:
     return [data[a:b] for a, b in pairwise([0, *cuts, len(data)])]
 
 
-@given(st.data(), heads, st.lists(fragments, min_size=1, max_size=5), st.binary(max_size=7))
-def test_pieces_are_the_fragments_however_the_bytes_arrive(
-    data: st.DataObject, head: bytes, parts: list[bytes], tail: bytes
-) -> None:
-    splitter, pieces = Splitter(), []
-    for portion in data.draw(portions(head + b"".join(parts) + tail)):
-        pieces += splitter.feed(portion)
-    assert pieces == [head + parts[0], *parts[1:]]
-    assert splitter.pending == len(tail)
-    assert splitter.finish() == tail
-    assert splitter.finish() == b""
-
-
-@given(st.data(), st.binary(max_size=200))
-def test_no_byte_is_lost_whatever_they_are(data: st.DataObject, garbage: bytes) -> None:
-    """Any input, split anyhow: the same pieces, the same verdict, and pieces plus tail are the input."""
-
-    def run(fed: list[bytes]) -> tuple[list[bytes], bytes, bool]:
-        splitter, pieces, refused = Splitter(), [], False
-        for portion in [*fed, b""]:
-            try:
-                pieces += splitter.feed(portion)
-            except MalformedVideoError:
-                refused = True
-        return pieces, splitter.finish(), refused
-
-    whole = box(b"ftyp") + box(b"moof") + box(b"mdat", b"xyz") + garbage
-    pieces, tail, refused = run(data.draw(portions(whole)))
-    assert b"".join(pieces) + tail == whole
-    assert run([whole]) == (pieces, tail, refused)
-
-
 @pytest.mark.parametrize(
     "garbage",
     [
@@ -77,16 +45,14 @@ def test_no_byte_is_lost_whatever_they_are(data: st.DataObject, garbage: bytes) 
         (PIECE_BYTES_MAX + 1).to_bytes(4, "big") + b"mdat",
         (1).to_bytes(4, "big") + b"mdat" + (1 << 63).to_bytes(8, "big"),
         (16).to_bytes(4, "big") + b"\x00\x01\x02\x03" + bytes(8),
-        box(b"free", bytes(100)) + (PIECE_BYTES_MAX - 50).to_bytes(4, "big") + b"mdat",
     ],
 )
 def test_garbage_is_refused_after_what_was_complete(garbage: bytes) -> None:
     good = box(b"ftyp") + box(b"moov") + box(b"moof") + box(b"mdat", b"frame")
-    splitter = Splitter()
-    assert splitter.feed(good + garbage) == [good]
+    found = boxes([good + garbage])
+    assert [name for name, _, _, _ in islice(found, 4)] == [b"ftyp", b"moov", b"moof", b"mdat"]
     with pytest.raises(MalformedVideoError):
-        splitter.feed(b"")
-    assert splitter.finish() == garbage
+        next(found)
 
 
 @given(st.data(), st.lists(st.tuples(heads, st.lists(fragments, max_size=3)), max_size=4), st.binary(max_size=7))

@@ -44,7 +44,7 @@ class IndicatorWindow:
         self._arms_at = 0.0
         """When to draw Allow and Once as enabled, on the monotonic clock."""
         self._appeared_ms: int | None = None
-        """When the question appeared, on the X server's clock. A click is timed by when it happened, not was read."""
+        """When the question appeared, on the X server's clock. Clicks count by their timestamp, not their arrival."""
         self._stamps_pending = 0
 
     def close(self) -> None:

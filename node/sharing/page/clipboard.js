@@ -1,7 +1,7 @@
-// The clipboards of the guest and of the desktop: text, pictures and files.
+// The clipboards of the guest and of the desktop: text, images and files.
 //
 // Ctrl+V pastes what was copied last, on either side. The guest's clipboard is sent only when it is the one to be pasted
-// and pasting is allowed; in doubt it stays here. A button shows which clipboard is next, and switches to the other.
+// and pasting is allowed; if in doubt, it is not sent. A button shows which clipboard is next, and switches to the other.
 "use strict"
 const TEXT_BYTES_MAX = 200000
 const CONFIRM_MS = 15000 // a desktop that reports copies has done so by then, even over a stalled connection
@@ -64,13 +64,13 @@ source.title = "Choose which clipboard Ctrl+V pastes"
 source.onclick = () => {
   if (!allowed.includes("paste")) return askToPaste()
   preferDesktop(!pastesDesktop())
-  say(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
+  setStatus(`press Ctrl+V to paste the clipboard of ${pastesDesktop() ? "the remote desktop" : "this computer"}`)
 }
 
 function askToPaste(outcome = "your clipboard was not sent") {
-  if (!possible.includes("paste")) return say(`${outcome}: the policy of this session never allows pasting`)
+  if (!possible.includes("paste")) return setStatus(`${outcome}: the policy of this session never allows pasting`)
   send("A", "paste")
-  say(`${outcome}: the owner has to allow pasting first`)
+  setStatus(`${outcome}: the owner has to allow pasting first`)
 }
 
 // ---------------------------------------------------------------- to the desktop
@@ -88,44 +88,44 @@ function finishPaste() { // at the next key event: a browser may fire no `paste`
 
 text.onpaste = event => {
   event.preventDefault()
-  const held = pasteKeys, strike = () => act("k", "v", held ?? "c")
+  const held = pasteKeys, pressPaste = () => act("k", "v", held ?? "c")
   pasteKeys = null
   if (!held && performance.now() - middleClickAt < MIDDLE_CLICK_MS) return // on Linux that pastes the guest's selection
-  const written = event.clipboardData.getData("text/plain"), files = [...event.clipboardData.files ?? []]
-  const content = fingerprint(written, files)
+  const pastedText = event.clipboardData.getData("text/plain"), files = [...event.clipboardData.files ?? []]
+  const content = fingerprint(pastedText, files)
   const isNewCopy = (lastSeen ?? content) !== content
   lastSeen = content
-  if (!written && !files.length) return strike()
+  if (!pastedText && !files.length) return pressPaste()
   if (held && pastesDesktop() && (baseline ?? content) === content) {
     if (baseline === null && hasLeft && allowed.includes("paste"))
-      say("pasted what was copied on the remote desktop; to paste your own clipboard, click “Paste from”")
+      setStatus("pasted what was copied on the remote desktop; to paste your own clipboard, click “Paste from”")
     baseline = content
-    return strike()
+    return pressPaste()
   }
   if (!allowed.includes("paste")) {
     const pastesAnyway = held && !isNewCopy // a guest who has just copied here does not mean the desktop's clipboard
     askToPaste(pastesAnyway ? "pasted the remote desktop's clipboard, not yours" : "your clipboard was not sent")
-    return pastesAnyway && strike()
+    return pastesAnyway && pressPaste()
   }
   preferDesktop(false)
-  if (written) pasteText(written, strike)
-  else pasteFiles(files, strike)
+  if (pastedText) pasteText(pastedText, pressPaste)
+  else pasteFiles(files, pressPaste)
 }
 
-const fingerprint = (written, files = []) => JSON.stringify([written.replaceAll("\r\n", "\n"), files.map(file => [file.name, file.size])])
+const fingerprint = (pastedText, files = []) => JSON.stringify([pastedText.replaceAll("\r\n", "\n"), files.map(file => [file.name, file.size])])
 
-function pasteText(written, strike) {
-  if (new TextEncoder().encode(written).length > TEXT_BYTES_MAX) return say("the clipboard takes 200 kB of text: send it as a file")
-  send("P", written)
-  strike()
+function pasteText(pastedText, pressPaste) {
+  if (new TextEncoder().encode(pastedText).length > TEXT_BYTES_MAX) return setStatus("the clipboard accepts up to 200 kB of text: send it as a file")
+  send("P", pastedText)
+  pressPaste()
 }
 
-function pasteFiles(files, strike) {
-  if (files.length === 1 && files[0].type === "image/png" && files[0].name === "image.png") // as browsers call one without a file
-    return offer(files, "paste", () => ({as: "image/png"}), strike)
-  const beside = [] // with the last one all of them are in the clipboard there
+function pasteFiles(files, pressPaste) {
+  if (files.length === 1 && files[0].type === "image/png" && files[0].name === "image.png") // the name that browsers give to a copied image
+    return offer(files, "paste", () => ({as: "image/png"}), pressPaste)
+  const beside = [] // the last upload names the others, so that all of them are put on the remote clipboard
   offer(files, "upload", () => beside.length === files.length - 1 ? {beside} : {}, name => {
-    if (beside.push(name) === files.length) strike()
+    if (beside.push(name) === files.length) pressPaste()
   })
 }
 
@@ -136,9 +136,9 @@ function take(copied) {
   keep(() => navigator.clipboard.writeText(copied).then(() => { baseline = fingerprint(copied) }))
 }
 
-async function takePicture(told) {
+async function onRemoteImage(info) {
   preferDesktop(true)
-  if (told.most) return say(`what was copied there is larger than ${size_of(told.most)}, and stays there`)
+  if (info.most) return setStatus(`the content copied on the remote desktop is larger than ${formatSize(info.most)} and was not transferred`)
   const found = await fetch(`files/picture.png?as=${encodeURIComponent('"image/png"')}`)
   if (!found.ok) return
   const picture = await found.blob()
@@ -146,7 +146,7 @@ async function takePicture(told) {
     .then(() => { baseline = null }))
 }
 
-async function keep(write) { // a browser may want a click before it lets a page write to the clipboard
+async function keep(write) { // a browser may require a click before it lets a page write to the clipboard
   const done = () => { $("take").hidden = true }
   $("take").onclick = () => write().then(done)
   // Without a recent key or click, Chromium opens a permission prompt that takes the keyboard.

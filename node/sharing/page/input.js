@@ -1,24 +1,24 @@
-// Mouse, fingers and keyboard of the guest, for the desktop.
+// Sends the guest's mouse, touch and keyboard input to the desktop.
 "use strict"
 const text = $("text"), TICK_MS = 33, STEP_PX = 100, HOLD_MS = 500, STILL_PX = 10, FINGER_PX = 30, ZOOM_MAX = 6, STEPS_MAX = 20
 const BUTTONS = [1, 2, 3, 8, 9] // X's numbers for a browser's left, middle, right, back and forward
 let waiting = [], moved = null, wheel = [0, 0], wheelModifiers = "", pressed = new Set()
 
-function flush() { // one message a tick, moves of the mouse joined
+function flush() { // sends one message per tick, with mouse moves coalesced
   if (moved) waiting.unshift(moved)
   const steps = wheel.map(Math.trunc)
   if (steps.some(Boolean)) waiting.push(...wheelModifiers ? wheelButtons(steps) : [["w", ...steps]])
   if (waiting.length) send("I", JSON.stringify(waiting))
   waiting = []; moved = null; wheel = wheel.map((one, i) => one - steps[i])
 }
-function wheelButtons(steps) { // "w" has no modifiers, but every release knows the wheel as buttons 4 to 7
+function wheelButtons(steps) { // "w" has no modifiers, but every release of Lucid accepts the wheel as buttons 4 to 7
   const numbers = steps.flatMap((count, axis) => Array(Math.min(Math.abs(count), STEPS_MAX)).fill(4 + 2 * axis + (count > 0)))
   return numbers.flatMap(number => [true, false].map(isDown => ["b", number, isDown, wheelModifiers]))
 }
 function act(...done) { flush(); waiting.push(done); flush() }
 
-function place({clientX, clientY}) {
-  const shown = canvas.getBoundingClientRect(), {x, y} = monitors[looked - 1] ?? {x: 0, y: 0}
+function pointerPosition({clientX, clientY}) {
+  const shown = canvas.getBoundingClientRect(), {x, y} = monitors[selectedMonitor - 1] ?? {x: 0, y: 0}
   const on = (at, from, size, pixels) => Math.max(0, Math.min(pixels - 1, Math.floor((at - from) * pixels / size)))
   return [
     "m",
@@ -38,15 +38,15 @@ function press(number, isDown, event) {
   noteButton(number)
   act("b", number, isDown, event ? modifiers(event) : "")
 }
-function letGo() { for (const number of pressed) press(number, false) }
+function releaseButtons() { for (const number of pressed) press(number, false) }
 
-function mouse(event) { // a second button comes as a move
-  moved = place(event)
+function onMouse(event) { // a second button press arrives as a pointermove event
+  moved = pointerPosition(event)
   const number = BUTTONS[event.button], isDown = Boolean(event.buttons & [1, 4, 2, 8, 16][event.button])
   if (number && isDown !== pressed.has(number)) press(number, isDown, event)
 }
 
-function roll(x, y, held = "") {
+function scrollWheel(x, y, held = "") {
   if (held !== wheelModifiers) {
     flush()
     wheel = [0, 0]
@@ -54,37 +54,37 @@ function roll(x, y, held = "") {
   wheelModifiers = held
   wheel = [wheel[0] + y, wheel[1] + x]
 }
-canvas.onwheel = event => { // a touchpad tells many small parts of a step
+canvas.onwheel = event => { // a touchpad reports many fractions of a step
   const step = [STEP_PX, 3, 1][event.deltaMode]
   tapped = ""
-  roll(event.deltaX / step, event.deltaY / step, modifiers(event))
+  scrollWheel(event.deltaX / step, event.deltaY / step, modifiers(event))
   event.preventDefault()
 }
 canvas.oncontextmenu = canvas.onauxclick = event => event.preventDefault()
 addEventListener("blur", () => {
   tapped = ""
-  letGo()
+  releaseButtons()
 })
 setInterval(flush, TICK_MS)
 
-// ---------------------------------------------------------------- fingers
-// One: a tap is a click, a long one the right button, a drag holds the left. Two: they scroll, and enlarge the picture.
+// ---------------------------------------------------------------- touch
+// One finger: a tap clicks, a long press right-clicks, and a drag holds the left button. Two fingers scroll or zoom.
 
-const fingers = new Map() // where each came down, and where it is
+const fingers = new Map() // the start and current position of each finger
 let first = null, hold = 0, zoom = 1, shift = [0, 0], isTouched = false, gesture = ""
 
 const at = event => [event.clientX, event.clientY]
 const minus = ([x, y], [a, b]) => [x - a, y - b]
 const middle = ([a, b]) => [(a[0] + b[0]) / 2, (a[1] + b[1]) / 2]
 
-function meant() { // two fingers go the same way, or apart; one may rest meanwhile
+function detectGesture() { // two fingers move in the same direction or apart; one of them may be still
   const [a, b] = [...fingers.values()].map(one => minus(one.now, one.from))
   const [shorter, longer] = [Math.hypot(...a), Math.hypot(...b)].sort((one, other) => one - other)
-  if (shorter > STILL_PX) return a[0] * b[0] + a[1] * b[1] > 0 ? "scroll" : "enlarge"
-  return longer > 4 * STILL_PX ? "enlarge" : ""
+  if (shorter > STILL_PX) return a[0] * b[0] + a[1] * b[1] > 0 ? "scroll" : "zoom"
+  return longer > 4 * STILL_PX ? "zoom" : ""
 }
 
-function enlarge(by, [x, y]) { // what is under the fingers stays there
+function zoomBy(by, [x, y]) { // keeps the point under the fingers in place
   const next = Math.max(1, Math.min(ZOOM_MAX, zoom * by)), {left, top, width, height} = canvas.getBoundingClientRect()
   const centre = [left + width / 2, top + height / 2], grown = next / zoom, before = zoom
   shift = next === 1 ? [0, 0] : [shift[0] + (x - centre[0]) * (1 - grown), shift[1] + (y - centre[1]) * (1 - grown)]
@@ -94,45 +94,45 @@ function enlarge(by, [x, y]) { // what is under the fingers stays there
   canvas.style.transform = `translate(${shift[0]}px, ${shift[1]}px) scale(${zoom})`
 }
 
-function two(before, now) {
-  gesture ||= meant()
+function onTwoFingers(before, now) {
+  gesture ||= detectGesture()
   const [x, y] = minus(middle(now), middle(before))
-  if (gesture === "enlarge") enlarge(Math.hypot(...minus(...now)) / Math.hypot(...minus(...before)), middle(now))
-  else if (gesture && zoom === 1) roll(-x / FINGER_PX, -y / FINGER_PX)
+  if (gesture === "zoom") zoomBy(Math.hypot(...minus(...now)) / Math.hypot(...minus(...before)), middle(now))
+  else if (gesture && zoom === 1) scrollWheel(-x / FINGER_PX, -y / FINGER_PX)
   else if (gesture) {
     shift = [shift[0] + x, shift[1] + y]
-    enlarge(1, middle(now))
+    zoomBy(1, middle(now))
   }
 }
 
-function one(event) {
+function onOneFinger(event) {
   const isDrag = Math.hypot(...minus(at(event), at(first))) > STILL_PX
   if (!pressed.size && (isDrag || event.type === "pointerup")) {
     clearTimeout(hold)
-    moved = place(first)
+    moved = pointerPosition(first)
     press(1, true)
   }
-  if (pressed.size) moved = place(event)
+  if (pressed.size) moved = pointerPosition(event)
 }
 
-function touch(event) {
+function onTouch(event) {
   const places = () => [...fingers.values()].slice(0, 2).map(finger => finger.now), before = places()
   if (event.type === "pointerdown") {
     fingers.set(event.pointerId, {from: at(event), now: at(event)})
     clearTimeout(hold)
-    letGo()
+    releaseButtons()
     first = fingers.size === 1 ? event : null
     gesture = ""
-    if (first) hold = setTimeout(() => { moved = place(first); press(3, true); letGo(); first = null }, HOLD_MS)
+    if (first) hold = setTimeout(() => { moved = pointerPosition(first); press(3, true); releaseButtons(); first = null }, HOLD_MS)
     return
   }
   if (!fingers.has(event.pointerId)) return
   fingers.get(event.pointerId).now = at(event)
-  if (fingers.size > 1) two(before, places())
-  else if (first) one(event)
+  if (fingers.size > 1) onTwoFingers(before, places())
+  else if (first) onOneFinger(event)
   if (event.type === "pointermove") return
   clearTimeout(hold)
-  letGo()
+  releaseButtons()
   fingers.delete(event.pointerId)
 }
 
@@ -142,18 +142,18 @@ for (const type of ["pointerdown", "pointermove", "pointerup", "pointercancel"])
     event.preventDefault()
     isTouched = event.pointerType === "touch"
     $("type").hidden = !isTouched
-    if (isTouched) touch(event)
+    if (isTouched) onTouch(event)
     else {
-      mouse(event)
+      onMouse(event)
       if (type === "pointerdown") focusKeyboard()
     }
   })
 
 // ---------------------------------------------------------------- keyboard
-// Characters come as `input`, whatever keyboard, dead key or input method made them; all other keys as strokes.
+// Characters arrive as `input` events, from any keyboard, dead key or input method. Other keys are sent as strokes.
 
-const FILLING = "\u200b" // what a telephone's keyboard has to delete, since it tells no key for that
-const SILENT = [
+const PLACEHOLDER = "\u200b" // phone keyboards report no Backspace key, so they need something to delete
+const IGNORED_KEYS = [
   "Dead", "Process", "Unidentified", "Compose", "Shift", "Control", "Alt", "Meta", "OS", "Super", "Hyper", "AltGraph",
   "CapsLock", "NumLock", "ScrollLock", "GroupNext", "GroupPrevious", "GroupFirst", "GroupLast", "ModeChange"
 ]
@@ -182,7 +182,7 @@ text.onkeydown = event => {
   const held = modifiers(event)
   finishPaste()
   tapped = event.key in TAPS && held.replace(event.key === "Alt" ? "a" : "m", "") === "" && (tapped || !event.repeat) ? event.key : ""
-  if (event.isComposing || SILENT.includes(event.key)) return
+  if (event.isComposing || IGNORED_KEYS.includes(event.key)) return
   if ([...event.key].length === 1 && typesText(event, event.getModifierState("AltGraph"))) return
   const key = shortcutKey(event)
   if (startPaste(key, held)) return // the browser's `paste` event follows
@@ -198,14 +198,14 @@ text.onkeyup = event => {
   }
   tapped = ""
 }
-text.value = FILLING
+text.value = PLACEHOLDER
 for (const name of ["input", "compositionend"])
   text.addEventListener(name, event => {
     if (event.isComposing) return
-    const typed = text.value.replaceAll(FILLING, "")
+    const typed = text.value.replaceAll(PLACEHOLDER, "")
     if (typed) act("t", typed)
     else if (!text.value) act("k", "Backspace", "")
-    text.value = FILLING
+    text.value = PLACEHOLDER
   })
 text.ondrop = event => event.preventDefault()
 
@@ -232,9 +232,9 @@ document.addEventListener("keydown", event => { // the focus is still elsewhere,
   if (document.activeElement === text) text.onkeydown(event)
 }, true)
 text.onblur = () => setTimeout(() => { if (!isTouched && document.activeElement === document.body) reclaimFocus() }, 0)
-$("type").onclick = focusKeyboard // a telephone shows its keyboard then
+$("type").onclick = focusKeyboard // opens a phone's on-screen keyboard
 
-// ---------------------------------------------------------------- shortcuts that the guest's browser or desktop keeps
+// ---------------------------------------------------------------- shortcuts that the guest's browser or desktop intercepts
 
 const RESERVED = {
   "Ctrl+T": ["t", "c"], "Ctrl+W": ["w", "c"], "Ctrl+N": ["n", "c"], "Ctrl+Q": ["q", "c"], "Ctrl+Shift+T": ["t", "cs"],

@@ -1,13 +1,13 @@
 // The dialogs: the policy that the guest agrees to before their node signs, and their display name.
 "use strict"
-function agree(words) {
+function showPolicy(words) {
   const dialog = $("policy"), list = dialog.querySelector("ul")
-  list.replaceChildren(...words.map(sentence => {
+  list.replaceChildren(...words.map(message => {
     const item = document.createElement("li")
-    item.textContent = sentence
+    item.textContent = message
     return item
   }))
-  // Only a button answers. A browser closes a dialog on a second Escape, whatever the page wants.
+  // Only a button counts as an answer. A browser always closes a dialog on a second Escape, so it is reopened.
   const answer = kind => () => {
     dialog.onclose = null
     dialog.close()
@@ -24,7 +24,7 @@ function agree(words) {
   open()
 }
 
-function withdrawPolicy() {
+function closePolicy() {
   $("policy").onclose = null
   $("policy").close()
 }

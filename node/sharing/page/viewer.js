@@ -1,16 +1,16 @@
-// The line to the desktop, and what the guest is told. The messages are those of node/sharing/protocol.py.
+// The connection to the desktop, and the status bar. The messages are defined in node/sharing/protocol.py.
 "use strict"
 const ASKABLE = ["keyboard", "mouse"]
 const REPLACED = 4000 // the close code when another tab has taken over
 const NOTE_MS = 20000
-let socket, noteTimer, allowed = [], asked = [], possible = [], watches = false, isOwnerActive = false, lostKeys = null, tries = 0, over = false
+let socket, noteTimer, allowed = [], asked = [], possible = [], watches = false, isOwnerActive = false, lostKeys = null, retries = 0, over = false
 
 function send(kind, content) { if (!holdBack(kind, content)) transmit(kind, content) }
 
 function transmit(kind, content) {
   if (kind === "I" || kind === "P") {
     if (!socket?.isAdmitted) return
-    remember(kind, content)
+    rememberInput(kind, content)
   }
   if (socket?.readyState !== 1) return
   const body = typeof content === "string" ? new TextEncoder().encode(content) : content
@@ -20,10 +20,10 @@ function transmit(kind, content) {
   socket.send(whole)
 }
 
-function say(sentence) { $("state").textContent = $("state").title = sentence }
+function setStatus(message) { $("state").textContent = $("state").title = message }
 
-function notify(sentence, stays = false) {
-  $("note").textContent = sentence
+function notify(message, stays = false) {
+  $("note").textContent = message
   $("note").hidden = false
   clearTimeout(noteTimer)
   if (!stays) noteTimer = setTimeout(() => { $("note").hidden = true }, NOTE_MS)
@@ -31,66 +31,66 @@ function notify(sentence, stays = false) {
 
 function describeRights() {
   if (suspended) return suspended
-  if (watches) return "you watch"
+  if (watches) return "view only: you are an observer"
   if (isOwnerActive) return "the owner is using the desktop: your keys wait, and your mouse is ignored"
   if (allowed.length) return `you may use: ${allowed.join(", ")}`
-  return possible.length ? "you may look; ask for more" : "you may look"
+  return possible.length ? "view only; you can ask for more rights" : "view only"
 }
 
-function ask(right) {
-  if (!possible.includes(right)) return say(`the policy of this session never allows: ${right}`)
+function requestRight(right) {
+  if (!possible.includes(right)) return setStatus(`the policy of this session never allows: ${right}`)
   send("A", right)
-  say(`the owner is asked for: ${right}`)
+  setStatus(`asked the owner for: ${right}`)
 }
 
-function welcome(told) {
-  [tries, watches, allowed] = [0, told.watches, []]
-  recoverInput(told.received)
+function onWelcome(info) {
+  [retries, watches, allowed] = [0, info.watches, []]
+  recoverInput(info.received)
   socket.isNew = socket.isAdmitted = true
-  say(describeRights())
+  setStatus(describeRights())
 }
 
-function tell(told) {
-  sent.since = told.since
+function applyStatus(info) {
+  sent.since = info.since
   const before = describeRights(), isFirst = socket.isNew
   socket.isNew = false
-  ;[allowed, possible] = [told.allowed, told.possible ?? []]
-  suspended = told.suspended ?? (told.missing ? `there is no picture: ${told.missing}` : "")
-  isOwnerActive = Boolean(told.owner_active)
-  noteCopies(told.copies)
-  if (told.lost_keys) {
-    const lost = told.lost_keys.total - (lostKeys ?? told.lost_keys.total)
-    if (lost) notify(`${lost} of the keys that guests typed did not arrive: ${told.lost_keys.reason}.`)
-    lostKeys = told.lost_keys.total
+  ;[allowed, possible] = [info.allowed, info.possible ?? []]
+  suspended = info.suspended ?? (info.missing ? `there is no video: ${info.missing}` : "")
+  isOwnerActive = Boolean(info.owner_active)
+  noteCopies(info.copies)
+  if (info.lost_keys) {
+    const lost = info.lost_keys.total - (lostKeys ?? info.lost_keys.total)
+    if (lost) notify(`${lost} of the keys that guests typed did not arrive: ${info.lost_keys.reason}.`)
+    lostKeys = info.lost_keys.total
   }
-  isGap = Boolean(told.missing) && !told.paused
-  if (isFirst || describeRights() !== before) say(describeRights())
-  const waits = told.asked || [], refused = asked.filter(right => !waits.includes(right) && !allowed.includes(right))
-  if (refused.length && !suspended) say(`the owner does not allow it now: ${refused.join(", ")}`)
+  isGap = Boolean(info.missing) && !info.paused
+  if (isFirst || describeRights() !== before) setStatus(describeRights())
+  const waits = info.asked || [], refused = asked.filter(right => !waits.includes(right) && !allowed.includes(right))
+  if (refused.length && !suspended) setStatus(`the owner declined your request: ${refused.join(", ")}`)
   if (!suspended) asked = waits
-  canvas.style.visibility = told.paused ? "hidden" : ""
-  $("recorded").textContent = told.missing ? "not recorded" : "recorded"
-  $("recorded").classList.toggle("off", Boolean(told.missing))
-  checkPicture()
+  canvas.style.visibility = info.paused ? "hidden" : ""
+  $("recorded").textContent = info.missing ? "not recorded" : "recorded"
+  $("recorded").classList.toggle("off", Boolean(info.missing))
+  checkStaleness()
   $("line").textContent = [
-    ...(told.guests > 1 ? [`${told.guests} are here`] : []),
-    ...(told.ms ? [`${told.ms} ms`] : []),
-    `since ${new Date(told.since).toLocaleTimeString()}`
+    ...(info.guests > 1 ? [`${info.guests} guests`] : []),
+    ...(info.ms ? [`${info.ms} ms`] : []),
+    `since ${new Date(info.since).toLocaleTimeString()}`
   ].join(" · ")
   for (const right of ASKABLE) $(right).hidden = watches || Boolean(suspended) || allowed.includes(right) || !possible.includes(right)
   $("files").hidden = watches
   $("fetch").hidden = allowed.includes("download") || !possible.includes("download")
   $("kept").hidden = !allowed.includes("download")
-  next()
+  uploadNext()
 }
 
 function endVisit(why) {
   over = text.disabled = true
   allowed = []
-  withdrawPolicy()
-  say(why)
+  closePolicy()
+  setStatus(why)
   for (const id of ["recorded", "line", "rename", "files", ...ASKABLE]) $(id).hidden = true
-  checkPicture()
+  checkStaleness()
 }
 
 function connect() {
@@ -101,42 +101,42 @@ function connect() {
   socket.binaryType = "arraybuffer"
   socket.onmessage = event => {
     const data = new Uint8Array(event.data), kind = String.fromCharCode(data[0]), body = data.subarray(1)
-    const facts = () => JSON.parse(new TextDecoder().decode(body))
-    if (kind === "E") begin(body)
+    const parseBody = () => JSON.parse(new TextDecoder().decode(body))
+    if (kind === "E") startSegment(body)
     else if (kind === "F") decode(body)
-    else if (kind === "s") hear(body)
-    else if (kind === "W") welcome(facts())
-    else if (kind === "R") tell(facts())
-    else if (kind === "M") choose(facts())
-    else if (kind === "X") take(facts())
-    else if (kind === "T") agree(facts())
-    else if (kind === "G") notify(facts(), true)
-    else if (kind === "x") takePicture(facts())
-    else if (kind === "l") list(facts())
-    else if (kind === "b") became(facts())
-    else if (kind === "N") endVisit(facts())
+    else if (kind === "s") decodeSound(body)
+    else if (kind === "W") onWelcome(parseBody())
+    else if (kind === "R") applyStatus(parseBody())
+    else if (kind === "M") setMonitors(parseBody())
+    else if (kind === "X") take(parseBody())
+    else if (kind === "T") showPolicy(parseBody())
+    else if (kind === "G") notify(parseBody(), true)
+    else if (kind === "x") onRemoteImage(parseBody())
+    else if (kind === "l") listFiles(parseBody())
+    else if (kind === "b") updateTransfer(parseBody())
+    else if (kind === "N") endVisit(parseBody())
   }
   socket.onclose = event => {
     socket.isAdmitted = false
     forgetFrames()
-    withdrawPolicy()
+    closePolicy()
     if (over) return
-    if (newest !== null) awaitPicture()
+    if (newest !== null) awaitVideo()
     ;[suspended, isGap] = ["", false]
     if (event.code === REPLACED) {
       $("here").hidden = false
       return endVisit("this desktop is now shown in another tab")
     }
-    say(`${event.reason || "the line is broken"}; trying again`)
-    setTimeout(connect, Math.min(1000, 100 * 2 ** tries++))
+    setStatus(`${event.reason || "the connection was lost"}; reconnecting`)
+    setTimeout(connect, Math.min(1000, 100 * 2 ** retries++))
   }
 }
 
 $("note").onclick = () => { $("note").hidden = true }
-for (const right of ASKABLE) $(right).onclick = () => ask(right)
+for (const right of ASKABLE) $(right).onclick = () => requestRight(right)
 $("here").onclick = connect
-setInterval(checkPicture, 200)
+setInterval(checkStaleness, 200)
 
-if (typeof VideoDecoder === "undefined") say("this browser cannot show it: take a Chromium, Firefox or Safari of today")
+if (typeof VideoDecoder === "undefined") setStatus("this browser cannot decode the video: use a current Chromium, Firefox or Safari")
 else connect()
 text.focus()

@@ -146,7 +146,7 @@ async def test_letters_arrive_after_every_control_and_the_wheel_keeps_its_modifi
             await window.xdotool("sleep", 1, "key", "--delay", 300, *keys.split(), "sleep", 0.5)
             arrived = names_of(await guest.received([38], [56]))
             assert arrived == ["ctrl+t"] * (control == "#shortcuts") + ["a", "b"], (control, keys)
-        await window.page.run("agree(['A policy.'])")
+        await window.page.run("showPolicy(['A policy.'])")
         await window.xdotool("sleep", 1)
         await window.click("dialog button")
         await window.until("!document.querySelector('dialog').open")
