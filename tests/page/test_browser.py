@@ -42,7 +42,7 @@ async def test_a_page_says_what_a_bundle_proves_loads_nothing_and_leaves_text_as
         for bundle, verdict in ((damaged, "Not valid"), (ANCHORED / "bundle.tar", "Intact")):
             carrying.write_bytes(page_with([bundle.read_bytes()]))
             await page.show(carrying)
-            assert (await found(page, "The bundle that this page carries")).startswith(verdict)
+            assert (await found(page, "The proof bundle included in this page")).startswith(verdict)
         await page.choose("#file", ANCHORED / "network")
         await found(page, "closed with this manifest in slot 21")
         await page.run("document.querySelector('#kept a').click()")
@@ -52,7 +52,7 @@ async def test_a_page_says_what_a_bundle_proves_loads_nothing_and_leaves_text_as
         await page.choose("#file", ANCHORED / "bundle.tar", ANCHORED / "network")
         said = await found(page, "bundle.tar")
         assert said.startswith("Intact")
-        assert "that it was closed with this manifest in slot 21, and not changed since" in said
+        assert "that the session was closed with this manifest in slot 21 and has not changed since" in said
         await page.choose("#file", noted)
         said = await found(page, "noted.tar")
         assert said.startswith("Intact")

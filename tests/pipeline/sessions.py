@@ -23,7 +23,6 @@ from consensus.encoding import encode
 from consensus.ids import NO_NETWORK, Address, Digest, Millis, NodeId, session_id
 from consensus.records import pack, unpack
 from consensus.signing import KeyPair
-from node.store.memory import MemoryChunks
 from pipeline.proofs.archive import VERSION, VERSION_NAME, chunk_name, end, header, padding
 from pipeline.proofs.bundle import Evidence
 from pipeline.proofs.manifest import (
@@ -49,6 +48,7 @@ from pipeline.sealing.writer import seal_chunk, sealing_buffer
 from pipeline.session import Places, Source, Terms, record
 from pipeline.stores import Interrupted
 from pipeline.stream import Fragment, Gap, Piece, Stream
+from tests.node.store.memory_chunks import MemoryChunks
 
 STARTED: Final = 1_700_000_000_000
 BOUNDS: Final = Bounds(4096, 8192, 300_000)

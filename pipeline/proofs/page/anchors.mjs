@@ -1,5 +1,5 @@
-// The rules of "Anchors" in docs/formats.md: what a network's chain says of a session, to whoever trusts the network's genesis.
-import { compared, decode, encode, hex, join, Malformed, same } from "./cbor.mjs"
+// Implements "Anchors" in docs/formats.md: verifies a session's anchors on a network's chain, trusting only its genesis.
+import { compareBytes, decode, encode, hex, join, MalformedError, same } from "./cbor.mjs"
 import { eventsOf, headerOf } from "./ethereum.mjs"
 import { pack, read } from "./records.mjs"
 import { digest, signedBy } from "./signing.mjs"
@@ -12,12 +12,12 @@ const next = (hour) => BigInt(hour) + 1n
 function votersOf(data) {
   const voters = []
   for (let at = 0; at < data.length; at += VOTER_BYTES) voters.push({ node: data.subarray(at, at + 32), key: data.subarray(at + 32, at + 64) })
-  const isOrdered = voters.every((one, at) => !at || compared(voters[at - 1].node, one.node) < 0)
-  if (!voters.length || data.length % VOTER_BYTES || !isOrdered) throw new Malformed("a list of voters is not one of nodes and keys in their order")
+  const isOrdered = voters.every((one, at) => !at || compareBytes(voters[at - 1].node, one.node) < 0)
+  if (!voters.length || data.length % VOTER_BYTES || !isOrdered) throw new MalformedError("a list of voters is not one of nodes and keys in their order")
   return voters
 }
 
-/** Shows that blocks are final, step by step from the genesis on. */
+/** Verifies the finality of blocks, one set of voters at a time, starting from the trust point. */
 class Proof {
   constructor(trust, progress) {
     this.trust = trust
@@ -28,35 +28,35 @@ class Proof {
   }
 
   async finality({ justifies: first, finalises: second }, where) {
-    const wrong = (what) => new Malformed(`${where}: ${what}`)
-    if (second.source_hour !== first.target_hour || !same(second.source, first.target)) throw wrong("the two certificates do not meet in one checkpoint")
-    if (BigInt(second.target_hour) !== next(first.target_hour)) throw wrong("the second certificate is not for the HOUR after the first")
-    if (first.source_hour >= first.target_hour) throw wrong("votes from no earlier HOUR")
-    if (first.target_hour <= this.points[this.points.length - 1].hour) throw wrong("its HOUR is over at what is final before it")
-    if (first.source_hour < this.points[0].hour) throw wrong("its votes surround those for what is final before it")
+    const invalid = (what) => new MalformedError(`${where}: ${what}`)
+    if (second.source_hour !== first.target_hour || !same(second.source, first.target)) throw invalid("the two certificates do not meet in one checkpoint")
+    if (BigInt(second.target_hour) !== next(first.target_hour)) throw invalid("the second certificate is not for the HOUR after the first")
+    if (first.source_hour >= first.target_hour) throw invalid("votes from no earlier HOUR")
+    if (first.target_hour <= this.points[this.points.length - 1].hour) throw invalid("its HOUR is over at what is final before it")
+    if (first.source_hour < this.points[0].hour) throw invalid("its votes surround those for what is final before it")
     if (this.points.some(({ hour, block }) => hour === first.source_hour && !same(block, first.source)))
-      throw wrong("its votes come from another checkpoint than the one that is justified")
+      throw invalid("its votes come from another checkpoint than the one that is justified")
     for (const one of [first, second]) this.counts.push(await this.votes(one, `${where}, the votes for HOUR ${one.target_hour}`))
   }
 
   async votes(one, where) {
-    const wrong = (what) => new Malformed(`${where}: ${what}`)
+    const invalid = (what) => new MalformedError(`${where}: ${what}`)
     const { voters } = this
     const bit = (place) => (one.voted[place >> 3] >> (place & 7)) & 1
     const isWhole = one.voted.length === Math.ceil(voters.length / 8)
-    for (let place = voters.length; place < 8 * one.voted.length; place++) if (bit(place)) throw wrong("they are of another number of voters")
-    if (!isWhole) throw wrong("they are of another number of voters")
+    for (let place = voters.length; place < 8 * one.voted.length; place++) if (bit(place)) throw invalid("they are of another number of voters")
+    if (!isWhole) throw invalid("they are of another number of voters")
     const agreed = voters.filter((_, place) => bit(place))
-    if (one.head_of.length !== agreed.length || one.signatures.length !== 64 * agreed.length) throw wrong("there are not as many heads and signatures as votes")
+    if (one.head_of.length !== agreed.length || one.signatures.length !== 64 * agreed.length) throw invalid("there are not as many heads and signatures as votes")
     const isOnce = new Set(one.heads.map(hex)).size === one.heads.length
-    if (!isOnce || [...new Set(one.head_of)].join() !== [...one.heads.keys()].join()) throw wrong("the heads are not listed once each and in order")
+    if (!isOnce || [...new Set(one.head_of)].join() !== [...one.heads.keys()].join()) throw invalid("the heads are not listed once each and in order")
     const isServer = agreed.some(({ node }) => same(node, this.trust.server))
     const isQuorum = voters.length < SMALL ? isServer && agreed.length - 1 >= Math.floor((voters.length - 1) / 2) : 2 * agreed.length > voters.length
-    if (!isQuorum) throw wrong(`${agreed.length} of ${voters.length} are no quorum`)
+    if (!isQuorum) throw invalid(`${agreed.length} of ${voters.length} are no quorum`)
     for (const [at, { node, key }] of agreed.entries()) {
       const vote = pack("Vote", { ...one, voter: node, head: one.heads[one.head_of[at]] })
       if (!signedBy(key, one.signatures.subarray(64 * at, 64 * at + 64), "vote", this.trust.network, vote))
-        throw wrong(`that of ${hex(node).slice(0, 8)} is not signed with its key`)
+        throw invalid(`that of ${hex(node).slice(0, 8)} is not signed with its key`)
       if (at % 16 === 15) await this.progress(0, 0)
     }
     return { votes: agreed.length, of: voters.length }
@@ -65,32 +65,32 @@ class Proof {
   async handOver({ finality, successors }, where) {
     const voters = votersOf(successors)
     const root = digest("voters", this.trust.network, successors)
-    if (![finality.justifies, finality.finalises].every((one) => same(one.successors, root))) throw new Malformed(`${where}: the votes name other successors than it lists`)
-    if (same(successors, join(...this.voters.flatMap(({ node, key }) => [node, key])))) throw new Malformed(`${where}: it hands over to those who vote already`)
+    if (![finality.justifies, finality.finalises].every((one) => same(one.successors, root))) throw new MalformedError(`${where}: the votes name other successors than it lists`)
+    if (same(successors, join(...this.voters.flatMap(({ node, key }) => [node, key])))) throw new MalformedError(`${where}: it hands over to those who vote already`)
     await this.finality(finality, where)
     this.voters = voters
     this.points = [finality.justifies, finality.finalises].map((one) => ({ hour: one.target_hour, block: one.target }))
   }
 }
 
-/** What a chain's proof shows to whoever trusts that point; throws Malformed with what is wrong first. */
+/** Verifies a chain proof from a trust point. Throws MalformedError for the first problem found. */
 export async function checkChain(value, trust, progress) {
   const chain = read("ChainProof", value)
   const names = value.get("headers").map((header) => digest("block", trust.network, encode(header)))
   const proof = new Proof(trust, progress)
-  if (chain.trust_hour !== trust.hour || !same(chain.trust_block, trust.block)) throw new Malformed("the proof begins at another point than the one that is trusted")
-  if (!chain.finality && chain.hand_overs.length) throw new Malformed("the hand-overs lead to no final checkpoint")
+  if (chain.trust_hour !== trust.hour || !same(chain.trust_block, trust.block)) throw new MalformedError("the proof begins at another point than the one that is trusted")
+  if (!chain.finality && chain.hand_overs.length) throw new MalformedError("the hand-overs lead to no final checkpoint")
   chain.headers.forEach((header, at) => {
-    if (at && !same(header.parent, names[at - 1])) throw new Malformed(`the header of slot ${header.slot} has another parent than the one before it`)
+    if (at && !same(header.parent, names[at - 1])) throw new MalformedError(`the header of slot ${header.slot} has another parent than the one before it`)
   })
   const final = chain.finality ? chain.finality.justifies.target : trust.block
-  if (!names.length || !same(names[names.length - 1], final)) throw new Malformed("the headers do not lead to the final checkpoint")
+  if (!names.length || !same(names[names.length - 1], final)) throw new MalformedError("the headers do not lead to the final checkpoint")
   for (const [at, one] of chain.hand_overs.entries()) await proof.handOver(one, `hand-over ${at + 1}`)
   if (chain.finality) await proof.finality(chain.finality, "the final checkpoint")
-  return { headers: new Map(names.map((name, at) => [hex(name), chain.headers[at]])), ...chainSays(chain, proof.counts) }
+  return { headers: new Map(names.map((name, at) => [hex(name), chain.headers[at]])), ...chainConclusions(chain, proof.counts) }
 }
 
-function chainSays(chain, counts) {
+function chainConclusions(chain, counts) {
   const proven = ["a history in which the genesis Server and its successors were honest contains this anchor"]
   const notProven = []
   if (counts.length) {
@@ -115,42 +115,42 @@ function chainSays(chain, counts) {
 function checkEvent(event, { opening, manifest, heads, manifestName }) {
   const agrees = (...pairs) => pairs.every(([one, other]) => (one instanceof Uint8Array ? same(one, other) : one === other))
   if (event.kind === "opened" && !agrees(...["owner", "uuid", "ephemeral", "policy"].map((name) => [event[name], opening[name]])))
-    throw new Malformed("the chain opened this session with another owner, key or policy")
+    throw new MalformedError("the chain opened this session with another owner, key or policy")
   if (event.kind === "headed" && !(event.number < heads.length && same(digest("head", opening.network, heads[event.number].body), event.head)))
-    throw new Malformed(`the chain has another head ${event.number} than the records`)
+    throw new MalformedError(`the chain has another head ${event.number} than the records`)
   const closing = [[event.manifest, manifestName], [event.root, manifest.root], [event.chunks, manifest.chunk_count], [event.heads, manifest.heads]]
-  if (event.kind === "closed" && !agrees(...closing)) throw new Malformed("the chain closed this session with another manifest")
+  if (event.kind === "closed" && !agrees(...closing)) throw new MalformedError("the chain closed this session with another manifest")
 }
 
-/** How far an intact session is on the chain of a network, or why that is not known. */
-export async function anchored(verdict, terms, progress) {
-  if (!verdict.anchors || verdict.faults.length) return { level: "none", why: "the bundle holds none" }
-  if (!terms) return { level: "unchecked", why: "its anchors take the network's genesis to check: name its file with --network FILE" }
-  if (!same(terms.network, verdict.opening.network))
-    return { level: "unchecked", why: `it belongs to another network than ${terms.name}: --network FILE names its file` }
+/** Returns how far an intact session is anchored on the chain, or why that is unknown. */
+export async function anchored(verdict, networkSpec, progress) {
+  if (!verdict.anchors || verdict.faults.length) return { level: "none", why: "the bundle contains no anchors" }
+  if (!networkSpec) return { level: "unchecked", why: "verifying its anchors requires the network's genesis: name the network file with --network FILE" }
+  if (!same(networkSpec.network, verdict.opening.network))
+    return { level: "unchecked", why: `it belongs to another network than ${networkSpec.name}: name that network's file with --network FILE` }
   try {
-    const chain = await judge(verdict, terms, progress)
+    const chain = await verifyAnchors(verdict, networkSpec, progress)
     return chain.closed ? { level: "final", why: "", chain } : { level: "witnessed", why: "its close is not in a final block yet", chain }
   } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    return { level: "none", why: "", fault: { part: "anchors", reason: `the anchors do not show what they claim: ${error.message}`, chunk: null } }
+    if (!(error instanceof MalformedError)) throw error
+    return { level: "none", why: "", fault: { part: "anchors", reason: `the anchors are invalid: ${error.message}`, chunk: null } }
   }
 }
 
-async function judge(verdict, terms, progress) {
-  if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new Malformed("evidence that is too long")
+async function verifyAnchors(verdict, networkSpec, progress) {
+  if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new MalformedError("evidence that is too long")
   const value = decode(verdict.anchors)
   const { anchors } = read("AnchorEvidence", value)
-  const { network, founders } = terms
-  const voters = join(...[...founders].sort(compared).flatMap((node) => [node, node])) // with their identities' keys
+  const { network, founders } = networkSpec
+  const voters = join(...[...founders].sort(compareBytes).flatMap((node) => [node, node])) // founders vote with their identity keys
   const chain = await checkChain(value.get("chain"), { network, server: founders[0], hour: 0, block: network, voters }, progress)
   const found = { opened: null, heads: new Map(), closed: null }
   for (const anchor of anchors) {
     const header = chain.headers.get(hex(anchor.block))
-    if (!header) throw new Malformed("an anchor in a block that the proof does not lead through")
+    if (!header) throw new MalformedError("an anchor in a block that the proof does not lead through")
     const { receipts, time } = headerOf(anchor.header, header.payload)
-    const began = BigInt(terms.created) / 1000n + BigInt(header.slot) * BigInt(terms.timing.slot_s)
-    if (BigInt(time) !== began) throw new Malformed("an anchor in a payload of another time than its slot's")
+    const began = BigInt(networkSpec.created) / 1000n + BigInt(header.slot) * BigInt(networkSpec.timing.slot_s)
+    if (BigInt(time) !== began) throw new MalformedError("an anchor in a payload of another time than its slot's")
     const where = { slot: header.slot, block: hex(anchor.block), time_s: time }
     for (const event of eventsOf(receipts, anchor.at, anchor.nodes)) {
       if (!same(event.session, verdict.opening.session)) continue
@@ -159,7 +159,7 @@ async function judge(verdict, terms, progress) {
       else if (!found.heads.has(event.number)) found.heads.set(event.number, where)
     }
   }
-  if (!found.opened) throw new Malformed("the anchors do not open this session")
+  if (!found.opened) throw new MalformedError("the anchors do not open this session")
   return { ...found, ...conclusions(found, chain) }
 }
 

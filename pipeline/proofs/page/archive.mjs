@@ -1,13 +1,13 @@
-// The bundle's container: a plain ustar archive with exactly one spelling, read where it lies.
-import { Malformed, same } from "./cbor.mjs"
+// The bundle's container: a plain ustar archive with exactly one valid encoding. It is read without loading it whole.
+import { MalformedError, same } from "./cbor.mjs"
 
 const BLOCK = 512
 
-/** A part of a file, in memory. */
+/** Reads a Blob into memory. */
 export const bytesOf = async (blob) => new Uint8Array(await blob.arrayBuffer())
 
-/** Python's repr of ASCII text: faults name what they found as `lucid-node verify` does. */
-export function shown(bytes) {
+/** Quotes ASCII text like Python's repr, so that faults read the same as those of `lucid-node verify`. */
+export function pythonRepr(bytes) {
   const text = String.fromCharCode(...bytes)
   const quote = text.includes("'") && !text.includes('"') ? '"' : "'"
   const names = { "\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\", [quote]: `\\${quote}` }
@@ -26,7 +26,7 @@ function header(name, size) {
   return block
 }
 
-/** The files of an archive as they are met: name, data (a Blob); throws Malformed at the first byte that is not canonical. */
+/** Yields each file's name and data (a Blob) in order. Throws MalformedError at the first non-canonical byte. */
 export async function* entries(archive) {
   let at = 0
   while (at + BLOCK <= archive.size) {
@@ -35,12 +35,12 @@ export async function* entries(archive) {
     const [name, size] = nameAndSize(block, at)
     const [start, stop] = [at + BLOCK, at + BLOCK + size]
     at = stop + ((BLOCK - (size % BLOCK)) % BLOCK)
-    if (at > archive.size) throw new Malformed(`the bundle ends inside ${name}: ${archive.size - start} of its ${size} bytes are there`)
+    if (at > archive.size) throw new MalformedError(`the bundle is truncated inside ${name}: only ${archive.size - start} of ${size} bytes are present`)
     yield { name, data: archive.slice(start, stop) }
-    if ((await bytesOf(archive.slice(stop, at))).some(Boolean)) throw new Malformed(`the padding behind ${name} was changed`)
+    if ((await bytesOf(archive.slice(stop, at))).some(Boolean)) throw new MalformedError(`the padding after ${name} was changed`)
   }
   const isEnd = archive.size - at === 2 * BLOCK && !(await bytesOf(archive.slice(at))).some(Boolean)
-  if (!isEnd) throw new Malformed(`the bundle does not end as it should at byte ${at}: cut short, appended to or changed`)
+  if (!isEnd) throw new MalformedError(`the bundle has no valid end marker at byte ${at}: it was truncated, extended or changed`)
 }
 
 function nameAndSize(block, at) {
@@ -49,8 +49,8 @@ function nameAndSize(block, at) {
   const name = block.subarray(0, length)
   const octal = String.fromCharCode(...block.subarray(124, 135))
   const isNumber = /^[\t-\r\x1c-\x20]*[+-]?(0[oO]_?)?[0-7]+(_[0-7]+)*[\t-\r\x1c-\x20]*$/.test(octal)
-  if (!isNumber || name.some((byte) => byte > 127)) throw new Malformed(`the entry at byte ${at} was changed`)
+  if (!isNumber || name.some((byte) => byte > 127)) throw new MalformedError(`the entry at byte ${at} was changed`)
   const size = parseInt(octal, 8)
-  if (!/^[0-7]{11}$/.test(octal) || !same(block, header(name, size))) throw new Malformed(`the entry at byte ${at} (${shown(name)}) was changed`)
+  if (!/^[0-7]{11}$/.test(octal) || !same(block, header(name, size))) throw new MalformedError(`the entry at byte ${at} (${pythonRepr(name)}) was changed`)
   return [String.fromCharCode(...name), size]
 }

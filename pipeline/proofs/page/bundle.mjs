@@ -1,9 +1,9 @@
-// The rules of "Verify a bundle" in docs/formats.md, with the findings of pipeline/proofs/bundle.py, word for word.
+// Implements "Verify a bundle" in docs/formats.md. The messages must equal those of pipeline/proofs/bundle.py.
 import { keccak_256 } from "@noble/hashes/sha3.js"
 import { anchored } from "./anchors.mjs"
-import { bytesOf, entries, shown } from "./archive.mjs"
-import { big, decode, encode, exact, hex, join, Malformed, same } from "./cbor.mjs"
-import { inWords } from "./policy.mjs"
+import { bytesOf, entries, pythonRepr } from "./archive.mjs"
+import { bigEndian, decode, encode, exact, hex, join, MalformedError, same } from "./cbor.mjs"
+import { describePolicy } from "./policy.mjs"
 import { read, unpack } from "./records.mjs"
 import { digest, hasher, leafOf, proofsOf, rootOf, signedBy } from "./signing.mjs"
 
@@ -17,24 +17,24 @@ const RECORD_BYTES_MAX = 2 ** 29
 const PIECE = 2 ** 22
 const SEGMENT = 16_384
 
-const NO_TIME = "when it was recorded: no anchor and no witness vouches for the times"
+const NO_TIME = "when it was recorded: the times are not confirmed by an anchor or a witness"
 const NOT_PROVEN = [
-  "that the capture shows what was on the screen",
+  "that the recording shows what was really on the screen",
   NO_TIME,
-  "that the signer is who you think it is, unless you compare the signer's key",
+  "who the signer is, unless you compare the signer's key with one that you trust",
 ]
-const DID = { 1: "was a guest according to the signer", 2: "was an observer according to the signer" }
+const ROLE_TEXTS = { 1: "was a guest according to the signer", 2: "was an observer according to the signer" }
 
 const nameOf = ({ stream, index }) => `${STREAMS[stream]}/${index}`
 const fileOf = ({ stream, index }) => `chunks/${STREAMS[stream]}-${String(index).padStart(8, "0")}.sealed`
-const leaf = (chunk) => leafOf(join([chunk.stream], big(chunk.index, 8), chunk.file, chunk.commitment, chunk.segments, big(chunk.size, 8)))
+const leaf = (chunk) => leafOf(join([chunk.stream], bigEndian(chunk.index, 8), chunk.file, chunk.commitment, chunk.segments, bigEndian(chunk.size, 8)))
 const isZero = (bytes) => !bytes.some(Boolean)
 const isOfPolicy = ({ what }) => /^policy \p{Nd}/u.test(what)
 
 class Findings {
   faults = []
 
-  say(part, reason, chunk = null) {
+  add(part, reason, chunk = null) {
     this.faults.push({ part, reason, chunk })
   }
 
@@ -42,62 +42,65 @@ class Findings {
     try {
       return reader()
     } catch (error) {
-      if (!(error instanceof Malformed)) throw error
-      this.say(part, `the ${part} was changed or is damaged: ${error.message}`)
+      if (!(error instanceof MalformedError)) throw error
+      this.add(part, `the ${part} was changed or is damaged: ${error.message}`)
       return null
     }
   }
 }
 
-/** The verdict on a bundle, a Blob, by the terms of its network if they are known. `progress` is told bytes checked and bytes in all, and may take its time. */
-export async function verifyBundle(archive, terms = null, progress = async () => {}) {
+/**
+ * Verifies a bundle (a Blob), and also its anchors if the network's specification is given.
+ * `progress` is awaited with the number of bytes checked and the total.
+ */
+export async function verifyBundle(archive, networkSpec = null, progress = async () => {}) {
   const findings = new Findings()
   const found = new Map()
   try {
     for await (const { name, data } of entries(archive)) {
-      if (found.has(name)) findings.say("bundle", `${name} is in the bundle twice`)
+      if (found.has(name)) findings.add("bundle", `${name} is in the bundle twice`)
       found.set(name, data)
     }
   } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    findings.say("bundle", error.message)
+    if (!(error instanceof MalformedError)) throw error
+    findings.add("bundle", error.message)
   }
-  const take = async (name) => {
+  const readRecord = async (name) => {
     const data = found.get(name) ?? new Blob()
     if (data.size <= RECORD_BYTES_MAX) return bytesOf(data)
-    findings.say("bundle", `${name} is too large for this page: take lucid-node verify`)
+    findings.add("bundle", `${name} is too large for this page: use lucid-node verify`)
     return new Uint8Array()
   }
-  const version = await take("lucid-bundle")
-  const added = addedBy(version)
+  const version = await readRecord("lucid-bundle")
+  const added = optionalFiles(version)
   if (added === null) {
-    const unknown = version.length ? `of a layout (b${shown(version)}) that this program does not know: take a newer one` : "missing"
-    findings.say("bundle", `this is no readable proof bundle: lucid-bundle is ${unknown}`)
-    const verdict = { faults: findings.faults, chunks: [], heads: [], withChunks: false, bytes: 0, anchored: { level: "none", why: "the bundle holds none" } }
+    const unknown = version.length ? `of an unsupported layout (b${pythonRepr(version)}): use a newer version of Lucid` : "missing"
+    findings.add("bundle", `this is not a readable proof bundle: lucid-bundle is ${unknown}`)
+    const verdict = { faults: findings.faults, chunks: [], heads: [], withChunks: false, bytes: 0, anchored: { level: "none", why: "the bundle contains no anchors" } }
     return { ...verdict, ...conclusions(verdict) }
   }
-  for (const name of [...RECORDS, ...added]) if (!found.has(name)) findings.say("bundle", `${name} is missing from the bundle`)
-  const parts = await Promise.all(RECORDS.map(take))
+  for (const name of [...RECORDS, ...added]) if (!found.has(name)) findings.add("bundle", `${name} is missing from the bundle`)
+  const parts = await Promise.all(RECORDS.map(readRecord))
   const withChunks = [...found.keys()].some((name) => name.startsWith("chunks/"))
   const verdict = await verify(parts, withChunks ? (chunk) => found.get(fileOf(chunk)) : null, progress)
   const expected = ["lucid-bundle", ...RECORDS, ...added, ...(withChunks ? verdict.chunks.map(fileOf) : [])]
   const present = expected.filter((name) => found.has(name))
   if (present.length !== found.size || [...found.keys()].some((name, at) => name !== present[at]))
-    findings.say("bundle", "the bundle holds files that do not belong there, or not in their order")
+    findings.add("bundle", "the bundle contains unexpected files, or its files are out of order")
   const later = new Findings()
   const more = {}
-  for (const name of added) if (found.has(name)) more[name] = await take(name)
+  for (const name of added) if (found.has(name)) more[name] = await readRecord(name)
   const { opening, manifest } = verdict
   if (more["deletion.cbor"] && opening && manifest) verdict.deletion = later.parsed("deletion", () => deletionOf(more["deletion.cbor"], verdict))
   if (more["handover.cbor"] && opening) verdict.handover = findings.parsed("handover.cbor", () => handoverOf(more["handover.cbor"], opening))
   verdict.faults = [...findings.faults, ...verdict.faults, ...later.faults]
   verdict.anchors = more["anchors.cbor"] ?? null
-  verdict.anchored = await anchored(verdict, terms, progress)
+  verdict.anchored = await anchored(verdict, networkSpec, progress)
   if (verdict.anchored.fault) verdict.faults.push(verdict.anchored.fault)
   return { ...verdict, ...conclusions(verdict) }
 }
 
-function addedBy(version) {
+function optionalFiles(version) {
   const text = String.fromCharCode(...version)
   if (text === "1\n") return []
   if (text === "2\n") return [ADDED[0]]
@@ -128,9 +131,9 @@ async function verify([openingBytes, headBytes, listingBytes, proofBytes, manife
     if (listing) checkListing(findings, verdict, leaves, digest("listing", opening.network, listingBytes))
     if (listing && heads) await checkHeads(findings, verdict, leaves, progress)
     if (!same(rendered, new TextEncoder().encode(render(signed.body, closing.body))))
-      findings.say("manifest.json", "manifest.json is not the rendering of the signed manifest")
+      findings.add("manifest.json", "manifest.json does not match the signed manifest")
     if (listing && (!same(proofBytes, encode(proofsOf(leaves))) || chunks.length !== manifest.chunk_count))
-      findings.say("proofs", "the inclusion proofs are not those of the listed chunks")
+      findings.add("proofs", "the inclusion proofs do not match the listed chunks")
   }
   if (find) {
     const total = exact(chunks.reduce((sum, { size }) => sum + BigInt(size), 0n))
@@ -141,68 +144,68 @@ async function verify([openingBytes, headBytes, listingBytes, proofBytes, manife
 }
 
 function headsOf(value) {
-  if (!Array.isArray(value)) throw new Malformed("the heads are not an array")
+  if (!Array.isArray(value)) throw new MalformedError("the heads are not an array")
   return value.map((item) => read("Signed", item))
 }
 
 function checkOpening(findings, signed, opening) {
   if (!signedBy(opening.identity, signed.signature, "opening", opening.network, signed.body))
-    findings.say("opening", "the signature of the opening does not match its identity")
+    findings.add("opening", "the signature of the opening does not match the signer's key")
   if (!same(keccak_256(join(opening.owner, opening.uuid, opening.ephemeral)), opening.session))
-    findings.say("opening", "the session id is not that of its owner, uuid and ephemeral key")
+    findings.add("opening", "the session ID does not match the owner, UUID and ephemeral key")
   const { streams } = opening
   if (!streams.length || streams.some((stream, at) => at && stream <= streams[at - 1]))
-    findings.say("opening", "the streams are not listed once each, in order")
+    findings.add("opening", "the list of streams is empty, out of order or has duplicates")
 }
 
 function checkManifest(findings, { opening, manifest, openingName }, closing) {
   const key = manifest.closer === EPHEMERAL ? opening.ephemeral : opening.identity
   if (!signedBy(key, closing.signature, "manifest", opening.network, closing.body))
-    findings.say("manifest", "the signature of the manifest does not match its key")
+    findings.add("manifest", "the signature of the manifest does not match its key")
   if (manifest.complete && manifest.closer === IDENTITY)
-    findings.say("manifest", "only the session's own key, which dies with the recorder, can close it as complete")
+    findings.add("manifest", "the session is marked as complete, but was not closed with the recorder's ephemeral key")
   if (!same(manifest.session, opening.session) || !same(manifest.opening, openingName))
-    findings.say("manifest", "the manifest belongs to another session")
+    findings.add("manifest", "the manifest belongs to another session")
   for (const gap of manifest.gaps)
-    if (!opening.streams.includes(gap.stream)) findings.say("manifest", "a gap lies in a stream that the session does not have")
-  for (const incident of manifest.incidents) if (incident.damaging) findings.say("incident", incident.what)
-  const said = encode([opening.session, opening.policy, opening.started])
+    if (!opening.streams.includes(gap.stream)) findings.add("manifest", "a gap refers to a stream that the session does not have")
+  for (const incident of manifest.incidents) if (incident.damaging) findings.add("incident", incident.what)
+  const consent = encode([opening.session, opening.policy, opening.started])
   for (const { role, key: guest, signature } of manifest.participants)
-    if (!signedBy(guest, signature, "consent", opening.network, said))
-      findings.say("manifest", `the ${role === 1 ? "client" : "observer"}'s signature does not match`)
+    if (!signedBy(guest, signature, "consent", opening.network, consent))
+      findings.add("manifest", `the ${role === 1 ? "client" : "observer"}'s signature does not match`)
 }
 
 function policyOf(opening, manifest) {
   if (isZero(opening.policy)) return null
   const parts = manifest.incidents.filter(isOfPolicy).map(({ what }) => what.split(" "))
-  if (!parts.length && manifest.closer === EPHEMERAL) throw new Malformed("the manifest lacks it")
+  if (!parts.length && manifest.closer === EPHEMERAL) throw new MalformedError("it is missing from the manifest")
   if (!parts.length) return null
-  if (parts.some((part, at) => part[1] !== `${at + 1}/${parts.length}`)) throw new Malformed("a part of it is missing")
+  if (parts.some((part, at) => part[1] !== `${at + 1}/${parts.length}`)) throw new MalformedError("a part of it is missing")
   const text = parts.map((part) => part.slice(2).join(" ")).join("")
-  if (!/^[A-Za-z0-9+/]*={0,2}$/.test(text) || text.length % 4) throw new Malformed("it is no base64")
+  if (!/^[A-Za-z0-9+/]*={0,2}$/.test(text) || text.length % 4) throw new MalformedError("it is not valid base64")
   const outer = unpack("Signed", Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0)))
-  if (!same(digest("policy", opening.network, outer.body), opening.policy)) throw new Malformed("it is another one than the opening names")
-  if (!signedBy(opening.identity, outer.signature, "policy", opening.network, outer.body)) throw new Malformed("the session's signer did not sign it")
+  if (!same(digest("policy", opening.network, outer.body), opening.policy)) throw new MalformedError("it does not match the policy hash in the opening")
+  if (!signedBy(opening.identity, outer.signature, "policy", opening.network, outer.body)) throw new MalformedError("the session's signer did not sign it")
   return unpack("Policy", outer.body)
 }
 
 function checkListing(findings, { opening, manifest, chunks }, leaves, name) {
-  if (!same(name, manifest.listing)) findings.say("listing", "the listing is not the one that the manifest was signed over")
+  if (!same(name, manifest.listing)) findings.add("listing", "the listing does not match the signed manifest")
   if (chunks.length !== manifest.chunk_count || !same(rootOf(leaves), manifest.root))
-    findings.say("listing", "the chunks do not give the Merkle root of the manifest")
+    findings.add("listing", "the listed chunks do not match the Merkle root in the manifest")
   const isBefore = (a, b) => a.stream < b.stream || (a.stream === b.stream && a.index <= b.index)
-  if (chunks.some((chunk, at) => at && !isBefore(chunks[at - 1], chunk))) findings.say("listing", "the chunks are not in order")
+  if (chunks.some((chunk, at) => at && !isBefore(chunks[at - 1], chunk))) findings.add("listing", "the chunks are not in order")
   for (const stream of opening.streams) {
-    const line = chunks.filter((chunk) => chunk.stream === stream)
+    const streamChunks = chunks.filter((chunk) => chunk.stream === stream)
     const name = STREAMS[stream]
-    if (line.some(({ index }, at) => index !== at)) findings.say("listing", `the ${name} stream lacks a chunk, or lists one twice`)
-    if (!line.length || line.some(({ flags }, at) => Boolean(flags & LAST) !== (at === line.length - 1)))
-      findings.say("listing", `the ${name} stream does not end with its last chunk`)
-    const noted = manifest.gaps.filter((gap) => gap.stream === stream).length
-    if (line.some(({ gaps }, at) => gaps > (line[at + 1]?.gaps ?? noted)) || (line.length && line[line.length - 1].gaps !== noted))
-      findings.say("listing", `the gaps of the ${name} stream are not those of its chunks`)
+    if (streamChunks.some(({ index }, at) => index !== at)) findings.add("listing", `the ${name} stream has a missing or duplicate chunk`)
+    if (!streamChunks.length || streamChunks.some(({ flags }, at) => Boolean(flags & LAST) !== (at === streamChunks.length - 1)))
+      findings.add("listing", `the ${name} stream does not end with its last chunk`)
+    const gapCount = manifest.gaps.filter((gap) => gap.stream === stream).length
+    if (streamChunks.some(({ gaps }, at) => gaps > (streamChunks[at + 1]?.gaps ?? gapCount)) || (streamChunks.length && streamChunks[streamChunks.length - 1].gaps !== gapCount))
+      findings.add("listing", `the gaps of the ${name} stream do not match the gap counts of its chunks`)
   }
-  if (chunks.some(({ stream }) => !opening.streams.includes(stream))) findings.say("listing", "a chunk lies in a stream that the session does not have")
+  if (chunks.some(({ stream }) => !opening.streams.includes(stream))) findings.add("listing", "a chunk belongs to a stream that the session does not have")
 }
 
 async function checkHeads(findings, { opening, manifest, chunks, heads, openingName }, leaves, progress) {
@@ -210,105 +213,105 @@ async function checkHeads(findings, { opening, manifest, chunks, heads, openingN
   const plain = new Map(chunks.map((chunk) => [nameOf(chunk), chunk.plain]))
   const headed = {}
   let [previous, at] = [openingName, opening.started]
-  if (heads.length !== manifest.heads) findings.say("heads", `${heads.length} heads where the manifest was signed over ${manifest.heads}`)
+  if (heads.length !== manifest.heads) findings.add("heads", `there are ${heads.length} heads, but the signed manifest states ${manifest.heads}`)
   for (const [number, signed] of heads.entries()) {
     const part = `head ${number}`
     const head = findings.parsed(part, () => unpack("Head", signed.body))
     if (head === null) return
     if (!signedBy(opening.ephemeral, signed.signature, "head", opening.network, signed.body))
-      findings.say(part, `the signature of head ${number} does not match the session's key`)
+      findings.add(part, `the signature of head ${number} does not match the session's key`)
     if (head.number !== number || !same(head.previous, previous) || !same(head.session, opening.session) || head.at < at)
-      findings.say(part, `head ${number} does not follow the one before it`)
+      findings.add(part, `head ${number} does not follow from the previous record`)
     for (const named of head.leaves) {
       const chunk = byLeaf.get(hex(named))
       if (!chunk || chunk.index !== (headed[chunk.stream] ?? 0))
-        findings.say(part, `head ${number} names a chunk that the listing lacks, or names it out of order`)
+        findings.add(part, `head ${number} refers to a chunk that is missing from the listing or out of order`)
       else headed[chunk.stream] = chunk.index + 1
     }
     for (const tail of head.tails) {
       const [name, held] = [nameOf(tail), plain.get(nameOf(tail)) ?? 0]
-      if (held < tail.size) findings.say(part, `head ${number} vouches for ${tail.size} bytes of ${name}, which holds ${held}`, name)
+      if (held < tail.size) findings.add(part, `head ${number} attests ${tail.size} bytes of ${name}, which has only ${held}`, name)
     }
     previous = digest("head", opening.network, signed.body)
     at = head.at
     if (number % 16 === 15) await progress(0, 0)
   }
-  if (!same(previous, manifest.last_head)) findings.say("heads", "the last head is not the one that the manifest was signed over")
+  if (!same(previous, manifest.last_head)) findings.add("heads", "the last head does not match the signed manifest")
   const covered = Object.values(headed).reduce((sum, count) => sum + count, 0)
-  if (manifest.closer === EPHEMERAL && covered !== chunks.length) findings.say("heads", "the heads do not cover every chunk")
+  if (manifest.closer === EPHEMERAL && covered !== chunks.length) findings.add("heads", "the heads do not cover every chunk")
 }
 
-/** Opening and manifest as JSON for people, in its one spelling. */
+/** Renders the opening and the manifest as the deterministic JSON of manifest.json. */
 function render(opening, manifest) {
-  const spelled = (value, indent) => {
+  const toJson = (value, indent) => {
     if (value instanceof Uint8Array) return `"${hex(value)}"`
     if (typeof value === "string") return JSON.stringify(value)
     if (value === null || typeof value !== "object") return String(value)
     const isList = Array.isArray(value)
     const inner = `${indent} `
-    const items = isList ? value.map((item) => spelled(item, inner)) : [...value.keys()].sort().map((key) => `"${key}": ${spelled(value.get(key), inner)}`)
+    const items = isList ? value.map((item) => toJson(item, inner)) : [...value.keys()].sort().map((key) => `"${key}": ${toJson(value.get(key), inner)}`)
     const [open, close] = isList ? "[]" : "{}"
     return items.length ? `${open}\n${inner}${items.join(`,\n${inner}`)}\n${indent}${close}` : open + close
   }
-  return `${spelled(new Map([["manifest", decode(manifest)], ["opening", decode(opening)]]), "")}\n`
+  return `${toJson(new Map([["manifest", decode(manifest)], ["opening", decode(opening)]]), "")}\n`
 }
 
 async function checkChunks(findings, opening, chunks, find, progress) {
   const hash = await hasher()
   let done = 0
-  const digestOf = async (blob, piece, told) => {
+  const digestOf = async (blob, piece, reportsProgress) => {
     hash.begin()
     for (let at = 0; at < blob.size; at += piece) {
       hash.update(await bytesOf(blob.slice(at, at + piece)))
-      if (told) await progress(Math.min(done + at, done + blob.size))
+      if (reportsProgress) await progress(Math.min(done + at, done + blob.size))
     }
     return hash.end()
   }
   for (const chunk of chunks) {
     const data = find(chunk)
-    const reason = data ? await wrong(opening, chunk, data, digestOf) : "missing"
-    if (reason !== null) findings.say("chunk", reason, nameOf(chunk))
+    const reason = data ? await findChunkFault(opening, chunk, data, digestOf) : "missing"
+    if (reason !== null) findings.add("chunk", reason, nameOf(chunk))
     done += Number(chunk.size)
     await progress(done)
   }
 }
 
-async function wrong(opening, chunk, data, digestOf) {
+async function findChunkFault(opening, chunk, data, digestOf) {
   const begin = await bytesOf(data.slice(0, HEADER_BYTES))
   let header = null
   let malformed = null
   try {
     header = headerOf(begin, data.size)
   } catch (error) {
-    if (!(error instanceof Malformed)) throw error
+    if (!(error instanceof MalformedError)) throw error
     malformed = error.message
   }
   if (!same(await digestOf(data, PIECE, true), chunk.file)) {
-    if (header && !same(header.session, opening.session)) return "these are bytes of another session"
-    if (header && nameOf(header) !== nameOf(chunk)) return `these are the bytes of ${nameOf(header)}`
-    if (data.size !== chunk.size) return `${data.size} bytes where ${chunk.size} were sealed`
+    if (header && !same(header.session, opening.session)) return "the file belongs to another session"
+    if (header && nameOf(header) !== nameOf(chunk)) return `the file contains ${nameOf(header)} instead`
+    if (data.size !== chunk.size) return `the file has ${data.size} bytes instead of ${chunk.size}`
     return `its ${header ? "bytes were" : "header was"} changed`
   }
   if (malformed !== null) return malformed
   const isSame = ["stream", "index", "flags", "gaps", "plain"].every((name) => header[name] === chunk[name])
   if (!isSame || !same(header.network, opening.network) || !same(header.session, opening.session) || data.size !== chunk.size)
-    return "its header says otherwise than the listing"
+    return "its header does not match the listing"
   const segments = []
   for (let at = 0; header.version === 1 && at < data.size; at += SEGMENT) segments.push(await digestOf(data.slice(at, at + SEGMENT), SEGMENT, false))
-  return same(header.version === 1 ? rootOf(segments) : new Uint8Array(32), chunk.segments) ? null : "its segment root is not the listed one"
+  return same(header.version === 1 ? rootOf(segments) : new Uint8Array(32), chunk.segments) ? null : "its segment root does not match the listing"
 }
 
 function headerOf(begin, size) {
-  if (size < OVERHEAD) throw new Malformed(`${size} bytes are too few for a sealed chunk`)
-  if (String.fromCharCode(...begin.subarray(0, 4)) !== "LUCD") throw new Malformed("not a sealed chunk: its first bytes are wrong")
+  if (size < OVERHEAD) throw new MalformedError(`${size} bytes are too few for a sealed chunk`)
+  if (String.fromCharCode(...begin.subarray(0, 4)) !== "LUCD") throw new MalformedError("not a sealed chunk: wrong magic number")
   const view = new DataView(begin.buffer)
   const [version, stream, flags, zero] = begin.subarray(4, 8)
-  if (version < 1 || version > 2) throw new Malformed(`sealed chunk of version ${version}; this program reads up to version 2`)
+  if (version < 1 || version > 2) throw new MalformedError(`sealed chunk of version ${version}; this program reads up to version 2`)
   const plain = Number(view.getBigUint64(20))
   if (zero || stream >= STREAMS.length || flags > (LAST | RAW) || plain > PLAIN_BYTES_MAX)
-    throw new Malformed("a field of the chunk's header is out of its range")
-  if (flags & RAW && size !== OVERHEAD + plain) throw new Malformed("the chunk's size is not that of its raw payload")
-  if (!(flags & RAW) && size >= OVERHEAD + plain) throw new Malformed("the chunk's compressed payload is not shorter than its plain bytes")
+    throw new MalformedError("a field in the chunk's header is out of range")
+  if (flags & RAW && size !== OVERHEAD + plain) throw new MalformedError("the chunk's size does not match its uncompressed payload")
+  if (!(flags & RAW) && size >= OVERHEAD + plain) throw new MalformedError("the chunk's compressed payload is not shorter than its plaintext")
   const index = Number(view.getBigUint64(12))
   return { version, stream, flags, plain, index, gaps: view.getUint32(8), network: begin.subarray(28, 60), session: begin.subarray(60, 92) }
 }
@@ -316,39 +319,39 @@ function headerOf(begin, size) {
 function deletionOf(data, { opening, manifestName }) {
   const outer = unpack("Signed", data)
   const found = unpack("Deletion", outer.body)
-  if (!same(found.session, opening.session) || !same(found.manifest, manifestName)) throw new Malformed("it is another session's, or of another manifest")
+  if (!same(found.session, opening.session) || !same(found.manifest, manifestName)) throw new MalformedError("it belongs to another session or manifest")
   if (!same(found.by, opening.identity) || !signedBy(found.by, outer.signature, "deletion", opening.network, outer.body))
-    throw new Malformed("the session's signer did not sign it")
+    throw new MalformedError("the session's signer did not sign it")
   return found
 }
 
 function handoverOf(data, opening) {
   const signed = unpack("Signed", data)
   if (!signedBy(opening.identity, signed.signature, "handover", opening.network, signed.body))
-    throw new Malformed("its signature does not match the session's identity")
+    throw new MalformedError("its signature does not match the session's identity")
   const handover = unpack("Handover", signed.body)
-  if (!same(handover.session, opening.session) || !handover.recipients.length) throw new Malformed("it belongs to another session, or is for nobody")
+  if (!same(handover.session, opening.session) || !handover.recipients.length) throw new MalformedError("it belongs to another session or has no recipients")
   return handover
 }
 
 function conclusions({ faults, opening, manifest, policy, deletion, withChunks, anchored: { chain } }) {
   const proven = []
   if (!faults.length) {
-    if (withChunks) proven.push("that the sealed chunks are those, in that order, none missing")
-    proven.push("that the signer certified this session and closed it with this Merkle root")
-    for (const { key, role } of manifest.participants) proven.push(`that ${hex(key)} signed the notice of this recording, and ${DID[role]}`)
+    if (withChunks) proven.push("that the encrypted recording has all its signed parts, unchanged and in their original order")
+    proven.push("that the signer certified this session and closed it with this fingerprint of its content (Merkle root)")
+    for (const { key, role } of manifest.participants) proven.push(`that the holder of key ${hex(key)} signed the recording notice and ${ROLE_TEXTS[role]}`)
   }
   const notProven = []
-  if (deletion) notProven.push("what was recorded: the sealed chunks were deleted")
-  else if (!withChunks) notProven.push("that the sealed chunks still exist: they are not part of this bundle")
-  if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder died before the manifest had it")
+  if (deletion) notProven.push("what was recorded: the recording was deleted")
+  else if (!withChunks) notProven.push("that the recording still exists: this bundle contains only its signed records")
+  if (!deletion && opening && !isZero(opening.policy) && !policy) notProven.push("what its policy allowed: the recorder crashed before the policy was added to the manifest")
   if (!deletion && manifest?.participants.length) notProven.push("who used a guest's key, and whether that person read the notice or looked at the screen")
   notProven.push(...NOT_PROVEN.filter((one) => !chain || one !== NO_TIME))
   return { proven: [...proven, ...(chain?.proven ?? [])], notProven: [...notProven, ...(chain?.notProven ?? [])] }
 }
 
-/** What `lucid-node verify --json` tells of a bundle's records, by the same names. */
-export function facts({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, anchored: { level, why, chain }, proven, notProven }) {
+/** Converts a verdict to the fields that `lucid-node verify --json` prints. */
+export function verdictToJson({ faults, opening, manifest, chunks, withChunks, bytes, policy, deletion, handover, anchored: { level, why, chain }, proven, notProven }) {
   return {
     valid: !faults.length,
     session: opening ? hex(opening.session) : null,
@@ -365,7 +368,7 @@ export function facts({ faults, opening, manifest, chunks, withChunks, bytes, po
     started: opening?.started ?? null,
     ended: manifest?.ended ?? null,
     with_chunks: withChunks,
-    policy: policy ? inWords(policy) : null,
+    policy: policy ? describePolicy(policy) : null,
     deletion: deletion ? { at: deletion.at, by: hex(deletion.by), cause: ["owner", "retention"][deletion.cause], reason: deletion.reason, chunks: deletion.chunks, bytes: deletion.size } : null,
     playable: Boolean(handover),
     anchored: level,

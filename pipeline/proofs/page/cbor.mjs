@@ -1,6 +1,6 @@
-// The one canonical encoding of docs/formats.md: value to bytes and back. Maps are Map; integers beyond 2^53 are BigInt.
+// The canonical CBOR of docs/formats.md. Maps decode to Map, and integers beyond 2^53 to BigInt.
 
-export class Malformed extends Error {}
+export class MalformedError extends Error {}
 
 const DEPTH_MAX = 16
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
@@ -19,14 +19,14 @@ export function join(...parts) {
   return joined
 }
 
-export function big(value, width) {
+export function bigEndian(value, width) {
   const out = new Uint8Array(width)
   let rest = BigInt(value)
   for (let at = width - 1; at >= 0; at--, rest >>= 8n) out[at] = Number(rest & 255n)
   return out
 }
 
-/** A BigInt as a number where that is exact. */
+/** Converts a BigInt to a number if that is exact. */
 export const exact = (value) => (value <= Number.MAX_SAFE_INTEGER && value >= Number.MIN_SAFE_INTEGER ? Number(value) : value)
 
 export function number(bytes) {
@@ -38,10 +38,10 @@ export function number(bytes) {
 function head(major, argument) {
   if (argument < 24) return Uint8Array.of((major << 5) | Number(argument))
   const power = argument < 0x100 ? 0 : argument < 0x10000 ? 1 : argument < 0x100000000 ? 2 : 3
-  return join([(major << 5) | (24 + power)], big(argument, 1 << power))
+  return join([(major << 5) | (24 + power)], bigEndian(argument, 1 << power))
 }
 
-export const compared = (a, b) => {
+export const compareBytes = (a, b) => {
   for (let at = 0; at < Math.min(a.length, b.length); at++) if (a[at] !== b[at]) return a[at] - b[at]
   return a.length - b.length
 }
@@ -53,7 +53,7 @@ export function encode(value) {
   if (typeof value === "string") return encodeString(3, new TextEncoder().encode(value))
   if (value instanceof Uint8Array) return encodeString(2, value)
   if (Array.isArray(value)) return join(head(4, value.length), ...value.map(encode))
-  const entries = [...value].map(([key, item]) => [encode(key), encode(item)]).sort(([a], [b]) => compared(a, b))
+  const entries = [...value].map(([key, item]) => [encode(key), encode(item)]).sort(([a], [b]) => compareBytes(a, b))
   return join(head(5, entries.length), ...entries.flat())
 }
 
@@ -62,7 +62,7 @@ const encodeString = (major, bytes) => join(head(major, bytes.length), bytes)
 export function decode(data) {
   const reader = new Reader(data)
   const value = reader.value(DEPTH_MAX)
-  if (reader.at !== data.length) throw new Malformed(`${data.length - reader.at} bytes after the end of the value`)
+  if (reader.at !== data.length) throw new MalformedError(`${data.length - reader.at} bytes after the end of the value`)
   return value
 }
 
@@ -73,7 +73,7 @@ class Reader {
   }
 
   value(depth) {
-    if (this.at >= this.data.length) throw new Malformed("the data ends where a value was due")
+    if (this.at >= this.data.length) throw new MalformedError("the data ends where a value was due")
     const first = this.data[this.at]
     switch (first >> 5) {
       case 0:
@@ -89,24 +89,24 @@ class Reader {
       case 5:
         return this.map(depth)
       case 6:
-        throw new Malformed("tags are not part of the encoding")
+        throw new MalformedError("tags are not part of the encoding")
       default:
         this.at++
         if (first === 0xf4 || first === 0xf5) return first === 0xf5
         if (first === 0xf6) return null
-        throw new Malformed("floats and other simple values are not part of the encoding")
+        throw new MalformedError("floats and other simple values are not part of the encoding")
     }
   }
 
   argument() {
     const low = this.data[this.at++] & 31
     if (low < 24) return low
-    if (low > 27) throw new Malformed("indefinite lengths and reserved heads are not canonical")
+    if (low > 27) throw new MalformedError("indefinite lengths and reserved heads are not canonical")
     const width = 1 << (low - 24)
-    if (this.at + width > this.data.length) throw new Malformed("the data ends inside a head")
+    if (this.at + width > this.data.length) throw new MalformedError("the data ends inside a head")
     const argument = number(this.data.subarray(this.at, this.at + width))
     this.at += width
-    if (argument < (width === 1 ? 24 : 2 ** (4 * width))) throw new Malformed("a head longer than it needs to be is not canonical")
+    if (argument < (width === 1 ? 24 : 2 ** (4 * width))) throw new MalformedError("a head longer than it needs to be is not canonical")
     return argument
   }
 
@@ -116,7 +116,7 @@ class Reader {
 
   string() {
     const size = this.argument()
-    if (size > this.data.length - this.at) throw new Malformed("the data ends inside a string")
+    if (size > this.data.length - this.at) throw new MalformedError("the data ends inside a string")
     return this.data.subarray(this.at, (this.at += size))
   }
 
@@ -125,15 +125,15 @@ class Reader {
     try {
       return UTF8.decode(bytes)
     } catch {
-      throw new Malformed("text that is not UTF-8")
+      throw new MalformedError("text that is not UTF-8")
     }
   }
 
-  // Arrays and maps say how many items they have: refused before a list of that length exists.
-  count(depth, bytes, sentence) {
-    if (depth <= 0) throw new Malformed(`nested deeper than ${DEPTH_MAX}`)
+  // Validates the declared length of an array or map before anything of that size is allocated.
+  count(depth, bytes, message) {
+    if (depth <= 0) throw new MalformedError(`nested deeper than ${DEPTH_MAX}`)
     const count = this.argument()
-    if (count > (this.data.length - this.at) / bytes) throw new Malformed(sentence)
+    if (count > (this.data.length - this.at) / bytes) throw new MalformedError(message)
     return count
   }
 
@@ -151,10 +151,10 @@ class Reader {
     for (let entry = 0; entry < count; entry++) {
       const start = this.at
       const key = this.value(depth - 1)
-      if (!["number", "bigint", "string"].includes(typeof key)) throw new Malformed("a map key is an integer or text")
-      const spelled = this.data.subarray(start, this.at)
-      if (compared(spelled, last) <= 0) throw new Malformed("map keys are repeated or out of order")
-      last = spelled
+      if (!["number", "bigint", "string"].includes(typeof key)) throw new MalformedError("a map key is an integer or text")
+      const encoded = this.data.subarray(start, this.at)
+      if (compareBytes(encoded, last) <= 0) throw new MalformedError("map keys are repeated or out of order")
+      last = encoded
       entries.set(key, this.value(depth - 1))
     }
     return entries

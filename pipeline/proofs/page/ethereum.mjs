@@ -1,6 +1,6 @@
-// What the chain's payloads are spelled in: RLP, the Merkle Patricia trie of the yellow paper's appendix D, receipts and events.
+// The encodings of the chain's payloads: RLP, the Merkle Patricia trie (yellow paper, appendix D), receipts and events.
 import { keccak_256 } from "@noble/hashes/sha3.js"
-import { hex, Malformed, number, same } from "./cbor.mjs"
+import { hex, MalformedError, number, same } from "./cbor.mjs"
 
 const DEPTH_MAX = 16
 const ANCHORS = "4c75636964000000000000000000000000000001"
@@ -11,32 +11,32 @@ const EVENTS = {
   [topic("SessionClosed(bytes32,bytes32,bytes32,uint32,uint32)")]: "closed",
 }
 
-const noRlp = () => new Malformed("bytes that are no RLP")
-const noReceipt = () => new Malformed("nodes that do not lead to a receipt")
+const rlpError = () => new MalformedError("the bytes are not valid RLP")
+const receiptError = () => new MalformedError("the proof nodes do not lead to a receipt")
 
-/** Bytes, and arrays of such; throws Malformed. */
+/** Decodes RLP to bytes and nested arrays. Throws MalformedError. */
 function decodeRlp(data) {
   const [item, end] = itemOf(data, 0, DEPTH_MAX)
-  if (end !== data.length) throw noRlp()
+  if (end !== data.length) throw rlpError()
   return item
 }
 
 function itemOf(data, at, depth) {
   const head = data[at]
-  if (head === undefined || depth < 0) throw noRlp()
+  if (head === undefined || depth < 0) throw rlpError()
   if (head < 0x80) return [data.subarray(at, at + 1), at + 1]
   const isList = head >= 0xc0
   let [start, size] = [at + 1, head - (isList ? 0xc0 : 0x80)]
   if (size > 55) {
     const wide = size - 55
     size = Number(number(data.subarray(start, start + wide)))
-    if (size < 56 || data[start] === 0) throw noRlp()
+    if (size < 56 || data[start] === 0) throw rlpError()
     start += wide
   }
   const end = start + size
-  if (end > data.length) throw noRlp()
+  if (end > data.length) throw rlpError()
   if (!isList) {
-    if (size === 1 && data[start] < 0x80) throw noRlp()
+    if (size === 1 && data[start] < 0x80) throw rlpError()
     return [data.subarray(start, end), end]
   }
   const items = []
@@ -55,12 +55,12 @@ const rlpOf = (value) => {
 }
 const nibbles = (bytes) => Array.from(bytes, (byte) => [byte >> 4, byte & 15]).flat()
 
-/** The value of a key in the trie under a root, empty where there is none, by the nodes that lead there; throws Malformed. */
-function proven(root, key, nodes) {
+/** Looks up a key in a trie proof. The result is empty if the key is absent. Throws MalformedError. */
+function lookUpProof(root, key, nodes) {
   const known = new Map(nodes.map((node) => [hex(keccak_256(node)), decodeRlp(node)]))
   const follow = (named) => {
-    const node = Array.isArray(named) ? named : known.get(hex(named)) // a short node stands in the one above it
-    if (node?.length !== 17 && node?.length !== 2) throw noReceipt()
+    const node = Array.isArray(named) ? named : known.get(hex(named)) // a short node is embedded in its parent
+    if (node?.length !== 17 && node?.length !== 2) throw receiptError()
     return node
   }
   let [node, path] = [follow(root), nibbles(key)]
@@ -82,12 +82,12 @@ function proven(root, key, nodes) {
   }
 }
 
-/** What a transaction's receipt tells of sessions, by the events of the contract LucidAnchors. */
+/** Returns the session events that the LucidAnchors contract logged in a transaction's receipt. */
 export function eventsOf(root, at, nodes) {
-  const data = proven(root, rlpOf(at), nodes)
-  if (!(data instanceof Uint8Array)) throw noReceipt()
+  const data = lookUpProof(root, rlpOf(at), nodes)
+  if (!(data instanceof Uint8Array)) throw receiptError()
   const receipt = decodeRlp(data[0] < 0x7f ? data.subarray(1) : data)
-  if (!Array.isArray(receipt) || receipt.length !== 4 || !Array.isArray(receipt[3])) throw noReceipt()
+  if (!Array.isArray(receipt) || receipt.length !== 4 || !Array.isArray(receipt[3])) throw receiptError()
   if (!same(receipt[0], [1])) return []
   return receipt[3].flatMap(([address, [name, session, second] = [], data]) => {
     const kind = hex(address) === ANCHORS && name && EVENTS[hex(name)]
@@ -98,10 +98,10 @@ export function eventsOf(root, at, nodes) {
   })
 }
 
-/** The receipts root and the time of a payload's header with that name; throws Malformed for another one. */
+/** Returns the receipts root and timestamp of a payload header. Throws MalformedError unless its hash is `name`. */
 export function headerOf(header, name) {
-  if (!same(keccak_256(header), name)) throw new Malformed("a header of another name")
+  if (!same(keccak_256(header), name)) throw new MalformedError("a header of another name")
   const fields = decodeRlp(header)
-  if (fields.length <= 11 || fields.some(Array.isArray)) throw new Malformed("a header without its fields")
+  if (fields.length <= 11 || fields.some(Array.isArray)) throw new MalformedError("a header without its fields")
   return { receipts: fields[5], time: number(fields[11]) }
 }

@@ -1,5 +1,5 @@
-// The network's file: what its genesis says of those whom a verifier trusts, once its author's signature was seen to be good.
-import { decode, encode, Malformed } from "./cbor.mjs"
+// Reads a network file and checks its author's signature. Its genesis names the voters that a verifier trusts.
+import { decode, encode, MalformedError } from "./cbor.mjs"
 import { read, unpack } from "./records.mjs"
 import { digest, signedBy } from "./signing.mjs"
 
@@ -8,13 +8,13 @@ const QR_PREFIX = "LUCID-NETWORK:1:"
 const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 export const FILE_BYTES_MAX = 4 * 65_536
 
-/** The text of a file as editors save it. */
+/** Decodes a file as UTF-8 or UTF-16, whichever an editor saved. */
 function textOf(data) {
   const isWide = data.length % 2 === 0 && (data[0] === 0xff || data[0] === 0xfe || data[0] === 0 || data[1] === 0)
   return new TextDecoder(!isWide ? "utf-8" : data[0] === 0xfe || data[0] === 0 ? "utf-16be" : "utf-16le").decode(data)
 }
 
-/** Whether a file is one of a network, and no bundle. */
+/** Returns whether a file is a network file rather than a bundle. */
 export function isNetworkFile(data) {
   const text = textOf(data)
   return !text.startsWith("lucid-bundle") && (text.includes(HEADER) || text.trim().toUpperCase().startsWith(QR_PREFIX))
@@ -25,7 +25,7 @@ function fromBase32(text) {
   let [held, bits] = [0, 0]
   for (const letter of text) {
     const value = LETTERS.indexOf(letter)
-    if (value < 0) throw new Malformed("its body is not base32: it was damaged on the way")
+    if (value < 0) throw new MalformedError("its body is not base32: it was damaged in transit")
     held = ((held << 5) | value) & 0xfff
     bits += 5
     if (bits >= 8) out.push((held >> (bits -= 8)) & 255)
@@ -41,14 +41,14 @@ function bodyOf(text) {
   return runs.reduce((longest, run) => (run.length > longest.length ? run : longest))
 }
 
-/** The network's id and genesis; throws Malformed for a file that its author did not sign. */
+/** Returns the network's ID and genesis. Throws MalformedError unless the file is signed by its author. */
 export function readNetwork(data) {
   const signed = unpack("Signed", fromBase32(bodyOf(textOf(data))))
-  const terms = decode(signed.body)
-  const spelled = terms instanceof Map ? terms.get("genesis") : null
-  const genesis = read("Genesis", spelled)
-  const network = digest("genesis", new Uint8Array(32), encode(spelled))
-  if (!signedBy(genesis.author, signed.signature, "network", network, signed.body)) throw new Malformed("the signature is not that of the network's author")
-  if (!genesis.founders.length) throw new Malformed("a network needs a founder")
+  const networkSpec = decode(signed.body)
+  const encoded = networkSpec instanceof Map ? networkSpec.get("genesis") : null
+  const genesis = read("Genesis", encoded)
+  const network = digest("genesis", new Uint8Array(32), encode(encoded))
+  if (!signedBy(genesis.author, signed.signature, "network", network, signed.body)) throw new MalformedError("the signature is not that of the network's author")
+  if (!genesis.founders.length) throw new MalformedError("a network needs a founder")
   return { ...genesis, network }
 }

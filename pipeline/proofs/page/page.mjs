@@ -1,32 +1,32 @@
-// The auditor's page: takes the files, and shows what their check found. Users' text only ever becomes text.
+// The auditor's page: accepts files and shows the verdict. Untrusted strings are only ever inserted as text, never as HTML.
 import { checkChain } from "./anchors.mjs"
 import { bytesOf } from "./archive.mjs"
-import { facts, verifyBundle } from "./bundle.mjs"
-import { decode, hex, Malformed } from "./cbor.mjs"
+import { verdictToJson, verifyBundle } from "./bundle.mjs"
+import { decode, hex, MalformedError } from "./cbor.mjs"
 import { FILE_BYTES_MAX, isNetworkFile, readNetwork } from "./network.mjs"
 import { unpack } from "./records.mjs"
 import { verify } from "./signing.mjs"
-import { LANGUAGE, say, told } from "./texts.mjs"
+import { LANGUAGE, label, translate } from "./texts.mjs"
 
-const SHOWN_MOST = 50
+const ITEMS_MAX = 50
 const KEY = /^[0-9a-f]{64}$/
 
-/** For programs, such as Node.js. */
+/** The interface for scripts, such as those run by Node.js. */
 globalThis.lucid = {
-  /** What `lucid-node verify --json` says of a bundle, a Blob; and by the bytes of its network's file, of its anchors. */
-  verify: async (bundle, network = null) => facts(await verifyBundle(bundle, network && readNetwork(network))),
-  /** What a `ChainProof` shows to whoever trusts a `TrustPoint`, both as bytes. */
+  /** Verifies a bundle (a Blob) like `lucid-node verify --json`. With a network file's bytes, also verifies its anchors. */
+  verify: async (bundle, network = null) => verdictToJson(await verifyBundle(bundle, network && readNetwork(network))),
+  /** Verifies an encoded `ChainProof` from an encoded `TrustPoint`. */
   prove: (proof, trust) => checkChain(decode(proof), unpack("TrustPoint", trust), async () => {}),
-  /** Whether a key signed a message. */
+  /** Returns whether a key signed a message. */
   isSigned: verify,
 }
 
-const make = (tag, text = "", props = {}, ...inner) => {
-  const made = Object.assign(document.createElement(tag), text === "" ? {} : { textContent: text }, props)
-  made.append(...inner)
-  return made
+const createElement = (tag, text = "", props = {}, ...inner) => {
+  const element = Object.assign(document.createElement(tag), text === "" ? {} : { textContent: text }, props)
+  element.append(...inner)
+  return element
 }
-const moment = (ms) => {
+const formatTime = (ms) => {
   const at = new Date(Number(ms))
   return isNaN(at) ? String(ms) : new Intl.DateTimeFormat(LANGUAGE, { dateStyle: "long", timeStyle: "long" }).format(at)
 }
@@ -38,65 +38,65 @@ const seconds = (ms) => new Intl.NumberFormat(LANGUAGE).format(Number(ms) / 1000
 
 function list(title, kind, sentences) {
   if (!sentences.length) return []
-  const items = sentences.slice(0, SHOWN_MOST).map((sentence) => make("li", sentence))
-  if (sentences.length > SHOWN_MOST) items.push(make("li", `${say("more")} ${sentences.length - SHOWN_MOST}`))
-  return [make("h3", say(title)), make("ul", "", { className: kind }, ...items)]
+  const items = sentences.slice(0, ITEMS_MAX).map((sentence) => createElement("li", sentence))
+  if (sentences.length > ITEMS_MAX) items.push(createElement("li", `${label("more")} ${sentences.length - ITEMS_MAX}`))
+  return [createElement("h3", label(title)), createElement("ul", "", { className: kind }, ...items)]
 }
 
 function events({ manifest, deletion }, found) {
-  const early = manifest.complete ? [] : [`${say("ended")}: ${manifest.reason}`]
-  const gone = deletion ? [`${say("deleted")}: ${moment(deletion.at)}. ${deletion.reason}`] : []
-  const gaps = manifest.gaps.map((gap) => `${say("streams")[gap.stream]}: ${seconds(Number(gap.last) - Number(gap.first))} ${say("gap")} ${gap.reason}`)
+  const early = manifest.complete ? [] : [`${label("ended")}: ${manifest.reason}`]
+  const gone = deletion ? [`${label("deleted")}: ${formatTime(deletion.at)}. ${deletion.reason}`] : []
+  const gaps = manifest.gaps.map((gap) => `${label("streams")[gap.stream]}: ${seconds(Number(gap.last) - Number(gap.first))} ${label("gap")} ${gap.reason}`)
   return [...gone, ...early, ...gaps, ...found.incidents.filter((what) => what !== manifest.reason)]
 }
 
 function anchors({ anchored: { level, chain } }) {
-  if (!chain) return [make("p", say(level === "unchecked" && terms ? "other" : level))]
-  const at = ({ time_s }) => moment(1000 * time_s)
-  const sentences = [`${say("opened")} ${at(chain.opened)}`]
-  if (chain.heads.size) sentences.push(`${say("headed")} ${chain.heads.size}`)
-  if (chain.closed) sentences.push(`${say("closed")} ${at(chain.closed)}`)
-  return [make("ul", "", { className: "good" }, ...[...sentences, `${say("stretch")} ${chain.stretch}`].map((sentence) => make("li", sentence)))]
+  if (!chain) return [createElement("p", label(level === "unchecked" && networkSpec ? "other" : level))]
+  const at = ({ time_s }) => formatTime(1000 * time_s)
+  const sentences = [`${label("opened")} ${at(chain.opened)}`]
+  if (chain.heads.size) sentences.push(`${label("headed")} ${chain.heads.size}`)
+  if (chain.closed) sentences.push(`${label("closed")} ${at(chain.closed)}`)
+  return [createElement("ul", "", { className: "good" }, ...[...sentences, `${label("stretch")} ${chain.stretch}`].map((sentence) => createElement("li", sentence)))]
 }
 
 function details({ opening, manifest, handover }, found) {
   const rows = [
     ["session", found.session],
     ["key", found.signer],
-    ["time", `${moment(opening.started)} – ${moment(manifest.ended)}, ${say("clock")}`],
+    ["time", `${formatTime(opening.started)} – ${formatTime(manifest.ended)}, ${label("clock")}`],
     ["chunks", found.bytes ? `${found.chunks} (${size(found.bytes)})` : `${found.chunks}`],
     ["root", found.root],
   ]
-  if (handover) rows.push(["playable", handover.recipients.map(({ key }) => (key.length ? hex(key) : say("passphrase"))).join(", ")])
-  return make("dl", "", {}, ...rows.flatMap(([name, value]) => [make("dt", say(name)), make("dd", value)]))
+  if (handover) rows.push(["playable", handover.recipients.map(({ key }) => (key.length ? hex(key) : label("passphrase"))).join(", ")])
+  return createElement("dl", "", {}, ...rows.flatMap(([name, value]) => [createElement("dt", label(name)), createElement("dd", value)]))
 }
 
-function show(name, verdict, expected) {
-  const found = facts(verdict)
+function showVerdict(name, verdict, expected) {
+  const found = verdictToJson(verdict)
   const result = document.getElementById("result")
   const isTrusted = found.signer === expected
-  const who = isTrusted ? "trusted" : expected ? "stranger" : "unknown"
-  result.className = !found.valid || who === "stranger" ? "bad" : isTrusted ? "good" : "open"
-  const isStrange = found.faults.some(({ reason }) => reason.startsWith("this is no readable proof bundle"))
-  const why = found.valid ? who : isStrange ? "strange" : "damagedWhy"
-  const title = [make("h2", say(found.valid ? "intact" : "damaged")), make("p", say(why)), make("p", name, { className: "dim" })]
+  const who = isTrusted ? "trusted" : expected ? "otherSigner" : "unknown"
+  result.className = !found.valid || who === "otherSigner" ? "bad" : isTrusted ? "good" : "open"
+  const isNotBundle = found.faults.some(({ reason }) => reason.startsWith("this is not a readable proof bundle"))
+  const why = found.valid ? who : isNotBundle ? "notBundle" : "damagedWhy"
+  const title = [createElement("h2", label(found.valid ? "intact" : "damaged")), createElement("p", label(why)), createElement("p", name, { className: "dim" })]
   const faults = found.faults.map(({ chunk, part, reason }) => `${chunk ?? part}: ${reason}`)
-  const open = found.not_proven.filter((sentence) => !(isTrusted && sentence.startsWith("that the signer is who")))
+  const open = found.not_proven.filter((sentence) => !(isTrusted && sentence.startsWith("who the signer is")))
   const rest = found.valid
-    ? [...list("proven", "good", found.proven.map(told)), ...list("notProven", "open", open.map(told)), make("h3", say("anchors")), ...anchors(verdict), ...list("policy", "good", found.policy ?? []), ...list("noted", "open", events(verdict, found)), make("h3", say("details")), details(verdict, found)]
+    ? [...list("proven", "good", found.proven.map(translate)), ...list("notProven", "open", open.map(translate)), createElement("h3", label("anchors")), ...anchors(verdict), ...list("policy", "good", found.policy ?? []), ...list("noted", "open", events(verdict, found)), createElement("h3", label("details")), details(verdict, found)]
     : list("faults", "bad", faults)
   result.replaceChildren(...title, ...rest)
   result.hidden = false
   result.focus()
 }
 
-let [bundle, terms, latest] = [null, null, null]
+let [bundle, networkSpec, latest] = [null, null, null]
 
-/** Sorts what was chosen, a bundle or a network's file or both, and checks what there is then. */
-async function take(chosen) {
+/** Accepts a bundle, a network file or both, and verifies the current bundle. */
+async function acceptFiles(chosen) {
   const [work, result] = ["work", "result"].map((name) => document.getElementById(name))
   const [status, bar] = work.children
-  const mine = (latest = {})
+  const request = (latest = {})
   const stop = (sentence, isBad = true) => {
     status.className = isBad ? "bad" : ""
     status.textContent = sentence
@@ -104,65 +104,65 @@ async function take(chosen) {
   }
   const progress = async (done, total) => {
     if (total) {
-      status.textContent = `${say("checking")}: ${size(done)} / ${size(total)}`
+      status.textContent = `${label("checking")}: ${size(done)} / ${size(total)}`
       bar.value = done / total
     }
-    await new Promise((next) => setTimeout(next)) // lets the browser draw, and hear its user
-    if (latest !== mine) throw new DOMException("another file was chosen", "AbortError")
+    await new Promise((next) => setTimeout(next)) // lets the browser repaint and handle input
+    if (latest !== request) throw new DOMException("another file was chosen", "AbortError")
   }
   result.hidden = true
   work.hidden = bar.hidden = false
   bar.removeAttribute("value")
   status.className = ""
-  status.textContent = say("reading")
+  status.textContent = label("reading")
   try {
     for (const file of chosen) {
       const data = file.size <= FILE_BYTES_MAX ? await bytesOf(file) : null
-      if (data && isNetworkFile(data)) terms = readNetwork(data)
+      if (data && isNetworkFile(data)) networkSpec = readNetwork(data)
       else bundle = file
     }
     const expected = document.getElementById("signer").value.replace(/\s/g, "").toLowerCase()
-    if (expected && !KEY.test(expected)) return stop(say("badKey"))
-    if (!bundle) return stop(say("isNetwork"), false)
-    const verdict = await verifyBundle(bundle, terms, progress)
+    if (expected && !KEY.test(expected)) return stop(label("badKey"))
+    if (!bundle) return stop(label("isNetwork"), false)
+    const verdict = await verifyBundle(bundle, networkSpec, progress)
     work.hidden = true
-    show(bundle.name, verdict, expected)
+    showVerdict(bundle.name, verdict, expected)
   } catch (error) {
-    if (latest !== mine) return
-    stop(error instanceof Malformed ? `${say("badNetwork")} (${error.message})` : error instanceof DOMException ? say("unreadable") : String(error))
+    if (latest !== request) return
+    stop(error instanceof MalformedError ? `${label("badNetwork")} (${error.message})` : error instanceof DOMException ? label("unreadable") : String(error))
   }
 }
 
-/** Checks the bundle that the page carries in base64, and offers it to whoever would rather check it by other means. */
-function open(carried) {
+/** Verifies the bundle embedded in the page as base64, and offers it as a download for checking with other tools. */
+function openEmbedded(carried) {
   let text = ""
   try {
     text = atob(carried)
-  } catch {} // what is no base64 is no bundle, which the check says
+  } catch {} // invalid base64 leaves an empty bundle, which verification rejects
   const data = new Uint8Array(text.length).map((_, at) => text.charCodeAt(at))
-  const [file, kept] = [new File([data], say("carried")), document.getElementById("kept")]
+  const [file, kept] = [new File([data], label("carried")), document.getElementById("kept")]
   kept.firstChild.href = URL.createObjectURL(file)
   kept.hidden = false
-  document.querySelector("#drop strong").textContent = say("chooseMore")
-  document.querySelector("#drop span").textContent = say("dropMore")
-  take([file])
+  document.querySelector("#drop strong").textContent = label("chooseMore")
+  document.querySelector("#drop span").textContent = label("dropMore")
+  acceptFiles([file])
 }
 
-function begin() {
+function init() {
   document.documentElement.lang = LANGUAGE
-  document.title = `Lucid: ${say("title")}`
-  for (const one of document.querySelectorAll("[data-text]")) one.textContent = say(one.dataset.text)
+  document.title = `Lucid: ${label("title")}`
+  for (const one of document.querySelectorAll("[data-text]")) one.textContent = label(one.dataset.text)
   const [drop, file] = [document.getElementById("drop"), document.getElementById("file")]
-  file.addEventListener("change", () => file.files.length && take([...file.files]))
-  document.getElementById("signer").addEventListener("change", () => bundle && take([]))
+  file.addEventListener("change", () => file.files.length && acceptFiles([...file.files]))
+  document.getElementById("signer").addEventListener("change", () => bundle && acceptFiles([]))
   for (const kind of ["dragover", "dragleave", "drop"])
     document.addEventListener(kind, (event) => {
       event.preventDefault()
       drop.classList.toggle("over", kind === "dragover")
-      if (kind === "drop" && event.dataTransfer.files.length) take([...event.dataTransfer.files])
+      if (kind === "drop" && event.dataTransfer.files.length) acceptFiles([...event.dataTransfer.files])
     })
   const carried = document.getElementById("carried").content.textContent
-  if (carried) open(carried)
+  if (carried) openEmbedded(carried)
 }
 
-if (globalThis.document) begin()
+if (globalThis.document) init()

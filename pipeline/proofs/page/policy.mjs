@@ -1,4 +1,4 @@
-// What a signed policy allowed and what not, in the sentences of `lucid-node verify`.
+// Describes a signed policy. The sentences must equal those of node/sharing/policy.py.
 import { hex } from "./cbor.mjs"
 
 const RIGHTS = ["keyboard", "mouse", "paste", "copy", "upload", "download", "sound"]
@@ -23,7 +23,7 @@ function clock(seconds) {
 // Characters that look like the end of a quotation, or reorder the text around them.
 const MISLEADING = /[\u201c-\u201f\u202a-\u202e\u2066-\u2069]/g
 const quoted = (pattern) => JSON.stringify(pattern).replace(MISLEADING, (found) => `\\u${found.charCodeAt(0).toString(16)}`)
-const listed = (patterns) => patterns.map(quoted).join(", ")
+const quoteAll = (patterns) => patterns.map(quoted).join(", ")
 
 function hours({ days, first, end }) {
   const named = DAYS.filter((_, bit) => (days >> bit) & 1)
@@ -32,24 +32,24 @@ function hours({ days, first, end }) {
 }
 
 function* sentences(policy) {
-  const { rights, begin, files, no_files: never, file_bytes: most, guests, visit_s: visit, covered, applications, zones } = policy
+  const { rights, begin, files, no_files: never, file_bytes: maxBytes, guests, visit_s: visit, covered, applications, zones } = policy
   const others = RIGHTS.filter((right) => !rights.includes(right))
-  yield `Guests can be allowed: ${rights.join(", ") || "nothing, they only look"}.`
-  if (others.length) yield `They never get: ${others.join(", ")}.`
-  yield `From the start they have: ${begin.join(", ") || "nothing"}.`
+  yield `Guests can be allowed: ${rights.join(", ") || "nothing (view only)"}.`
+  if (others.length) yield `Never allowed: ${others.join(", ")}.`
+  yield `Allowed from the start: ${begin.join(", ") || "nothing"}.`
   const rules = []
-  if (files.length) rules.push(`only ${listed(files)}`)
-  if (never.length) rules.push(`never ${listed(never)}`)
-  if (most) rules.push(`${size(most)} at the most`)
-  if (rules.length) yield `Files that pass: ${rules.join("; ")}.`
-  if (guests.length) yield `Only these nodes may come: ${guests.map(hex).join(", ")}.`
-  if (policy.hours.length) yield `Guests may be here ${policy.hours.map(hours).join("; ")} (${policy.clock}).`
+  if (files.length) rules.push(`only ${quoteAll(files)}`)
+  if (never.length) rules.push(`never ${quoteAll(never)}`)
+  if (maxBytes) rules.push(`at most ${size(maxBytes)}`)
+  if (rules.length) yield `File transfers: ${rules.join("; ")}.`
+  if (guests.length) yield `Only these nodes may connect: ${guests.map(hex).join(", ")}.`
+  if (policy.hours.length) yield `Guests may connect ${policy.hours.map(hours).join("; ")} (${policy.clock}).`
   if (visit) yield `A visit ends after ${clock(Number(visit))}.`
-  if (covered.length) yield `Windows that nobody sees, but as stripes: ${listed(covered)}.`
+  if (covered.length) yield `Windows that are covered with stripes: ${quoteAll(covered)}.`
   const ends = policy.ends ? "; the session ends when another one comes to the front" : ""
-  if (applications.length) yield `Only these applications are seen: ${listed(applications)}${ends}.`
+  if (applications.length) yield `Only these applications are visible: ${quoteAll(applications)}${ends}.`
   const parts = zones.map(({ x, y, width, height }) => `${width}×${height} from ${x}, ${y}`)
-  if (parts.length) yield `Parts of the screen that nobody sees: ${parts.join("; ")}.`
+  if (parts.length) yield `Areas of the screen that are covered: ${parts.join("; ")}.`
 }
 
-export const inWords = (policy) => [...sentences(policy)].map((sentence) => sentence.trim().replace(/\s+/g, " "))
+export const describePolicy = (policy) => [...sentences(policy)].map((sentence) => sentence.trim().replace(/\s+/g, " "))

@@ -1,7 +1,7 @@
-// Records as docs/formats.md has them: checked field by field on the way in. What they are is read from the program's own classes.
-import { decode, encode, Malformed } from "./cbor.mjs"
+// Decodes and validates the records of docs/formats.md. Their schemas are generated from the Python classes.
+import { decode, encode, MalformedError } from "./cbor.mjs"
 
-/* global RECORDS */ // which the build puts here
+/* global RECORDS */ // defined by the build
 
 const U64_MAX = 2n ** 64n - 1n
 const CHECKS = {
@@ -16,39 +16,39 @@ const LIMITS = {
   Between: (value, low, high) => [low <= value && value <= high, `low=${low}, high=${high}`],
 }
 
-/** The record of that kind which the bytes spell, its fields by name; throws Malformed. */
+/** Decodes a record of the given type to an object. Throws MalformedError. */
 export const unpack = (kind, data) => read(kind, decode(data))
 
 export function read(kind, value) {
   const { version, fields } = RECORDS[kind]
   const isWhole = value instanceof Map && value.size === fields.length + 1 && value.has("v") && fields.every(([name]) => value.has(name))
-  if (!isWhole) throw new Malformed(`not the fields of a ${kind}`)
-  const spoken = value.get("v")
-  if (!CHECKS.int(spoken)) throw new Malformed(`the version of a ${kind} is not int`)
-  if (spoken !== version) throw new Malformed(`${kind} of version ${spoken}; this program reads version ${version}`)
+  if (!isWhole) throw new MalformedError(`not the fields of a ${kind}`)
+  const foundVersion = value.get("v")
+  if (!CHECKS.int(foundVersion)) throw new MalformedError(`the version of a ${kind} is not int`)
+  if (foundVersion !== version) throw new MalformedError(`${kind} of version ${foundVersion}; this program reads version ${version}`)
   return Object.fromEntries(fields.map(([name, type]) => [name, field(type, value.get(name), `${kind}.${name}`)]))
 }
 
 function field({ is, limits, of, optional }, value, where) {
   if (optional && value === null) return null
   if (is === "enum") {
-    if (!CHECKS.int(value) || !of.values.includes(value)) throw new Malformed(`${where} is no ${of.name}`)
+    if (!CHECKS.int(value) || !of.values.includes(value)) throw new MalformedError(`${where} is no ${of.name}`)
     return value
   }
   if (is === "record") return read(of, value)
   if (is === "array") {
-    if (!Array.isArray(value)) throw new Malformed(`${where} is not an array`)
-    if (value.length > limits[0][1]) throw new Malformed(`${where} has ${value.length} items, ${limits[0][1]} at most`)
+    if (!Array.isArray(value)) throw new MalformedError(`${where} is not an array`)
+    if (value.length > limits[0][1]) throw new MalformedError(`${where} has ${value.length} items, ${limits[0][1]} at most`)
     return value.map((item) => field(of, item, where))
   }
-  if (!CHECKS[is](value)) throw new Malformed(`${where} is not ${is}`)
+  if (!CHECKS[is](value)) throw new MalformedError(`${where} is not ${is}`)
   for (const [name, ...numbers] of is === "int" && !limits.length ? [["Between", 0, U64_MAX]] : limits) {
-    const [holds, spelled] = LIMITS[name](value, ...numbers)
-    if (!holds) throw new Malformed(`${where} breaks its limit ${name}(${spelled})`)
+    const [holds, description] = LIMITS[name](value, ...numbers)
+    if (!holds) throw new MalformedError(`${where} breaks its limit ${name}(${description})`)
   }
   return value
 }
 
-/** The bytes of a record without others in it, from its fields. */
+/** Encodes a record that has no nested records. */
 export const pack = (kind, fields) =>
   encode(new Map([["v", RECORDS[kind].version], ...RECORDS[kind].fields.map(([name]) => [name, fields[name]])]))

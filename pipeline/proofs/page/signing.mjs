@@ -1,9 +1,9 @@
-// Hashes, trees and signatures in their domains, over the published libraries.
+// Domain-separated hashes and signatures, and Merkle trees, built on published libraries.
 import { ed25519 } from "@noble/curves/ed25519.js"
 import { blake3 } from "@noble/hashes/blake3.js"
 import { sha512 } from "@noble/hashes/sha2.js"
 import { createBLAKE3 } from "hash-wasm"
-import { big, join, number, same } from "./cbor.mjs"
+import { bigEndian, join, number, same } from "./cbor.mjs"
 
 const { Point } = ed25519
 const ORDER = Point.Fn.ORDER
@@ -12,7 +12,7 @@ const domain = (name, network) => join(new TextEncoder().encode(`lucid/${name}/v
 export const digest = (name, network, message) => blake3(join(domain(name, network), message))
 export const signedBy = (key, signature, name, network, message) => verify(key, signature, join(domain(name, network), message))
 
-/** Whether libsodium's crypto_sign_open accepts it: other libraries differ on keys of small order and on the cofactor. */
+/** Verifies a signature exactly like libsodium's crypto_sign_open. Libraries differ on small-order keys and the cofactor. */
 export function verify(key, signature, message) {
   if (key.length !== 32 || signature.length !== 64) return false
   const [r, s] = [signature.subarray(0, 32), BigInt(number(signature.slice(32).reverse()))]
@@ -24,11 +24,11 @@ export function verify(key, signature, message) {
     const found = Point.BASE.multiplyUnsafe(s).subtract(a.multiplyUnsafe(k))
     return same(found.toBytes(), r) && !found.isSmallOrder()
   } catch {
-    return false // no point of the curve
+    return false // not a point on the curve
   }
 }
 
-/** BLAKE3 in pieces: WebAssembly's where the browser runs it, which a browser's safer levels do not. */
+/** Creates an incremental BLAKE3 hasher. It falls back to JavaScript if a strict security level disables WebAssembly. */
 export async function hasher() {
   try {
     const fast = await createBLAKE3()
@@ -52,7 +52,7 @@ function levels(leaves) {
   return all
 }
 
-export const rootOf = (leaves) => blake3(join([2], big(leaves.length, 8), leaves.length ? levels(leaves).pop()[0] : []))
+export const rootOf = (leaves) => blake3(join([2], bigEndian(leaves.length, 8), leaves.length ? levels(leaves).pop()[0] : []))
 
 export function proofsOf(leaves) {
   const below = levels(leaves).slice(0, -1)
