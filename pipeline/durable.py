@@ -126,7 +126,7 @@ def _name(hidden: Path, file: Path) -> None:
     except FileExistsError:
         raise
     except OSError:  # no hard links: exFAT, FAT, many shares
-        if not _renamed(hidden, file):
+        if not _rename_no_replace(hidden, file):
             os.close(os.open(file, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC))
             try:
                 os.rename(hidden, file)
@@ -135,7 +135,7 @@ def _name(hidden: Path, file: Path) -> None:
                 raise
 
 
-def _renamed(hidden: Path, file: Path) -> bool:
+def _rename_no_replace(hidden: Path, file: Path) -> bool:
     """Try renameat2 with RENAME_NOREPLACE and return whether it worked. Raises FileExistsError if the name is taken."""
     import ctypes  # imported late: it takes longer than the rename and is rarely needed
 

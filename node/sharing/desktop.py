@@ -261,7 +261,7 @@ class SharedDesktop:
             if silent - before or (suspension and not was_suspended):  # a button's release would not arrive
                 await self.release()
             if self._monitors is None:
-                self._monitors = await self._by_hand(self._hands.monitors)
+                self._monitors = await self._in_input_thread(self._hands.monitors)
                 for guest in self.guests:
                     self._tell_monitors(guest)
             if trio.current_time() - told >= LINE_S or self._input_state() != input_state:
@@ -443,7 +443,7 @@ class SharedDesktop:
     async def _play(self, guest: Guest, done: list[Any]) -> None:
         if self.grants.missing:
             done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # wakes a blanked screen
-        await self._by_hand(
+        await self._in_input_thread(
             partial(self._hands.play, done, lambda right: self.grants.may_play(right) and guest in self.guests)
         )
 
@@ -466,9 +466,9 @@ class SharedDesktop:
 
     async def release(self) -> None:
         """Release the mouse buttons that guests are holding, for example after a right has been revoked."""
-        await self._by_hand(self._hands.release)
+        await self._in_input_thread(self._hands.release)
 
-    async def _by_hand(self, act: Callable[[], T]) -> T:
+    async def _in_input_thread(self, act: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
 
     def _tell_all(self) -> None:

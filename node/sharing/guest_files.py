@@ -27,7 +27,7 @@ STATE: Final = b"b"
 AT_ONCE: Final = 2
 PATIENCE_S: Final = 240.0
 """A transfer is abandoned after this long without progress."""
-AGAIN_S: Final = 1.0
+RETRY_S: Final = 1.0
 REPORT_S: Final = 0.25
 CANCELLED: Final = "cancelled by the guest"
 
@@ -204,4 +204,4 @@ class GuestFiles:
                     raise FileRefusedError(f"cannot reach the desktop: {error}") from error
             except (CommandError, BadMessageError) as error:
                 raise FileRefusedError(str(error)) from error
-            await trio.sleep(AGAIN_S)
+            await trio.sleep(RETRY_S)

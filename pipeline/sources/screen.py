@@ -203,7 +203,7 @@ def filtered(frame: av.VideoFrame, filters: str) -> av.VideoFrame:
     return graph.pull()  # type: ignore[return-value]
 
 
-def opened(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScreen:
+def open_screen(display: str, part: Portion, hidden: Hidden) -> XScreen | WaylandScreen:
     """Open a display by name. For Xwayland, which sees only X windows, open its Wayland session instead."""
     session = None if hidden != Hidden() else place(display)  # Wayland windows cannot be covered
     if ":" not in display and hidden != Hidden():
@@ -353,7 +353,7 @@ class Camera:
         while not self._wishes.stopped:
             before = self._at
             try:
-                with closing(opened(self._display, self._part, self._hidden)) as view:
+                with closing(open_screen(self._display, self._part, self._hidden)) as view:
                     self._watch(view)
             except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
                 # If the server is already known to be gone, keep the original reason.
@@ -481,7 +481,7 @@ def _tell(message: ScreenMessage) -> None:
 
 def _look(display: str, part: Portion, hidden: Hidden) -> None:
     """Grab one frame, and print its size and the identity of its window or monitor."""
-    with closing(opened(display, part, hidden)) as screen:
+    with closing(open_screen(display, part, hidden)) as screen:
         frame = screen.grabber(screen.area()).grab()
         identity = [screen.identity()] if part.monitor or part.window else []
     json.dump([frame.width, frame.height, *identity], sys.stdout)

@@ -62,8 +62,8 @@ def test_what_was_sealed_is_valid_and_says_what_that_proves() -> None:
     assert verify(SOUND.evidence()).faults == verify(SOUND.evidence(read=None)).faults == ()
     assert with_chunks.manifest == SOUND.manifest
     assert with_chunks.bytes_checked == sum(len(data) for data in SOUND.files.values())
-    assert any("none missing" in sentence for sentence in with_chunks.proven)
-    assert not any("none missing" in sentence for sentence in without.proven)
+    assert any("has all its signed parts" in sentence for sentence in with_chunks.proven)
+    assert not any("has all its signed parts" in sentence for sentence in without.proven)
     assert any("still exist" in sentence for sentence in without.not_proven)
     assert not any("still exist" in sentence for sentence in with_chunks.not_proven)
 
@@ -181,7 +181,7 @@ VIDEO_2 = sealed_as(SOUND, "video/2")
     [
         ("video/1", sealed_as(SOUND, "video/0"), "these are the bytes of video/0"),
         ("video/1", sealed_as(SOUND, "audit/1"), "these are the bytes of audit/1"),
-        ("audit/0", sealed_as(OTHER, "audit/0"), "these are bytes of another session"),
+        ("audit/0", sealed_as(OTHER, "audit/0"), "the file belongs to another session"),
         ("video/2", None, "missing"),
         ("video/2", b"", f"0 bytes where {len(VIDEO_2)} were sealed"),
         ("video/2", VIDEO_2[:-1], f"{len(VIDEO_2) - 1} bytes where {len(VIDEO_2)} were sealed"),
@@ -255,11 +255,11 @@ STRANGE = Participant(Role.CLIENT, SOUND.terms.ephemeral.public, bytes(64))
     ("lie", "part", "reason"),
     [
         # What the owner itself may not say, all signatures being right.
-        (partial(retold, opening=replace(SOUND.opening, uuid=bytes(16))), "opening", "session id is not that of"),
+        (partial(retold, opening=replace(SOUND.opening, uuid=bytes(16))), "opening", "session ID does not match"),
         (
             partial(retold, opening=replace(SOUND.opening, owner=Address(bytes(20)))),
             "opening",
-            "session id is not that of",
+            "session ID does not match",
         ),
         (partial(retold, opening=replace(SOUND.opening, streams=(Stream.VIDEO,))), "listing", "does not have"),
         (partial(retold, opening=replace(SOUND.opening, streams=(Stream.AUDIT, Stream.VIDEO))), "opening", "in order"),
@@ -269,7 +269,7 @@ STRANGE = Participant(Role.CLIENT, SOUND.terms.ephemeral.public, bytes(64))
         (partial(retold, opening=OTHER.opening), "manifest", "does not match"),
         (partial(retold, root=OTHER.manifest.root), "listing", "Merkle root"),
         (partial(retold, chunk_count=5), "listing", "Merkle root"),
-        (partial(retold, listing=OTHER.manifest.listing), "listing", "signed over"),
+        (partial(retold, listing=OTHER.manifest.listing), "listing", "does not match the signed manifest"),
         (partial(retold, last_head=SOUND.heads[0].previous), "heads", "the last head"),
         (partial(retold, heads=SOUND.heads[:1]), "heads", "do not cover every chunk"),
         (partial(retold, heads=()), "heads", "do not cover every chunk"),
@@ -277,13 +277,13 @@ STRANGE = Participant(Role.CLIENT, SOUND.terms.ephemeral.public, bytes(64))
         (partial(retold, heads=[SOUND.heads[0], SOUND.heads[0], SOUND.heads[1]]), "head 1", "out of order"),
         (partial(retold, heads=[SOUND.heads[0], replace(SOUND.heads[1], at=Millis(STARTED))]), "head 1", "follow"),
         (partial(retold, heads=[SOUND.heads[0], SECOND]), "heads", "do not cover every chunk"),
-        (partial(retold, heads=OTHER.heads), "head 0", "that the listing lacks"),
-        (partial(retold, closer=Closer.IDENTITY), "manifest", "only the session's own key"),
+        (partial(retold, heads=OTHER.heads), "head 0", "missing from the listing"),
+        (partial(retold, closer=Closer.IDENTITY), "manifest", "not closed with the recorder's ephemeral key"),
         (partial(retold, chunks=SOUND.chunks[:-1]), "listing", "does not end with its last"),
         (partial(retold, chunks=SOUND.chunks[:-1], complete=False), "listing", "does not end with its last"),
         (partial(retold, chunks=SOUND.chunks[:3], complete=False), "listing", "does not end with its last"),
-        (partial(retold, chunks=SOUND.chunks[1:]), "listing", "lacks a chunk"),
-        (partial(retold, chunks=SOUND.chunks[:1] * 2 + SOUND.chunks[1:]), "listing", "lists one twice"),
+        (partial(retold, chunks=SOUND.chunks[1:]), "listing", "missing or duplicate chunk"),
+        (partial(retold, chunks=SOUND.chunks[:1] * 2 + SOUND.chunks[1:]), "listing", "missing or duplicate chunk"),
         (partial(retold, chunks=SOUND.chunks[3:] + SOUND.chunks[:3]), "listing", "not in order"),
         (partial(replaced, name="video/2", flags=int(Flags.RAW)), "listing", "does not end with its last"),
         (partial(replaced, name="video/1", flags=int(Flags.RAW | Flags.LAST)), "listing", "does not end with its last"),
@@ -380,7 +380,7 @@ def test_each_of_anothers_records_is_a_fault() -> None:
 
 def test_the_layout_of_another_version_asks_for_a_newer_program() -> None:
     (fault,) = judged(archived(SOUND.parts() | {VERSION_NAME: b"3\n"})).faults
-    assert "take a newer one" in fault.reason
+    assert "use a newer version" in fault.reason
     (fault,) = judged(archived(SOUND.parts() | {VERSION_NAME: b"2\n"})).faults
     assert fault.reason == "anchors.cbor is missing from the bundle"
     (fault,) = judged(archived({"readme.txt": b"hello"})).faults
@@ -486,7 +486,7 @@ def test_what_stands_behind_the_records_is_what_the_layout_names() -> None:
     for version in (b"1\n", b"2\n", layout([ANCHORS, HANDOVER]), b"3\n", b"3\nanchors.cbor\n", b"3\nhandover.cbor\n\n"):
         assert not judged(with_handover(signed, version=version)).valid
     (fault,) = judged(with_handover(signed, version=b"3\nhandover.cbor\nweather.cbor\n")).faults
-    assert "take a newer one" in fault.reason
+    assert "use a newer version" in fault.reason
 
 
 VECTORS = Path(__file__).parents[1] / "vectors"
@@ -535,4 +535,4 @@ def test_the_segment_root_of_a_chunk_of_version_1_is_checked() -> None:
     made = Made(make_session.golden_terms(), heads, verdict.chunks, verdict.manifest, files)
     assert verify(made.evidence()).faults == ()
     lie = replaced(made, "video/1", segments=Digest(bytes(32)))
-    assert verify(lie.evidence()).faults == (Fault("chunk", "its segment root is not the listed one", "video/1"),)
+    assert verify(lie.evidence()).faults == (Fault("chunk", "its segment root does not match the listing", "video/1"),)

@@ -27,7 +27,7 @@ LINES = b'{"at":1700000000000,"kind":"key","class":"char"}\n' * 20_000
     [(0, 1, 1), (-1, 1, 1), (5, 5, 1), (6, 5, 1), (1, 2, 0), (1, 2, -1), (1, PLAIN_BYTES_MAX + 1, 1)],
 )
 def test_bounds_that_no_chunk_could_keep_are_refused(low: int, high: int, age_ms: int) -> None:
-    with pytest.raises(ValueError, match="chunk bounds are"):
+    with pytest.raises(ValueError, match="chunk bounds must satisfy"):
         Bounds(low, high, age_ms)
 
 

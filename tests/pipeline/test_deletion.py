@@ -53,7 +53,7 @@ def test_the_signers_own_is_believed_and_told() -> None:
     assert checked_deletion(SIGNED, OPENING, MANIFEST) == FOUND
     verdict = with_deletion(Verdict((), OPENING, MANIFEST), SIGNED)
     assert (verdict.valid, verdict.deletion) == (True, FOUND)
-    assert verdict.not_proven[0] == "what was recorded: the sealed chunks were deleted"
+    assert verdict.not_proven[0] == "what was recorded: the recording was deleted"
     assert told_deletion(FOUND)["cause"] == "retention"
 
 

@@ -91,7 +91,7 @@ def test_a_file_comes_back_from_its_entries() -> None:
 
 @pytest.mark.parametrize("name", ["desk.example:0", "192.168.1.7:0", "tcp/desk:0", "0", "", ":x", "/tmp/x:0"])
 def test_a_display_elsewhere_is_not_asked(name: str) -> None:
-    with pytest.raises(NoDisplayError, match="is no display of this machine"):
+    with pytest.raises(NoDisplayError, match="is not a display on this machine"):
         open_display(name)
 
 

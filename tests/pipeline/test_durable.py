@@ -33,7 +33,7 @@ def disk(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str
         monkeypatch.setattr(os, "link", refuse)
         monkeypatch.setattr(os, "open", opened)
     if name == "exFAT by FUSE":
-        monkeypatch.setattr(durable, "_renamed", lambda *_: False)
+        monkeypatch.setattr(durable, "_rename_no_replace", lambda *_: False)
     return name
 
 

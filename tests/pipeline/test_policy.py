@@ -49,12 +49,12 @@ def test_a_bundle_shows_the_policy_that_its_opening_names() -> None:
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (lambda: (NOTE,), "the manifest lacks it"),
+        (lambda: (NOTE,), "it is missing from the manifest"),
         (lambda: incidents()[1:], "a part of it is missing"),
         (lambda: incidents()[::-1], "a part of it is missing"),
-        (lambda: (replace(NOTE, what="policy 1/1 §"), NOTE), "it is no base64"),
+        (lambda: (replace(NOTE, what="policy 1/1 §"), NOTE), "it is not valid base64"),
         (lambda: (replace(NOTE, what="policy 1/1 AAAA"), NOTE), "policy was changed or is damaged"),
-        (lambda: incidents(replace(POLICY, visit_s=0)), "it is another one than the opening names"),
+        (lambda: incidents(replace(POLICY, visit_s=0)), "it does not match the policy hash in the opening"),
         (lambda: incidents(key=KeyPair.from_seed(bytes(32))), "the session's signer did not sign it"),
     ],
 )

@@ -55,8 +55,8 @@ def flip(at: int, data: bytes) -> bytes:
 @pytest.mark.parametrize(
     ("damage", "name", "reason"),
     [
-        (partial(dropped, name="video/0"), "video/0", "video/1 stands in its place"),
-        (partial(dropped, name="video/1"), "video/1", "video/2 stands in its place"),
+        (partial(dropped, name="video/0"), "video/0", "video/1 is listed in its place"),
+        (partial(dropped, name="video/1"), "video/1", "video/2 is listed in its place"),
         (partial(dropped, name="video/2"), "video/2", "is not the stream's last"),
         (partial(replaced, name="video/1", file=Digest(bytes(32))), "video/1", "missing"),
         (partial(replaced, name="video/1", commitment=Digest(bytes(32))), "video/1", "another session's key"),
@@ -66,7 +66,7 @@ def flip(at: int, data: bytes) -> bytes:
         (partial(resealed, name="video/1", change=partial(flip, 130)), "video/1", "does not open"),
         (partial(resealed, name="video/1", change=partial(flip, 100)), "video/1", "does not open"),
         (partial(resealed, name="video/1", change=partial(flip, 10)), "video/1", "does not open"),
-        (partial(resealed, name="video/1", change=partial(flip, 0)), "video/1", "first bytes are wrong"),
+        (partial(resealed, name="video/1", change=partial(flip, 0)), "video/1", "wrong magic number"),
         (partial(resealed, name="video/1", change=lambda data: data[:50]), "video/1", "too few"),
     ],
 )

@@ -108,7 +108,7 @@ def played(monkeypatch: pytest.MonkeyPatch) -> Callable[..., World]:
     def play(until: int, script: Script | None = None, **begin: object) -> World:
         world = World(script or {}, until, **begin)  # type: ignore[arg-type]
         monkeypatch.setattr(screen, "clock", world.clock)
-        monkeypatch.setattr(screen, "opened", lambda *_: Screen(world))
+        monkeypatch.setattr(screen, "open_screen", lambda *_: Screen(world))
         Camera(":7", Portion(), ENCODERS[0], world, world.told.append).run()  # type: ignore[arg-type]
         return world
 
@@ -240,4 +240,4 @@ def test_a_display_that_was_never_there_is_told_and_no_picture(played: Callable[
 
 def test_a_wayland_session_is_refused_where_something_has_to_be_covered() -> None:
     with pytest.raises(NoDisplayError, match="nothing can be covered on wayland-0"):
-        screen.opened("wayland-0", Portion(), Hidden(windows=("x",)))
+        screen.open_screen("wayland-0", Portion(), Hidden(windows=("x",)))

@@ -90,7 +90,7 @@ def test_a_new_epoch_never_goes_back() -> None:
 def test_the_sound_server_is_one_of_this_machine(tmp_path: Path) -> None:
     (tmp_path / "pulse").mkdir()
     ours, other = tmp_path / "pulse" / "native", tmp_path / "other"
-    with pytest.raises(NoSoundError, match=r"no sound server runs for this user \(.*pulse/native is missing\)"):
+    with pytest.raises(NoSoundError, match=r"no sound server is running for this user \(.*pulse/native is missing\)"):
         server(None, str(tmp_path))
     ours.touch()
     other.touch()
@@ -103,7 +103,7 @@ def test_the_sound_server_is_one_of_this_machine(tmp_path: Path) -> None:
 
 @pytest.mark.component
 async def test_a_server_that_is_not_there_is_a_sentence(tmp_path: Path) -> None:
-    with pytest.raises(NoSoundError, match="gives no sound"):
+    with pytest.raises(NoSoundError, match="delivers no sound"):
         await check(str(tmp_path / "none"), "desktop")
 
 

@@ -56,7 +56,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
         await trio.lowlevel.checkpoint()
         return act()
 
-    monkeypatch.setattr(SharedDesktop, "_by_hand", by_hand)
+    monkeypatch.setattr(SharedDesktop, "_in_input_thread", by_hand)
 
 
 class Noted:
@@ -241,20 +241,20 @@ async def test_an_invitation_is_his_who_comes_first_and_in_time() -> None:
         assert "has expired" in await stage.comes(KEYS[1]).refused(late)
         first, second = stage.comes(KEYS[0]), stage.comes(KEYS[1])
         await first.enters(secret)
-        assert "used already" in await second.refused(secret), "it is his who came first"
+        assert "already used" in await second.refused(secret), "it is his who came first"
         assert len(turned_away) == 2
         stage.now += 3_600_000
         returned = stage.comes(KEYS[0])
         await returned.says(Said.HELLO, secret)
         assert json.loads(await returned.hears(Said.WELCOME))["network"] == NETWORK.hex()
-        assert "from elsewhere" in json.loads(await first.hears(Said.NO))
+        assert "from somewhere else" in json.loads(await first.hears(Said.NO))
         assert len(stage.desk.guests) == len(stage.participants) == 1
 
 
 async def test_an_rdp_client_is_told_where_there_is_nothing_for_it_and_its_owner_may_still_come_by_browser() -> None:
     async with a_desktop() as stage:
         secret, _ = stage.desk.invite(1_000)
-        assert "type the same without --rdp" in await stage.comes(KEYS[0]).refused(secret + b"rdp")
+        assert "run the command again without --rdp" in await stage.comes(KEYS[0]).refused(secret + b"rdp")
         assert stage.participants == []
         await stage.comes(KEYS[0]).enters(secret)
 
@@ -320,10 +320,10 @@ async def test_as_many_come_as_there_is_room_and_one_who_is_sent_away_stays_away
         await late.hears(Said.TERMS)
         said = consent(OPENING.session, OPENING.policy, OPENING.started)
         await late.says(Said.CONSENT, late.keys.sign("consent", NETWORK, said))
-        assert "which is the most" in json.loads(await late.hears(Said.NO))
+        assert "guests has been reached" in json.loads(await late.hears(Said.NO))
         await stage.desk.end(NodeId(KEYS[GUESTS_MAX - 1].public))
         assert "ended your visit" in json.loads(await guests[-2].hears(Said.NO))
-        assert "used already" in await stage.comes(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
+        assert "already used" in await stage.comes(KEYS[GUESTS_MAX - 1]).refused(secrets[-2])
 
 
 @pytest.mark.parametrize("nonsense", [b"GET / HTTP/1.1\r\n\r\n", b"H\xff\xff\xff\xff", b"I\0\0\0\2[]", b""])

@@ -107,8 +107,8 @@ async def test_what_cannot_be_done_is_a_sentence_each(tmp_path: Path) -> None:
         stage.desk.policy = replace(FREE, rights=("mouse",))
         for args, kind, said in (
             ({"do": "allow", "rights": ["keyboard"]}, CheckFailedError, "never allows keyboard"),
-            ({"do": "end", "node": "ab"}, UsageError, "nobody is here whose id begins with ab"),
-            ({"do": "end"}, UsageError, "nobody is here"),
+            ({"do": "end", "node": "ab"}, UsageError, "no connected guest has an ID that starts with ab"),
+            ({"do": "end"}, UsageError, "no connected guest"),
             ({"do": "again", "node": "ab", "days": 731}, UsageError, "1 to 730 days"),
         ):
             with pytest.raises(kind, match=said):

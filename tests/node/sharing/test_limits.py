@@ -96,7 +96,7 @@ async def test_who_is_not_named_does_not_use_up_the_invitation() -> None:
     async with a_desktop() as stage:
         under(stage, replace(FREE, guests=(NodeId(KEYS[0].public),)))
         secret, _ = stage.desk.invite(1_000)
-        assert "not among them" in await stage.comes(KEYS[1]).refused(secret)
+        assert "is not listed" in await stage.comes(KEYS[1]).refused(secret)
         assert (await enters(stage.comes(KEYS[0]), secret, stage))["watches"] is False
 
 
@@ -147,7 +147,7 @@ async def test_another_application_at_the_front_ends_the_session_once_somebody_i
 async def test_nobody_comes_to_a_desktop_whose_policy_is_not_the_one_that_was_anchored() -> None:
     async with a_desktop() as stage:
         broken = under(stage, FREE, named=replace(FREE, rights=()))
-        assert "not the one" in await stage.comes(KEYS[0]).refused(stage.desk.invite(1_000)[0])
+        assert "differs from the one" in await stage.comes(KEYS[0]).refused(stage.desk.invite(1_000)[0])
         assert broken == ["the policy at work is not the one that the session was opened under"]
 
 
@@ -164,5 +164,5 @@ async def test_files_cross_that_the_policy_lets_pass(tmp_path: Path) -> None:
             await one.asks(f"GET files/{name}")
         trail = await one.trail(5)
         assert [kind for kind, _ in trail] == ["upload"] + 4 * ["refused"]
-        assert all("the policy of this desktop lets" in fields["reason"] for _, fields in trail[1:])
+        assert all("the policy of this desktop" in fields["reason"] for _, fields in trail[1:])
     assert {path.name for path in tmp_path.iterdir()} == {"a.txt", "b.exe", "large"}

@@ -85,15 +85,15 @@ def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_pat
     [
         ("[rights]\nmay = 'keybord'\nbegin = 'fly'\n", ["line 2: may: keybord is no right", "line 3: begin: fly is no right"]),
         ("[rights]\nmay = 'paste'\n\nbegin = 'mouse'\n", ["line 4: begin: mouse is not among"]),
-        ("\n[attic]\nx = 1\n[files]\nsmallest = 1\n", ["line 2: attic is no section; there are [rights]", "line 5: smallest is no setting of [files]"]),
+        ("\n[attic]\nx = 1\n[files]\nsmallest = 1\n", ["line 2: attic is not a section; the sections are [rights]", "line 5: smallest is not a setting of [files]"]),
         ("may = 'paste'\n", ["line 1: may is no section"]),
         ("[files]\nlargest = 'huge'\n", ["line 2: largest: 'huge' is no size"]),
-        ("[visits]\nhours = '8-25'\n", ["line 2: hours: '8-25' are no hours: a day goes"]),
+        ("[visits]\nhours = '8-25'\n", ["line 2: hours: '8-25' is not a valid time range: a day goes"]),
         ("[visits]\nhours = 'Mox 8-9'\n", ["line 2: hours: 'mox' is no day"]),
         ("[visits]\nclock = 'Mars/Base'\n", ["line 2: clock: 'Mars/Base' is no time zone"]),
         ("[visits]\nguests = 'abc'\n", ["line 2: guests: 'abc' is no key"]),
         ("[visits]\nlongest = '0'\n", ["line 2: longest: '0' is no length of time"]),
-        ("[screen]\nzones = '40x0+0+0'\n", ["line 2: zones: '40x0+0+0' is no part of a screen"]),
+        ("[screen]\nzones = '40x0+0+0'\n", ["line 2: zones: '40x0+0+0' is not a screen area"]),
         ("[screen]\nothers = 'end'\n", ["line 2: others: without `applications`"]),
         ("[screen]\nothers = 'shout'\n", ["line 2: others: 'shout' is neither cover nor end"]),
         ("[rights]\nmay = 'copy'\nMAY = 'copy'\n", ["line 3: MAY is set twice"]),
@@ -123,7 +123,7 @@ def test_no_file_makes_the_reader_fail_otherwise(tmp_path: Path) -> None:
 
 def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
     assert read(tmp_path, "# nothing yet\n") == FREE
-    assert [*in_words(FREE)] == [f"Guests can be allowed: {', '.join(RIGHTS)}.", "From the start they have: nothing."]
+    assert [*in_words(FREE)] == [f"Guests can be allowed: {', '.join(RIGHTS)}.", "Allowed from the start: nothing."]
 
 
 def test_the_words_name_all_that_it_says() -> None:
@@ -175,7 +175,7 @@ def test_hours_are_those_of_the_named_clock(moment: str, is_one: bool) -> None:
 def test_a_guest_may_stay_who_is_named_for_as_long_as_it_says() -> None:
     now = at("2026-12-21T12:00")
     assert unwelcome(WANTED, GUEST, now, now) == ""
-    assert "not among them" in unwelcome(WANTED, NodeId(bytes(32)), now, now)
+    assert "is not listed" in unwelcome(WANTED, NodeId(bytes(32)), now, now)
     assert unwelcome(WANTED, GUEST, Millis(now - 7_199_999), now) == ""
     assert "ends after 2:00:00" in unwelcome(WANTED, GUEST, Millis(now - 7_200_000), now)
     assert "08:00–18:00" in unwelcome(WANTED, GUEST, now, at("2026-12-21T18:00"))

@@ -116,7 +116,7 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('largest = "0"', "not a usable limit"),
         ('largest = "99999999999 TB"', "not a usable limit"),
         ('longest = "0.4s"', "less than a second"),
-        ('others = "cover"', "without `applications`"),
+        ('others = "cover"', "requires `applications`"),
         ('hours = "Mon, Wed 8-12"', "no times of its own"),
         ('hours = "Mon-Fri"', "no times of its own"),
         ('hours = ["Mon-Fri 8-12", "13-17"]', "names no days"),
@@ -124,8 +124,8 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('hours = "Mon 8-12 Tue"', "unclear"),
         *[(f'hours = "Mon-Fri {times}"', "day or the night") for times in ("9-5", "9:00-5:30", "09:00-5:00", "8-12, 1-5", "12-1")],
         ('hours = "Mon 8-12 CET"', "unclear|no day"),
-        ('hours = "monthly 8-12"', "no day"),
-        ('hours = "Mon 13pm-14pm"', "no hours"),
+        ('hours = "monthly 8-12"', "not a day"),
+        ('hours = "Mon 13pm-14pm"', "not a valid time range"),
     ],
 )  # fmt: skip
 def test_an_ambiguous_spelling_is_refused_with_its_line(setting: str, reason: str) -> None:
@@ -164,7 +164,7 @@ def test_a_signed_policy_keeps_its_meaning_and_its_words_show_the_entries() -> N
     assert [*in_words(signed)][2:] == [
         'Files that pass: never "*.com; *.bat", "*.doc[xm]".',
         "Guests may be here every day 13:00–24:00 (UTC).",
-        'Windows that nobody sees, but as stripes: "a\\", \\"b", "c\\u201d, \\u201cd".',
+        'Windows that are covered with stripes: "a\\", \\"b", "c\\u201d, \\u201cd".',
     ]
 
 

@@ -66,6 +66,6 @@ async def test_a_client_waits_while_the_node_is_away_and_is_carried_as_soon_as_i
     hello, question = filter(None, heard)
     assert hello == DeskMessage(Said.HELLO, INVITATION.secret + b"rdp").pack()
     assert question == DeskMessage(Said.RDP, b"a question").pack()
-    assert [sentence for sentence in told if "no way" in sentence] == [
-        "There is no way to the desktop now: no daemon runs. Your client tries again."
+    assert [sentence for sentence in told if "unreachable" in sentence] == [
+        "The desktop is unreachable: no daemon runs. Your client will retry."
     ]

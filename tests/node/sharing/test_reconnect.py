@@ -114,14 +114,14 @@ async def test_both_sign_and_keep_the_same_and_the_guest_gets_into_a_later_sessi
 async def test_nobody_else_gets_in_and_everybody_hears_why(tmp_path: Path) -> None:
     of = (await Hosting(tmp_path).agrees()).agreement
     later = Hosting(tmp_path, LATER)
-    assert "phrase or the key" in await refused(
+    assert "phrase or your node's key" in await refused(
         lambda: later.lets_in(of, both=entry(words="natag babad gutih tugad lusab"))
     )
-    assert "phrase or the key" in await refused(lambda: later.lets_in(of, both=entry(key=b"x" * 32)))
+    assert "phrase or your node's key" in await refused(lambda: later.lets_in(of, both=entry(key=b"x" * 32)))
     assert "has ended this agreement" in await refused(lambda: later.lets_in(of, by=STRANGER))
     assert "has ended this agreement" in await refused(lambda: later.lets_in(replace(of, until=Millis(1 << 50))))
     stricter = Hosting(tmp_path, replace(LATER, policy=b"q" * 32))
-    assert "not what it was" in await refused(lambda: stricter.lets_in(of))
+    assert "policy has changed" in await refused(lambda: stricter.lets_in(of))
     later.now = of.until + 1
     assert "ended on 1970-01-31" in await refused(lambda: later.lets_in(of))
     later.now = 1_000
@@ -152,7 +152,7 @@ async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_th
         async with hosting.visited() as stream:
             await agree(stream, NodeId(HOST.public), entry().public, KEY, partial(signed, GUEST))
 
-    assert "has not asked you" in await refused(unasked)
+    assert "has not offered you" in await refused(unasked)
     hosting.door._sign = partial(signed, STRANGER)
     assert "has not signed" in await refused(hosting.agrees, UnavailableError)
     assert len(hosting.agreements.kept(Millis(0))) == 1

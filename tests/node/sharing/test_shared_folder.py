@@ -35,7 +35,7 @@ DIGEST = blake3(CONTENT).hexdigest()
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hosting_files, "PAUSE_S", 0)
-    monkeypatch.setattr(guest_files, "AGAIN_S", 0.01)
+    monkeypatch.setattr(guest_files, "RETRY_S", 0.01)
 
 
 class Carried:
@@ -159,7 +159,7 @@ async def test_denied_in_the_middle_it_ends_both_sides_hear_why_and_nothing_is_l
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(hosting_files._Part, "write", deny)
             told = await one.sends("a")
-        assert told["error"] == "the owner of the desktop does not allow it (upload)"
+        assert told["error"] == "the desktop's owner has not allowed this (upload)"
         assert (await one.trail(2))[-1][0] == "refused"
         assert one.stage.trail[-1][1]["reason"] == told["error"]
         assert len(CONTENT) // 2 < one.stage.trail[-1][1]["passed"] < len(CONTENT)
@@ -205,7 +205,7 @@ async def test_pictures_and_files_get_into_the_clipboard_and_pictures_out_of_it(
     picture, as_picture = PNG + CONTENT, quote(json.dumps(PICTURE))
     async with carried(tmp_path, PASTE) as one:
         assert (await one.sends("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
-        assert "PNG alone" in (await one.sends("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
+        assert "only PNG" in (await one.sends("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
         assert "up to 16 MiB" in (await one.sends("image.png", b"", PICTURE_BYTES_MAX + 1, **{"as": PICTURE}))["error"]
         assert "does not allow it" in (await one.sends("a b"))["error"]
         one.stage.desk.allow(UPLOAD)
