@@ -45,7 +45,7 @@ def test_tarfile_reads_a_bundle() -> None:
 
 def test_a_file_that_ends_early_is_told_with_what_is_there() -> None:
     data = header("chunks/video-00000000.sealed", 2000) + bytes(700)
-    with pytest.raises(MalformedError, match=r"ends inside chunks/video-00000000.sealed: 700 of its 2000 bytes"):
+    with pytest.raises(MalformedError, match=r"truncated inside chunks/video-00000000.sealed: only 700 of 2000 bytes"):
         list(entries(memoryview(data)))
 
 

@@ -179,13 +179,13 @@ VIDEO_2 = sealed_as(SOUND, "video/2")
 @pytest.mark.parametrize(
     ("name", "data", "reason"),
     [
-        ("video/1", sealed_as(SOUND, "video/0"), "these are the bytes of video/0"),
-        ("video/1", sealed_as(SOUND, "audit/1"), "these are the bytes of audit/1"),
+        ("video/1", sealed_as(SOUND, "video/0"), "the file contains video/0 instead"),
+        ("video/1", sealed_as(SOUND, "audit/1"), "the file contains audit/1 instead"),
         ("audit/0", sealed_as(OTHER, "audit/0"), "the file belongs to another session"),
         ("video/2", None, "missing"),
-        ("video/2", b"", f"0 bytes where {len(VIDEO_2)} were sealed"),
-        ("video/2", VIDEO_2[:-1], f"{len(VIDEO_2) - 1} bytes where {len(VIDEO_2)} were sealed"),
-        ("video/2", VIDEO_2 + b"!", f"{len(VIDEO_2) + 1} bytes where {len(VIDEO_2)} were sealed"),
+        ("video/2", b"", f"the file has 0 bytes instead of {len(VIDEO_2)}"),
+        ("video/2", VIDEO_2[:-1], f"the file has {len(VIDEO_2) - 1} bytes instead of {len(VIDEO_2)}"),
+        ("video/2", VIDEO_2 + b"!", f"the file has {len(VIDEO_2) + 1} bytes instead of {len(VIDEO_2)}"),
         ("video/2", b"M" + VIDEO_2[1:], "its header was changed"),
         ("video/2", VIDEO_2[:-1] + bytes([VIDEO_2[-1] ^ 1]), "its bytes were changed"),
     ],
@@ -262,8 +262,12 @@ STRANGE = Participant(Role.CLIENT, SOUND.terms.ephemeral.public, bytes(64))
             "session ID does not match",
         ),
         (partial(retold, opening=replace(SOUND.opening, streams=(Stream.VIDEO,))), "listing", "does not have"),
-        (partial(retold, opening=replace(SOUND.opening, streams=(Stream.AUDIT, Stream.VIDEO))), "opening", "in order"),
-        (partial(retold, opening=replace(SOUND.opening, streams=())), "opening", "in order"),
+        (
+            partial(retold, opening=replace(SOUND.opening, streams=(Stream.AUDIT, Stream.VIDEO))),
+            "opening",
+            "out of order",
+        ),
+        (partial(retold, opening=replace(SOUND.opening, streams=())), "opening", "streams is empty"),
         (partial(retold, opening=replace(SOUND.opening, started=Millis(STARTED + 2))), "head 0", "does not follow"),
         (partial(retold, session=OTHER.opening.session), "manifest", "another session"),
         (partial(retold, opening=OTHER.opening), "manifest", "does not match"),
@@ -322,7 +326,7 @@ def test_a_head_that_vouches_for_more_than_is_there_names_the_chunk() -> None:
     ]:
         made = retold(SOUND, heads=[SOUND.heads[0], replace(SOUND.heads[1], tails=(tail,))])
         name = f"video/{tail.index}"
-        reason = f"head 1 vouches for {tail.size} bytes of {name}, which holds {held}"
+        reason = f"head 1 attests {tail.size} bytes of {name}, which has only {held}"
         assert verify(made.evidence()).faults == (Fault("head 1", reason, name),)
 
 

@@ -307,7 +307,7 @@ if "h264_vaapi" not in sys.argv:
     assert (await probe()).name == "h264_vaapi"
     with pytest.raises(NoEncoderError, match="h264_nvenc: no such device"):
         await probe(["h264_nvenc"])
-    with pytest.raises(NoEncoderError, match="there is no encoder 'divx': choose one of libx264"):
+    with pytest.raises(NoEncoderError, match="unknown encoder 'divx': choose one of libx264"):
         await probe(["divx"])
 
 

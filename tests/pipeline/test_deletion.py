@@ -62,8 +62,14 @@ def test_the_signers_own_is_believed_and_told() -> None:
     [
         (sign_deletion(FOUND, KeyPair.from_seed(bytes(32)), OPENING), "signer did not sign"),
         (sign_deletion(replace(FOUND, by=NodeId(bytes(32))), OF.identity, OPENING), "signer did not sign"),
-        (sign_deletion(replace(FOUND, session=SessionId(bytes(32))), OF.identity, OPENING), "another session's"),
-        (sign_deletion(replace(FOUND, manifest=Digest(bytes(32))), OF.identity, OPENING), "another manifest"),
+        (
+            sign_deletion(replace(FOUND, session=SessionId(bytes(32))), OF.identity, OPENING),
+            "another session or manifest",
+        ),
+        (
+            sign_deletion(replace(FOUND, manifest=Digest(bytes(32))), OF.identity, OPENING),
+            "another session or manifest",
+        ),
         (b"", "."),
     ],
 )

@@ -83,18 +83,18 @@ def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_pat
 @pytest.mark.parametrize(
     ("text", "parts"),
     [
-        ("[rights]\nmay = 'keybord'\nbegin = 'fly'\n", ["line 2: may: keybord is no right", "line 3: begin: fly is no right"]),
+        ("[rights]\nmay = 'keybord'\nbegin = 'fly'\n", ["line 2: may: unknown right keybord", "line 3: begin: unknown right fly"]),
         ("[rights]\nmay = 'paste'\n\nbegin = 'mouse'\n", ["line 4: begin: mouse is not among"]),
         ("\n[attic]\nx = 1\n[files]\nsmallest = 1\n", ["line 2: attic is not a section; the sections are [rights]", "line 5: smallest is not a setting of [files]"]),
-        ("may = 'paste'\n", ["line 1: may is no section"]),
-        ("[files]\nlargest = 'huge'\n", ["line 2: largest: 'huge' is no size"]),
+        ("may = 'paste'\n", ["line 1: may is not a section"]),
+        ("[files]\nlargest = 'huge'\n", ["line 2: largest: 'huge' is not a size"]),
         ("[visits]\nhours = '8-25'\n", ["line 2: hours: '8-25' is not a valid time range: a day goes"]),
-        ("[visits]\nhours = 'Mox 8-9'\n", ["line 2: hours: 'mox' is no day"]),
-        ("[visits]\nclock = 'Mars/Base'\n", ["line 2: clock: 'Mars/Base' is no time zone"]),
-        ("[visits]\nguests = 'abc'\n", ["line 2: guests: 'abc' is no key"]),
-        ("[visits]\nlongest = '0'\n", ["line 2: longest: '0' is no length of time"]),
+        ("[visits]\nhours = 'Mox 8-9'\n", ["line 2: hours: 'mox' is not a day"]),
+        ("[visits]\nclock = 'Mars/Base'\n", ["line 2: clock: 'Mars/Base' is not a time zone"]),
+        ("[visits]\nguests = 'abc'\n", ["line 2: guests: 'abc' is not a key"]),
+        ("[visits]\nlongest = '0'\n", ["line 2: longest: '0' is out of range: a duration"]),
         ("[screen]\nzones = '40x0+0+0'\n", ["line 2: zones: '40x0+0+0' is not a screen area"]),
-        ("[screen]\nothers = 'end'\n", ["line 2: others: without `applications`"]),
+        ("[screen]\nothers = 'end'\n", ["line 2: others: this requires `applications`"]),
         ("[screen]\nothers = 'shout'\n", ["line 2: others: 'shout' is neither cover nor end"]),
         ("[rights]\nmay = 'copy'\nMAY = 'copy'\n", ["line 3: MAY is set twice"]),
         ("[rights]\nmay == yes !\n\n[", ["line 4 is '['"]),
@@ -128,7 +128,7 @@ def test_without_settings_nothing_is_forbidden(tmp_path: Path) -> None:
 
 def test_the_words_name_all_that_it_says() -> None:
     text = " ".join(in_words(WANTED))
-    for part in ("never get: copy", 'only "*.pdf", "*.txt"; never "secret*"; 20.0 MB', GUEST.hex(), "Mon 22:00–06:00",
+    for part in ("Never allowed: copy", 'only "*.pdf", "*.txt"; never "secret*"; at most 20.0 MB', GUEST.hex(), "Mon 22:00–06:00",
                  "Mon Tue Wed Thu Fri 08:00–18:00 (Europe/Berlin)", "2:00:00", "KeePassXC", '"firefox"; the session ends', "300×40 from 0, 10"):  # fmt: skip
         assert part in text
 

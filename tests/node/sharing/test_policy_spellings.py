@@ -110,7 +110,7 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('allow = "*, !*.exe"', "negation"),
         ('cover = """\nxterm # terminal\n"""', "comment"),
         ('deny = "all"', "write \\*"),
-        ('deny = ["*.exe", true]', "one text"),
+        ('deny = ["*.exe", true]', "a string or a list"),
         *[(f"{name} = {empty}", "all or none") for name in ("allow", "hours", "applications") for empty in ('""', "[]", '";"')],
         ("guests = []", "all or none"),
         ('largest = "0"', "not a usable limit"),
@@ -123,7 +123,7 @@ def test_a_clear_spelling_is_read_as_meant_without_a_warning(setting: str, meant
         ('hours = "8-12, 13-17 Mon-Fri"', "names no days"),
         ('hours = "Mon 8-12 Tue"', "unclear"),
         *[(f'hours = "Mon-Fri {times}"', "day or the night") for times in ("9-5", "9:00-5:30", "09:00-5:00", "8-12, 1-5", "12-1")],
-        ('hours = "Mon 8-12 CET"', "unclear|no day"),
+        ('hours = "Mon 8-12 CET"', "unclear|not a day"),
         ('hours = "monthly 8-12"', "not a day"),
         ('hours = "Mon 13pm-14pm"', "not a valid time range"),
     ],
@@ -162,7 +162,7 @@ def test_a_signed_policy_keeps_its_meaning_and_its_words_show_the_entries() -> N
     )
     assert [bool(refused_file(signed, name, 1)) for name in ("a.bat", "a.docx")] == [False, True]
     assert [*in_words(signed)][2:] == [
-        'Files that pass: never "*.com; *.bat", "*.doc[xm]".',
+        'File transfers: never "*.com; *.bat", "*.doc[xm]".',
         "Guests may be here every day 13:00–24:00 (UTC).",
         'Windows that are covered with stripes: "a\\", \\"b", "c\\u201d, \\u201cd".',
     ]

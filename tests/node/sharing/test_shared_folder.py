@@ -173,10 +173,10 @@ async def test_what_cannot_be_is_refused_with_a_sentence_and_noted(
         assert "up to 64 GB" in (await one.sends("large", b"", FILE_BYTES_MAX + 1))["error"]
         assert "cancelled by the guest" in (await one.sends("half", CONTENT[:99], len(CONTENT)))["error"]
         monkeypatch.setattr(hosting_files, "free_bytes", lambda _: hosting_files.LEFT_FREE + 99)
-        assert "no room" in (await one.sends("full"))["error"]
+        assert "not enough space" in (await one.sends("full"))["error"]
         one.stage.desk.allow(UPLOAD, yes=False)
-        assert "does not allow it" in (await one.sends("no"))["error"]
-        assert b"does not allow it" in await one.asks("GET files/a")
+        assert "has not allowed this" in (await one.sends("no"))["error"]
+        assert b"has not allowed this" in await one.asks("GET files/a")
         refused = [fields["name"] for kind, fields in await one.trail(5) if kind == "refused"]
         assert refused == ["large", "half", "full", "no", "a"]
     assert os.listdir(tmp_path / "new") == []
@@ -207,7 +207,7 @@ async def test_pictures_and_files_get_into_the_clipboard_and_pictures_out_of_it(
         assert (await one.sends("image.png", picture, **{"as": PICTURE}))["name"] == PICTURE
         assert "only PNG" in (await one.sends("image.png", b"GIF89a", **{"as": PICTURE}))["error"]
         assert "up to 16 MiB" in (await one.sends("image.png", b"", PICTURE_BYTES_MAX + 1, **{"as": PICTURE}))["error"]
-        assert "does not allow it" in (await one.sends("a b"))["error"]
+        assert "has not allowed this" in (await one.sends("a b"))["error"]
         one.stage.desk.allow(UPLOAD)
         await one.sends("a b")
         await one.sends("c", beside=["a b"])
