@@ -115,11 +115,11 @@ function chainConclusions(chain, counts) {
 function checkEvent(event, { opening, manifest, heads, manifestName }) {
   const agrees = (...pairs) => pairs.every(([one, other]) => (one instanceof Uint8Array ? same(one, other) : one === other))
   if (event.kind === "opened" && !agrees(...["owner", "uuid", "ephemeral", "policy"].map((name) => [event[name], opening[name]])))
-    throw new MalformedError("the chain opened this session with another owner, key or policy")
+    throw new MalformedError("the chain records a different owner, key or policy for this session")
   if (event.kind === "headed" && !(event.number < heads.length && same(digest("head", opening.network, heads[event.number].body), event.head)))
-    throw new MalformedError(`the chain has another head ${event.number} than the records`)
+    throw new MalformedError(`head ${event.number} on the chain differs from the session's records`)
   const closing = [[event.manifest, manifestName], [event.root, manifest.root], [event.chunks, manifest.chunk_count], [event.heads, manifest.heads]]
-  if (event.kind === "closed" && !agrees(...closing)) throw new MalformedError("the chain closed this session with another manifest")
+  if (event.kind === "closed" && !agrees(...closing)) throw new MalformedError("the chain records a different manifest for this session")
 }
 
 /** Returns how far an intact session is anchored on the chain, or why that is unknown. */
@@ -138,7 +138,7 @@ export async function anchored(verdict, networkSpec, progress) {
 }
 
 async function verifyAnchors(verdict, networkSpec, progress) {
-  if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new MalformedError("evidence that is too long")
+  if (verdict.anchors.length > EVIDENCE_BYTES_MAX) throw new MalformedError("the evidence is too long")
   const value = decode(verdict.anchors)
   const { anchors } = read("AnchorEvidence", value)
   const { network, founders } = networkSpec
@@ -147,10 +147,10 @@ async function verifyAnchors(verdict, networkSpec, progress) {
   const found = { opened: null, heads: new Map(), closed: null }
   for (const anchor of anchors) {
     const header = chain.headers.get(hex(anchor.block))
-    if (!header) throw new MalformedError("an anchor in a block that the proof does not lead through")
+    if (!header) throw new MalformedError("an anchor is in a block that the proof does not cover")
     const { receipts, time } = headerOf(anchor.header, header.payload)
     const began = BigInt(networkSpec.created) / 1000n + BigInt(header.slot) * BigInt(networkSpec.timing.slot_s)
-    if (BigInt(time) !== began) throw new MalformedError("an anchor in a payload of another time than its slot's")
+    if (BigInt(time) !== began) throw new MalformedError("an anchor's payload timestamp does not match its slot")
     const where = { slot: header.slot, block: hex(anchor.block), time_s: time }
     for (const event of eventsOf(receipts, anchor.at, anchor.nodes)) {
       if (!same(event.session, verdict.opening.session)) continue
@@ -159,16 +159,16 @@ async function verifyAnchors(verdict, networkSpec, progress) {
       else if (!found.heads.has(event.number)) found.heads.set(event.number, where)
     }
   }
-  if (!found.opened) throw new MalformedError("the anchors do not open this session")
+  if (!found.opened) throw new MalformedError("the anchors do not include this session's opening")
   return { ...found, ...conclusions(found, chain) }
 }
 
 function conclusions({ opened, heads, closed }, chain) {
   const times = [opened, ...heads.values(), ...(closed ? [closed] : [])].map((one) => one.time_s).sort((a, b) => a - b)
-  const proven = [...chain.proven, `that it was opened by its owner in slot ${opened.slot}, and its key existed by then`]
-  if (heads.size) proven.push(`that what ${heads.size} of its heads name was sealed by the slots that anchored them`)
-  if (closed) proven.push(`that it was closed with this manifest in slot ${closed.slot}, and not changed since`)
-  const notProven = [...chain.notProven, "that the chain has no other heads of it: who exports leaves out what he likes", "anything before its opening was anchored", "a time more exact than a slot"]
-  if (!closed) notProven.push("that it ended: its close is not anchored")
+  const proven = [...chain.proven, `that the owner opened the session in slot ${opened.slot}, and its key existed by then`]
+  if (heads.size) proven.push(`that the chunks covered by ${heads.size} of the session's heads were sealed no later than the slots that anchored them`)
+  if (closed) proven.push(`that the session was closed with this manifest in slot ${closed.slot} and has not changed since`)
+  const notProven = [...chain.notProven, "that the chain has no other heads for this session: the exporter can omit anchors", "anything before the session's opening was anchored", "any time more precise than a slot"]
+  if (!closed) notProven.push("that the session ended: its close is not anchored")
   return { trust: chain.trust, proven, notProven, stretch: Math.max(0, ...times.slice(1).map((time, at) => time - times[at])) }
 }

@@ -100,8 +100,8 @@ export function eventsOf(root, at, nodes) {
 
 /** Returns the receipts root and timestamp of a payload header. Throws MalformedError unless its hash is `name`. */
 export function headerOf(header, name) {
-  if (!same(keccak_256(header), name)) throw new MalformedError("a header of another name")
+  if (!same(keccak_256(header), name)) throw new MalformedError("the header does not match its hash")
   const fields = decodeRlp(header)
-  if (fields.length <= 11 || fields.some(Array.isArray)) throw new MalformedError("a header without its fields")
+  if (fields.length <= 11 || fields.some(Array.isArray)) throw new MalformedError("the header is missing fields")
   return { receipts: fields[5], time: number(fields[11]) }
 }

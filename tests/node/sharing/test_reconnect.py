@@ -193,7 +193,7 @@ async def test_by_an_agreement_one_comes_to_two_sessions_a_day_and_to_the_same_a
     for number in (1, 2, 1, 2, 2):
         await Hosting(tmp_path, replace(LATER, session=SessionId(bytes((number,)) * 32))).lets_in(of)
     third = Hosting(tmp_path)
-    assert "come after 1970-01-02 00:00:01 UTC" in await refused(lambda: third.lets_in(of))
+    assert "try again after 1970-01-02 00:00:01 UTC" in await refused(lambda: third.lets_in(of))
     third.now += DAY_MS
     assert await third.lets_in(of) == INVITATION
 

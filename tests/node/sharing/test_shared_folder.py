@@ -170,7 +170,7 @@ async def test_what_cannot_be_is_refused_with_a_sentence_and_noted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with carried(tmp_path / "new", UPLOAD) as one:
-        assert "up to 64 GB" in (await one.sends("large", b"", FILE_BYTES_MAX + 1))["error"]
+        assert "limited to 64 GB" in (await one.sends("large", b"", FILE_BYTES_MAX + 1))["error"]
         assert "cancelled by the guest" in (await one.sends("half", CONTENT[:99], len(CONTENT)))["error"]
         monkeypatch.setattr(hosting_files, "free_bytes", lambda _: hosting_files.LEFT_FREE + 99)
         assert "not enough space" in (await one.sends("full"))["error"]
