@@ -163,7 +163,7 @@ def test_a_signed_policy_keeps_its_meaning_and_its_words_show_the_entries() -> N
     assert [bool(refused_file(signed, name, 1)) for name in ("a.bat", "a.docx")] == [False, True]
     assert [*in_words(signed)][2:] == [
         'File transfers: never "*.com; *.bat", "*.doc[xm]".',
-        "Guests may be here every day 13:00–24:00 (UTC).",
+        "Guests may connect every day 13:00–24:00 (UTC).",
         'Windows that are covered with stripes: "a\\", \\"b", "c\\u201d, \\u201cd".',
     ]
 
