@@ -57,7 +57,7 @@ COMMANDS: Final = {
     ),
     "running a node": (
         ("network", "create, inspect or join a network", "network"),
-        ("run", "run the node in the foreground", "run_options"),
+        ("run", "run the node in the foreground", "run"),
         ("service", "run the node as a systemd service", "service"),
         ("web", "manage access to the web UI and the HTTP API", "web"),
         ("alerts", "show active and recent alerts", "alerts"),

@@ -13,9 +13,10 @@ import pytest
 from consensus.ids import Millis, NodeId
 from consensus.params import LeaderRule, Params, settled_hours
 from consensus.rewards.reward import paid_slots
-from node.daemon.wiring import calendar_of, limits_of
+from node.daemon.context import limits_of
 from node.network_spec.consensus_rules import law_of
 from node.network_spec.network_file import ADMISSION_BITS, TIMINGS, Carrier, Genesis, Mode, NetworkTerms
+from node.network_spec.timeline import calendar_of
 from node.overlay.machine import Channel
 
 ROOT = Path(__file__).parent.parent

@@ -134,7 +134,6 @@ SUPERVISING: Final = (
     "node/entrypoint.py",
     "node/control/server.py",
     "pipeline/sources/audit.py",
-    "node/daemon/wiring.py",
     "node/net/serving.py",
     "node/supervisor.py",
     "netsim/engine/world.py",

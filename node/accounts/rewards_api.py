@@ -55,7 +55,10 @@ class Earnings:
     """The handlers that report the rewards and holdings of a set of accounts."""
 
     def __init__(self, chain: Chain, accounts: Collection[Address], now: Callable[[], Millis], store: Store) -> None:
-        self._chain, self._accounts, self._now, self._store = chain, accounts, now, store
+        self._chain = chain
+        self._accounts = accounts
+        self._now = now
+        self._store = store
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
@@ -142,7 +145,8 @@ class Earnings:
 
     async def _first(self, height: int, holds: Callable[[int], Awaitable[bool]]) -> int:
         """Return the first block for which a monotonic predicate is true, or `height + 1` if there is none."""
-        low, high = 0, height + 1
+        low = 0
+        high = height + 1
         while low < high:
             middle = (low + high) // 2
             low, high = (low, middle) if await holds(middle) else (middle + 1, high)

@@ -32,7 +32,9 @@ class Collecting:
     def __init__(
         self, chain: Chain, outboxes: Mapping[Address, Outbox], present: Outbox, now: Callable[[], Millis]
     ) -> None:
-        self._chain, self._present, self._now = chain, present, now
+        self._chain = chain
+        self._present = present
+        self._now = now
         self._former = [one for one in outboxes.values() if one is not present]
 
     def offer(self, control: Control) -> None:
@@ -58,7 +60,8 @@ class Collecting:
 
     async def _move(self, former: Outbox) -> int | None:
         """Sweep one account. Return the block of the last transfer, or None if there was nothing to transfer."""
-        to, block = self._present.address, None
+        to = self._present.address
+        block = None
         _, wei, lucid = await self._left(former.address)
         if lucid:
             order = pay_lucid(to, lucid)

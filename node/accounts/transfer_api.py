@@ -25,7 +25,9 @@ class Paying:
     """The handler of `send_coins` for one account."""
 
     def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
-        self._chain, self._outbox, self._now = chain, outbox, now
+        self._chain = chain
+        self._outbox = outbox
+        self._now = now
 
     def offer(self, control: Control) -> None:
         """Register the handler."""

@@ -65,7 +65,9 @@ class Governing:
     """The governance handlers for one account."""
 
     def __init__(self, chain: Chain, outbox: Outbox, now: Callable[[], Millis]) -> None:
-        self._chain, self._outbox, self._now = chain, outbox, now
+        self._chain = chain
+        self._outbox = outbox
+        self._now = now
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
@@ -74,7 +76,9 @@ class Governing:
 
     async def _standing(self, _request: Request[NoFields]) -> GovernanceOverview:
         """Return the parameters, the payout signers and the proposals."""
-        executor, head, account = self._chain.executor, self._chain.head, self._outbox.address
+        executor = self._chain.executor
+        head = self._chain.head
+        account = self._outbox.address
         height = await self._height()
         listed = await proposals(self._chain, height)
         counts = await tallies(executor, head, listed, account)
@@ -177,7 +181,8 @@ class Governing:
 
     async def _change(self, request: Request[GovernArguments]) -> tuple[Address, bytes]:
         """Return the proposed change after a dry run on its target, so that no vote is held on an impossible change."""
-        signers, value = request.args.get("signers"), request.args.get("value")
+        signers = request.args.get("signers")
+        value = request.args.get("value")
         if signers is not None and len(signers) == 3:
             change = rotate_signers([*map(_address, signers)])
         elif value is not None and 0 <= value < 1 << 256:

@@ -64,7 +64,8 @@ class Request(Generic[_Arguments]):
         """Take over the request's file descriptor, which the caller must close. Raises UsageError if there is none."""
         if self.fd is None:
             raise UsageError("this call requires a file descriptor, but none was sent")
-        fd, self.fd = self.fd, None
+        fd = self.fd
+        self.fd = None
         return fd
 
 
@@ -150,7 +151,8 @@ class Control:
         async def progress(facts: Mapping[str, Any]) -> None:
             await _send(connection, _line({"progress": facts}))
 
-        line, fd = b"", None
+        line = b""
+        fd = None
         with trio.move_on_after(REQUEST_S):
             line, fd = await _request(connection)
         try:
@@ -177,12 +179,15 @@ class Control:
         page = self.pages.get(path)
         try:
             if self.starting:
-                status, body = "503 Service Unavailable", f"{STARTING}\n".encode()
+                status = "503 Service Unavailable"
+                body = f"{STARTING}\n".encode()
             else:
                 text = f"this daemon has no page {path[:40]!r}\n" if page is None else await page()
-                status, body = "404 Not Found" if page is None else "200 OK", text.encode()
+                status = "404 Not Found" if page is None else "200 OK"
+                body = text.encode()
         except Exception as error:
-            status, body = "500 Internal Server Error", f"{self.serving.failed(path, error)}\n".encode()
+            status = "500 Internal Server Error"
+            body = f"{self.serving.failed(path, error)}\n".encode()
         head = f"HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
         return f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body
 
@@ -236,7 +241,9 @@ def _is_ours(connection: trio.socket.SocketType) -> bool:
 
 async def _request(connection: trio.socket.SocketType) -> tuple[bytes, int | None]:
     """Read the request line and the file descriptor sent with it."""
-    data, part, fds = bytearray(), b"", list[int]()
+    data = bytearray()
+    part = b""
+    fds = list[int]()
     try:
         while b"\n" not in part:
             part, ancillary, _, _ = await connection.recvmsg(READ_BYTES, socket.CMSG_SPACE(4 * 4))

@@ -90,8 +90,11 @@ class History:
         now: Callable[[], Millis],
         log: EventLog,
     ) -> None:
-        self._store, self._folder, self._chain = desk.store, desk.home.chain, chain
-        self._trust, self._log = genesis_trust(law_of(terms)), log
+        self._store = desk.store
+        self._folder = desk.home.chain
+        self._chain = chain
+        self._trust = genesis_trust(law_of(terms))
+        self._log = log
         self._closing = closing
         self._earnings = Earnings(chain, accounts, now, desk.store)
         self._earnings.offer(control)
@@ -180,14 +183,17 @@ class History:
 
     async def _unproven(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:
         """Yield each session that has no stored evidence, with its outbox rows, one session at a time."""
-        session, is_proven, rows = SessionId(b""), True, dict[tuple[str, Key], bytes]()
+        session = SessionId(b"")
+        is_proven = True
+        rows = dict[tuple[str, Key], bytes]()
         async for key, row in self._store.scan(OUTBOX):
             if not isinstance(key[0], bytes):
                 continue
             if key[0] != session:
                 if rows:
                     yield session, rows
-                session, rows = SessionId(key[0]), {}
+                session = SessionId(key[0])
+                rows = {}
                 is_proven = self._store.peek(EVIDENCE, (session,)) is not None
             if not is_proven:
                 rows[OUTBOX, key] = row

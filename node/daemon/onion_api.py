@@ -43,9 +43,14 @@ class Moving:
         days: int,
         is_named: bool,
     ) -> None:
-        self._onion, self._identity, self._network = onion, identity, network
-        self._since, self._tell, self._log = since, tell, log
-        self._days, self._is_named = days, is_named
+        self._onion = onion
+        self._identity = identity
+        self._network = network
+        self._since = since
+        self._tell = tell
+        self._log = log
+        self._days = days
+        self._is_named = is_named
 
     def offer(self, control: Control) -> None:
         """Register the handler."""

@@ -126,7 +126,8 @@ class Calls:
         return {"findings": [{"code": one.code, "mend": one.mend, "stops": one.stops} for one in findings]}
 
     async def _facts(self) -> DaemonStatus:
-        daemon, agreement = self._daemon, self._daemon.peer.agreement
+        daemon = self._daemon
+        agreement = self._daemon.peer.agreement
         current, outdated = daemon.presence.holder_versions()
         traffic = daemon.swarm.traffic()
         return {
@@ -186,7 +187,8 @@ class Calls:
 
     async def _sessions(self, request: Request[SessionsArguments]) -> SessionRows:
         """Return all sessions, or the newest `limit` sessions that precede `before`."""
-        before, limit = request.args.get("before"), request.args.get("limit")
+        before = request.args.get("before")
+        limit = request.args.get("limit")
         if limit is not None and limit < 1:
             raise UsageError("the argument limit must be an integer of at least 1")
         try:
@@ -212,7 +214,8 @@ class Calls:
             raise UnavailableError("this network has no chain")
         if hours < 1:
             raise UsageError("the argument hours must be an integer of at least 1")
-        now_s, hour_s = daemon.host.clock.now() // 1_000, daemon.calendar.hour_ms // 1_000
+        now_s = daemon.host.clock.now() // 1_000
+        hour_s = daemon.calendar.hour_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
         found = await daemon.chain.executor.anchored(first, height)

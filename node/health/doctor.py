@@ -55,7 +55,8 @@ def of_machine() -> dict[str, Check]:
 def daemon(home: Home) -> Iterator[Finding]:
     """Check that the daemon responds, that its tor is up, and that none of its sockets bypasses tor."""
     try:
-        facts, pid = ask(home.path, STATUS, patience_s=PATIENCE_S), _served_by(home)
+        facts = ask(home.path, STATUS, patience_s=PATIENCE_S)
+        pid = _served_by(home)
     except NoDaemonError as error:
         yield Finding("daemon.absent", str(error))
         return

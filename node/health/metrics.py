@@ -105,12 +105,14 @@ def exposition(facts: Mapping[str, Any], last: NodeWatch | None = None) -> str:
     """Format a status and the last health check in the Prometheus text format."""
     node = facts["node"].hex() if isinstance(facts["node"], bytes) else facts["node"]
     labels = f'node="{node}",network="{_escaped(facts["network"])}"'
-    label, lines = f"{{{labels}}}", list[str]()
+    label = f"{{{labels}}}"
+    lines = list[str]()
     lines += _series(
         "lucid_build_info", "gauge", "The running version.", {f'{{{labels},version="{version("lucid-node")}"}}': 1}
     )
     if last is not None and last.looked:
-        at, made = last.looked // 1_000, last.figures.get("backup_made", 0) // 1_000
+        at = last.looked // 1_000
+        made = last.figures.get("backup_made", 0) // 1_000
         lines += _series("lucid_look_timestamp_seconds", "gauge", "Time of the last health check.", {label: at})
         if made:
             lines += _series("lucid_backup_timestamp_seconds", "gauge", "Time of the newest backup.", {label: made})

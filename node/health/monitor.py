@@ -82,12 +82,14 @@ class AlertWriteError(LucidError):
 
     def __init__(self, alerts: Sequence[Alert], node: str) -> None:
         super().__init__(f"the disk is not writable, so {len(alerts)} alerts could not be stored")
-        self.alerts, self.node = alerts, node
+        self.alerts = alerts
+        self.node = node
 
 
 def look(home: Home, now: Millis) -> NodeWatch:
     """Run the checks once and queue the resulting alerts. Raises CommandError, OSError or AlertWriteError."""
-    before, status = watched(home), None
+    before = watched(home)
+    status = None
     with suppress(CommandError):  # for example a damaged store, which its own check reports
         status = status_of(home)
     checks: dict[str, Check] = {
@@ -228,7 +230,8 @@ def holds(home: Home) -> Iterator[Finding]:
 def main(folder: str, quiet: str = "") -> int:
     """Run one check and return the exit code."""
     forbid_leaks()
-    home, log = Home(Path(folder)), EventLog()
+    home = Home(Path(folder))
+    log = EventLog()
     try:
         look(home, Millis(time.time_ns() // 1_000_000))
     except AlertWriteError as error:
@@ -242,7 +245,8 @@ def main(folder: str, quiet: str = "") -> int:
 def _send(home: Home, lost: AlertWriteError, log: EventLog) -> int:
     """Send alerts that could not be written to disk directly to every channel, and return the exit code."""
     log.error("alerts.unkept", alerts=", ".join([one.alert for one in lost.alerts]), reason="the disk is not writable")
-    config, taken = home.config(), False
+    config = home.config()
+    taken = False
     for name, channel in channels_of(config, partial(onions_by, home, config)).items():
         try:
             channel.send(lost.alerts, lost.node)

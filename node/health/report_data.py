@@ -27,8 +27,12 @@ _BEYOND_THE_HEAD: Final = 1 << 62
 
 def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
     """Collect the data of the last `days` days. Raises CommandError."""
-    since, status, files = now - days * DAY_MS, status_of(home), chunks_of(home)
-    sessions, taken, safe = list[PastSession](), 0, 0
+    since = now - days * DAY_MS
+    status = status_of(home)
+    files = chunks_of(home)
+    sessions = list[PastSession]()
+    taken = 0
+    safe = 0
     if has_store(home.store):
         with reading(home) as reader:
             for one in newest(reader):
@@ -45,7 +49,8 @@ def week_of(home: Home, now: Millis, days: int = 7) -> NodeWeek:
             one["lucid"] for one in rewards_of(home, first=_first_block(home, now - since))[0] if one["time"] >= since
         ]
     last = watched(home)
-    firing, known = last.firing, {code for rule in RULES for code in rule.codes}
+    firing = last.firing
+    known = {code for rule in RULES for code in rule.codes}
     worst = sorted((rule for rule in RULES if rule.alert in firing), key=lambda rule: [*Severity].index(rule.severity))
     wanted = [firing[rule.alert].says for rule in worst] + [
         says for code, says in last.found.items() if code not in known

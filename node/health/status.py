@@ -93,7 +93,8 @@ def _payouts(home: Home) -> dict[str, list[int]]:
 
 def _backup(home: Home) -> dict[str, Any] | None:
     """Return the backup status, or None if no backup is configured and none was ever attempted."""
-    account, now = account_of(home), Millis(time.time_ns() // 1_000_000)
+    account = account_of(home)
+    now = Millis(time.time_ns() // 1_000_000)
     is_daily = bool(home.config().backup_to)
     if not account.tried and not is_daily:
         return None

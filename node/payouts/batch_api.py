@@ -51,7 +51,10 @@ class FoundingCalls:
     """The handler that sets up payouts with the account of the network's author."""
 
     def __init__(self, tron: Tron, outbox: TronOutbox, network: Network, secret: bytes) -> None:
-        self._tron, self._outbox, self._network, self._secret = tron, outbox, network, secret
+        self._tron = tron
+        self._outbox = outbox
+        self._network = network
+        self._secret = secret
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
@@ -87,7 +90,10 @@ class PausingCalls:
     """The handler that pauses and resumes the payout routers. Only their pauser, the network's author, may do so."""
 
     def __init__(self, payouts: Payouts, tron: Tron, outbox: TronOutbox, keys: Mapping[Address, bytes]) -> None:
-        self._payouts, self._tron, self._outbox, self._keys = payouts, tron, outbox, keys
+        self._payouts = payouts
+        self._tron = tron
+        self._outbox = outbox
+        self._keys = keys
 
     def offer(self, control: Control) -> None:
         """Register the handler."""
@@ -95,7 +101,8 @@ class PausingCalls:
 
     async def _pause(self, request: Request[PausePayoutsArguments]) -> PausePayoutsResult:
         """Pause or resume both routers, and return those whose state changed."""
-        pause, changed = request.args.get("pause") is not False, []
+        pause = request.args.get("pause") is not False
+        changed = []
         for router in (self._payouts.router, self._payouts.kyc_router):
             data = routers.PAUSE if pause else routers.UNPAUSE
             pauser = (await self._tron.view(router, routers.call("pauser()"), self._payouts.treasury)).output[12:]
@@ -133,7 +140,10 @@ class Batches:
         disbursing: Disbursing,
         signers: Callable[[], Awaitable[Collection[Address]]],
     ) -> None:
-        self._network, self._preparing, self._disbursing, self._signers = network, preparing, disbursing, signers
+        self._network = network
+        self._preparing = preparing
+        self._disbursing = disbursing
+        self._signers = signers
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
@@ -171,7 +181,8 @@ class Batches:
     async def _review(self, request: Request[NoFields]) -> ReviewBatchResult:
         """Recompute a batch's payout period and summarise its transactions. Fail at the first discrepancy."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
-        found, sent = await self._preparing.review(file), self._disbursing.progress(file)
+        found = await self._preparing.review(file)
+        sent = self._disbursing.progress(file)
         return {
             "month": file.batch.month,
             "orders": len(found.orders),

@@ -31,7 +31,8 @@ class Payrolls:
     """The handlers for the payrolls of one network."""
 
     def __init__(self, closing: Closing, accounts: Collection[Address]) -> None:
-        self._closing, self._accounts = closing, accounts
+        self._closing = closing
+        self._accounts = accounts
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
@@ -41,7 +42,8 @@ class Payrolls:
 
     async def _payroll(self, request: Request[PayrollArguments]) -> PayrollResult:
         """Close a payout period, by default the last one that has ended. The result names the payroll's file."""
-        month, last = request.args.get("month"), self._closing.last
+        month = request.args.get("month")
+        last = self._closing.last
         if month is None:
             month = max(last, self._closing.payouts.first_month)
         if month < 0:
@@ -107,7 +109,8 @@ def _read(fd: int) -> Payroll:
 
 def _facts(made: Payroll) -> PayrollTotals:
     """Summarise a payroll without its rows. Amounts are in µUSDT."""
-    close, paid = made.close(), made.entitlements()
+    close = made.close()
+    paid = made.entitlements()
     return {
         "network": made.network.hex(),
         "month": made.month,

@@ -43,7 +43,8 @@ AGAIN_S: Final = 300.0
 """The retry interval for nodes that were offline."""
 EXCHANGE_S: Final = 600.0
 REASON_CHARS_MAX: Final = 300
-YES, NO = b"\1", b"\0"
+YES = b"\1"
+NO = b"\0"
 """The first byte of a response. NO is followed by the reason."""
 STRANGER: Final = (
     "this node only accepts batches from the nodes of payout signers and from those under payouts.partners in "
@@ -77,11 +78,19 @@ class Passing:
         partners: Collection[NodeId],
         log: EventLog,
     ) -> None:
-        self._me, self._keys, self._network, self._swarm, self._inbox = me, keys, network, swarm, inbox
-        self._registered, self._may, self._partners, self._log = registered, may, partners, log
+        self._me = me
+        self._keys = keys
+        self._network = network
+        self._swarm = swarm
+        self._inbox = inbox
+        self._registered = registered
+        self._may = may
+        self._partners = partners
+        self._log = log
         self._told = dict[tuple[NodeId, str], tuple[Address, ...]]()
         """The signers whose signatures both sides have, by node and batch file name."""
-        self._stirred, self._room = trio.Event(), trio.CapacityLimiter(1)
+        self._stirred = trio.Event()
+        self._room = trio.CapacityLimiter(1)
         swarm.serve_streams(PROTOCOL, self._come, STREAMS_A_PEER)
 
     def offer(self, control: Control) -> None:
@@ -119,7 +128,8 @@ class Passing:
 
     async def _spread(self, kept: WaitingBatch, request: Request[WaitArguments] | None = None) -> list[BatchPassed]:
         """Send a batch to every participating node that is behind, reporting progress to `request`."""
-        may, problems = await self._may(), dict[NodeId, str | None]()
+        may = await self._may()
+        problems = dict[NodeId, str | None]()
         over = list[NodeId]()
         nodes = [*self._partners, *(node for node, account in self._registered() if account in may)]
 

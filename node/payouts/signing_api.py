@@ -43,8 +43,11 @@ class Approving:
         signers: Callable[[], Awaitable[Collection[Address]]],
         keys: Mapping[Address, bytes],
     ) -> None:
-        self._payouts, self._preparing, self._passing = payouts, preparing, passing
-        self._signers, self._keys = signers, keys
+        self._payouts = payouts
+        self._preparing = preparing
+        self._passing = passing
+        self._signers = signers
+        self._keys = keys
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
@@ -54,7 +57,8 @@ class Approving:
 
     async def _duties(self, _request: Request[NoFields]) -> PayoutDuties:
         """Return whether this node's account is a signer or the compliance key."""
-        signers, attests = await self._signers(), self._payouts.compliance in self._keys
+        signers = await self._signers()
+        attests = self._payouts.compliance in self._keys
         me = suited(self._keys, signers)
         return {
             "account": me.hex(),

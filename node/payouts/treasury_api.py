@@ -34,7 +34,10 @@ class TreasuryCalls:
         outbox: TronOutbox | None,
         signing: Callable[[], Awaitable[Collection[Address]]],
     ) -> None:
-        self._payouts, self._tron, self._outbox, self._signing = payouts, tron, outbox, signing
+        self._payouts = payouts
+        self._tron = tron
+        self._outbox = outbox
+        self._signing = signing
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""

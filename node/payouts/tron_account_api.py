@@ -190,7 +190,10 @@ class TronPurse:
             "do": does,
             "amount": wanted.amount,
             "from": written(self._me),
-            **_estimate(fee),
+            "energy": fee.energy,
+            "bytes": fee.bytes,
+            "sun": fee.sun,
+            "full": fee.full,
             "alone": tron.alone,
         }
         if whom is not None:
@@ -309,7 +312,8 @@ class TronPurse:
         )
 
     async def _lend(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
-        amount, to = _given(amount), _whom(to)
+        amount = _given(amount)
+        to = _whom(to)
         if amount > has.staked[Staked.ENERGY]:
             raise UnavailableError(
                 f"you can lend at most {_trx(has.staked[Staked.ENERGY])} TRX, the amount staked for energy and not lent"
@@ -321,7 +325,8 @@ class TronPurse:
         return _Order(Delegate(self._me, Staked.ENERGY, amount, to), 0, amount)
 
     async def _take_back(self, has: TronAccount, amount: int | None, to: Address | None) -> _Order:
-        amount, to = _given(amount), _whom(to)
+        amount = _given(amount)
+        to = _whom(to)
         if amount > has.lent[Staked.ENERGY]:
             raise UnavailableError(
                 f"you can take back at most {_trx(has.lent[Staked.ENERGY])} TRX, the amount that is lent"

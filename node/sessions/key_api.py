@@ -41,7 +41,8 @@ class Safekeeping:
     """The handlers of the key calls. `renewed` is called with the new keys after a rotation."""
 
     def __init__(self, desk: OpenHome, renewed: Callable[[Secrets], None]) -> None:
-        self._desk, self._renewed = desk, renewed
+        self._desk = desk
+        self._renewed = renewed
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""
@@ -55,7 +56,8 @@ class Safekeeping:
     async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
         """Export the keys under a new passphrase. Socket access is not enough: the vault's passphrase is required."""
         phrase = chosen(request.args["passphrase"], request.args["again"])
-        home, secrets = self._desk.home, self._desk.secrets
+        home = self._desk.home
+        secrets = self._desk.secrets
 
         def sealed() -> tuple[bytes, str]:
             open_typed(vault_bytes(home), request.args["vault"])
@@ -66,8 +68,11 @@ class Safekeeping:
 
     async def _drill(self, request: Request[DrillKeysArguments]) -> DrillKeysResult:
         """Test a key export, sent as a file descriptor, against the recordings in this data directory."""
-        desk, fd = self._desk, request.take_fd()
-        name, phrase, lacks_keys = request.args["name"], request.args["passphrase"], self._lacks_keys()
+        desk = self._desk
+        fd = request.take_fd()
+        name = request.args["name"]
+        phrase = request.args["passphrase"]
+        lacks_keys = self._lacks_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
 
         def kept() -> Iterator[Kept]:
@@ -94,7 +99,8 @@ class Safekeeping:
 
     async def _rotate(self, request: Request[RotateKeysArguments]) -> RotateKeysResult:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
-        home, of_account = self._desk.home, request.args.get("account") is True
+        home = self._desk.home
+        of_account = request.args.get("account") is True
         if not of_account and self._lacks_keys():
             raise UnavailableError(ROTATION_REFUSED)
 

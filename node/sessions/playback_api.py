@@ -15,7 +15,8 @@ class Watching:
     """The handler of `session_key`."""
 
     def __init__(self, store: Store, secrets: Secrets) -> None:
-        self._store, self._secrets = store, secrets
+        self._store = store
+        self._secrets = secrets
 
     def offer(self, control: Control) -> None:
         """Register the handler."""

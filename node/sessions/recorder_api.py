@@ -70,9 +70,11 @@ class HomeLedger:
         await self._keep(KEEP_MANIFEST.name, pack(manifest))
 
     async def _keep(self, call: str, record: bytes) -> None:
-        one, folder = PutOff(call, record), folder_of(self.home, self.session)
+        one = PutOff(call, record)
+        folder = folder_of(self.home, self.session)
         async with self._turn:  # LMDB allows a process to open a store only once at a time
-            have_waited, why = bool(self._waiting), None
+            have_waited = bool(self._waiting)
+            why = None
             while self._waiting and why is None:
                 if (why := await self._given(self._waiting[0], hurried=True)) is None:
                     self._waiting.popleft()
@@ -119,7 +121,8 @@ class Keeping:
     """The daemon's handlers for a recorder's records. `kept` is called after each new record."""
 
     def __init__(self, store: Store, kept: Callable[[SessionId], None]) -> None:
-        self._store, self._kept = store, kept
+        self._store = store
+        self._kept = kept
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""

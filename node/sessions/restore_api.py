@@ -30,8 +30,11 @@ class RestoreApi:
     def __init__(
         self, store: Store, restoration: Restoration, index: IndexLog, annotations: Annotations, presence: Presence
     ) -> None:
-        self._store, self._restoration, self._index = store, restoration, index
-        self._annotations, self._presence = annotations, presence
+        self._store = store
+        self._restoration = restoration
+        self._index = index
+        self._annotations = annotations
+        self._presence = presence
 
     def register(self, control: Control) -> None:
         """Register the handler."""
@@ -71,11 +74,13 @@ class RestoreApi:
         await self._records(progress)
         if request.args.get("all"):
             await restoration.all_chunks(progress)
-        pages, unreadable = len(restoration.reader.wanted_pages()), restoration.reader.unreadable()
+        pages = len(restoration.reader.wanted_pages())
+        unreadable = restoration.reader.unreadable()
         lost = restoration.reader.lost_pages(restoration.survey.has_listed_recently)
         is_index_whole = not (restoration.unrestored or pages > lost or unreadable)
         current, outdated = self._presence.holder_versions()
-        known, is_connected = self._store.count("sessions"), self._index.ready
+        known = self._store.count("sessions")
+        is_connected = self._index.ready
         return {
             "missing": restoration.unrestored,
             "known": known,

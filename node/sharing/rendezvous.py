@@ -25,7 +25,10 @@ class Rendezvous:
     """The publisher and resolver of rendezvous records."""
 
     def __init__(self, host: Host, keys: KeyPair, network: Network, book: AddressBook) -> None:
-        self._host, self._keys, self._network, self._book = host, keys, network, book
+        self._host = host
+        self._keys = keys
+        self._network = network
+        self._book = book
         self._told = dict[SessionId, tuple[Sequence[bytes], Millis]]()
         self._sought = dict[SessionId, Millis]()
 
@@ -39,7 +42,8 @@ class Rendezvous:
             session = SessionId(bytes.fromhex(request.args["session"]))
         except ValueError as error:
             raise UsageError("the argument session must be 64 hex digits") from error
-        now, addresses = self._host.clock.now(), tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
+        now = self._host.clock.now()
+        addresses = tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
         if not rendezvous.is_due(self._told.get(session), addresses, now):
             return {"kept": None}
         done = await self._host.ask(rendezvous.told(self._keys, self._network, session, addresses, now))

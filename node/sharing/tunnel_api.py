@@ -52,7 +52,11 @@ class Visiting:
     """The tunnel's outgoing and incoming ends."""
 
     def __init__(self, home: Home, keys: KeyPair, swarm: Swarm, book: AddressBook, rendezvous: Rendezvous) -> None:
-        self._home, self._keys, self._swarm, self._book, self._rendezvous = home, keys, swarm, book, rendezvous
+        self._home = home
+        self._keys = keys
+        self._swarm = swarm
+        self._book = book
+        self._rendezvous = rendezvous
         self._room = trio.CapacityLimiter(4 * GUESTS_MAX)
         for door, protocol in PROTOCOLS.items():
             swarm.serve_streams(protocol, partial(self._come, door), STREAMS_A_PEER)

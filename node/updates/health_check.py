@@ -28,7 +28,9 @@ class ServedNode(ProgramAlone):
 
     def __init__(self, home: Home, versions: Versions, well_s: float = WELL_S, tor_s: float = TOR_S) -> None:
         super().__init__(versions)
-        self._home, self._well_s, self._tor_s = home, well_s, tor_s
+        self._home = home
+        self._well_s = well_s
+        self._tor_s = tor_s
 
     def restart(self) -> None:
         """Restart the service without waiting. Re-executing the chain can take hours, and systemd tracks that

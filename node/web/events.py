@@ -47,7 +47,8 @@ class _Look:
     """A throttle that runs one poll at a time and skips a poll that follows another too closely."""
 
     def __init__(self) -> None:
-        self._rests_until, self._one = -float("inf"), trio.Lock()
+        self._rests_until = -float("inf")
+        self._one = trio.Lock()
 
     async def take(self, look: Callable[[], Awaitable[None]], rest_s: float, rest: int = 0) -> None:
         """Poll unless the last result is fresh: younger than `rest_s`, or than `rest` times the poll's duration."""
@@ -66,7 +67,8 @@ class Changes:
     """
 
     def __init__(self, ask: Asking, look_s: float = LOOK_S) -> None:
-        self._ask, self._look_s = ask, look_s
+        self._ask = ask
+        self._look_s = look_s
         self._life = secrets.token_hex(4)
         self._number = 0
         self._latest = dict[tuple[str, str], tuple[int, Any]]()
@@ -82,7 +84,9 @@ class Changes:
         self._rotated_to: str | None = None
         self._knows_all = False
         """Whether every session has been read once, so that an unknown session is a new one."""
-        self._desks, self._node, self._older = _Look(), _Look(), _Look()
+        self._desks = _Look()
+        self._node = _Look()
+        self._older = _Look()
         self.watching = Counter[str]()
         """The number of open streams, by account or token."""
 
@@ -184,8 +188,10 @@ class Changes:
 
     def _note_session(self, row: Mapping[str, Any], *, is_news: bool) -> None:
         """Record a session's row if it has changed. `is_news` says whether an unknown session counts as a change."""
-        name, now = hash(row["session"]), hash(json.dumps(row))
-        known, self._hashes[name] = self._hashes.get(name), now
+        name = hash(row["session"])
+        now = hash(json.dumps(row))
+        known = self._hashes.get(name)
+        self._hashes[name] = now
         if known == now or (known is None and not is_news):
             return
         self._note("session", row["session"], row)
@@ -223,7 +229,8 @@ class EventStream(StreamingResponse):
 
     def __init__(self, told: AsyncIterator[str], watching: Counter[str], whose: str) -> None:
         super().__init__(told, media_type="text/event-stream")
-        self._watching, self._whose = watching, whose
+        self._watching = watching
+        self._whose = whose
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Send the response as an ASGI application. Raises RateLimitError if too many streams are open."""

@@ -92,9 +92,11 @@ async def _daemon(desk: OpenHome, terms: NetworkTerms, log: EventLog, ago_ms: in
     swarm = Libp2pSwarm(identity, Loopback(port), book.locate, random.Random(identity.public))
     with (
         without_chain(),
-        patch("node.daemon.wiring.Peer", peer),
-        patch("node.daemon.wiring.SteadyClock", lambda: SteadyClock(wall=lambda: time.time_ns() // 1_000_000 - ago_ms)),
-        patch("node.daemon.wiring.ReplicaFiles", lambda folder: SeededReplicas(folder, desk.store)),
+        patch("node.daemon.context.Peer", peer),
+        patch(
+            "node.daemon.context.SteadyClock", lambda: SteadyClock(wall=lambda: time.time_ns() // 1_000_000 - ago_ms)
+        ),
+        patch("node.daemon.context.ReplicaFiles", lambda folder: SeededReplicas(folder, desk.store)),
     ):
         return await build(desk, terms, swarm, book, None, log)
 

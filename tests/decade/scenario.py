@@ -24,7 +24,7 @@ from blake3 import blake3
 from consensus.ids import Millis, NodeId, SessionId
 from consensus.params import LeaderRule
 from node.config import Home
-from node.daemon.wiring import Daemon, calendar_of
+from node.daemon.wiring import Daemon
 from node.log import EventLog
 from node.network_spec.network_file import (
     TIMINGS,
@@ -36,6 +36,7 @@ from node.network_spec.network_file import (
     seal_terms,
     write_file,
 )
+from node.network_spec.timeline import calendar_of
 from node.sessions.open_home import opened
 from node.sessions.records import load
 from node.store import Store

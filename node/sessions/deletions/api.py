@@ -35,7 +35,8 @@ class Deleting:
     """The handlers of the deletion calls. `freed` is called when replicas on other nodes should be released."""
 
     def __init__(self, deletions: Deletions, freed: Callable[[], None] = lambda: None) -> None:
-        self._deletions, self._freed = deletions, freed
+        self._deletions = deletions
+        self._freed = freed
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""

@@ -38,7 +38,9 @@ class Annotating:
     """The handlers of the annotation calls. `now` supplies the timestamps of changes."""
 
     def __init__(self, store: Store, annotations: Annotations, now: Callable[[], Millis]) -> None:
-        self._store, self._annotations, self._now = store, annotations, now
+        self._store = store
+        self._annotations = annotations
+        self._now = now
 
     def offer(self, control: Control) -> None:
         """Register the handlers."""

@@ -14,7 +14,8 @@ class Leaving:
     """The handler of `leave`."""
 
     def __init__(self, offering: Offering, review: SessionReview) -> None:
-        self._offering, self._review = offering, review
+        self._offering = offering
+        self._review = review
 
     def offer(self, control: Control) -> None:
         """Register the handler."""

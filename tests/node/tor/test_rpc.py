@@ -11,7 +11,7 @@ import trio
 
 from node.chain.jsonrpc.server import RpcServer
 from node.config import Home
-from node.daemon.wiring import RPC_PORT, Daemon
+from node.daemon.chain_features import RPC_PORT, publish_rpc
 from node.log import EventLog
 from node.tor.interface import Tor
 from node.tor.onion import onion_of, parse_onion, reader_key
@@ -46,7 +46,7 @@ async def test_its_reader_asks_by_way_of_an_onion_and_nobody_else(
             daemon: Any = SimpleNamespace(
                 desk=SimpleNamespace(config=config, home=Home(tmp_path)), tor=server, log=EventLog(level="error")
             )
-            await Daemon._publish_rpc(daemon, rpc)
+            await publish_rpc(daemon, rpc)
             assert rpc.onion == onion_of(Home(tmp_path).rpc_onion.read_bytes()) + ".onion"
             with pytest.raises(DialFailedError):
                 await asked(client, rpc.onion, rpc.onion)
@@ -62,6 +62,6 @@ async def test_without_a_reader_or_a_tor_there_is_no_onion(reader: str, has_tor:
     rpc = RpcServer(Served(), 0)
     rpc.address = "127.0.0.1:1"
     desk = SimpleNamespace(config=SimpleNamespace(rpc_reader=reader), home=Home(tmp_path))
-    await Daemon._publish_rpc(SimpleNamespace(desk=desk, tor=object() if has_tor else None), rpc)  # type: ignore[arg-type]
+    await publish_rpc(SimpleNamespace(desk=desk, tor=object() if has_tor else None), rpc)  # type: ignore[arg-type]
     assert rpc.onion is None
     assert not Home(tmp_path).rpc_onion.exists()

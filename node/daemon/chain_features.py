@@ -1,0 +1,96 @@
+"""The wiring of the features that need a chain: execution and accounts, JSON-RPC, and anchoring."""
+
+from functools import partial
+from typing import Final
+
+import trio
+
+from node.accounts.sweep_api import Collecting
+from node.accounts.transfer_api import Paying
+from node.chain.follower import Chain
+from node.chain.governance_api import Governing
+from node.chain.jsonrpc.server import RpcServer
+from node.chain.registration_pow import Admitting
+from node.daemon.chain_retention import History
+from node.daemon.context import DaemonContext, SupervisedTasks
+from node.net.endpoints import parse_endpoint
+from node.payouts.month_close import Closing
+from node.payouts.payroll_api import Payrolls
+from node.sessions.onchain.anchoring import Anchoring
+from node.sessions.onchain.storage_claims import Vouching
+from node.tor.interface import OnionService
+from node.tor.onion import SUFFIX
+from node.transport_setup import onion_seed
+
+RPC_PORT: Final = 8545
+"""The port of the JSON-RPC onion service."""
+
+
+class ChainFeature:
+    """Block execution, registration and pruning, and the calls for accounts, governance and payrolls."""
+
+    def __init__(self, context: DaemonContext, chain: Chain, anchoring: Anchoring) -> None:
+        desk = context.desk
+        control = context.control
+        now = context.host.clock.now
+        accounts = anchoring.outboxes
+        self._chain = chain
+        self._admission = Admitting(context.host, context.network, context.me, context.log)
+        self.payrolls = Closing(chain, context.terms, context.calendar, desk.home.payrolls, context.tron)
+        self._pruner = History(desk, context.terms, chain, self.payrolls, accounts, control, now, context.log)
+        Paying(chain, anchoring.outbox, now).offer(control)
+        Governing(chain, anchoring.outbox, now).offer(control)
+        Payrolls(self.payrolls, accounts).offer(control)
+        Collecting(chain, accounts, anchoring.outbox, now).offer(control)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Load the chain and start following it."""
+        await tasks.nursery.start(self._chain.run)
+        tasks.keep("admission", self._admission.run)
+        tasks.keep("history", self._pruner.run)
+
+
+class RpcFeature:
+    """The Ethereum JSON-RPC server."""
+
+    def __init__(self, context: DaemonContext, chain: Chain) -> None:
+        config = context.desk.config
+        port = int(config.rpc.rpartition(":")[2])
+        self._context = context
+        self.server = RpcServer(chain, port, context.log, config.rpc_origins.split())
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start listening, then publish the onion service in the background."""
+        await tasks.nursery.start(self.server.run)
+        self._context.log.info("rpc.up", address=self.server.address)
+        tasks.keep("rpc onion", partial(publish_rpc, self._context, self.server))
+
+
+async def publish_rpc(context: DaemonContext, rpc: RpcServer) -> None:
+    """Publish the JSON-RPC server as a separate onion service that only the authorised client can reach."""
+    reader = context.desk.config.rpc_reader
+    home = context.desk.home
+    if reader and context.tor is not None and rpc.address is not None:
+        seed = await trio.to_thread.run_sync(onion_seed, home.rpc_onion)
+        ports = {RPC_PORT: parse_endpoint(rpc.address)}
+        rpc.met_at(f"{await context.tor.serve(OnionService(seed, ports, (reader,)))}{SUFFIX}")
+        context.log.info("rpc.published", onion=rpc.onion)
+
+
+class AnchoringFeature:
+    """The transactions that anchor this node's sessions and confirm the replicas it stores."""
+
+    def __init__(self, context: DaemonContext, chain: Chain, anchoring: Anchoring) -> None:
+        inventory = context.peer.replicate.inventory
+        self._sessions = context.sessions
+        self._anchoring = anchoring
+        self._claims = Vouching(context.me, context.host, chain, inventory, anchoring.outboxes.get)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Load the outbox of each account and start sending."""
+        for outbox in self._anchoring.outboxes.values():
+            await outbox.load()
+            tasks.keep("outbox", outbox.run)
+        self._sessions.on_sealed = self._anchoring.stir
+        tasks.keep("anchoring", self._anchoring.run)
+        tasks.keep("vouching", self._claims.run)

@@ -1,0 +1,207 @@
+"""The components that the daemon's features share: the peer, the chain, session storage and the control socket."""
+
+import random
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+import trio
+
+from consensus.calendar import Timeline
+from consensus.ids import Millis, NodeId
+from consensus.machine.participant import ConsensusParticipant
+from consensus.machine.signatory import Own
+from consensus.reasons import Acceptance
+from consensus.signing import verify_as_is
+from node.chain.executor import Executor
+from node.chain.follower import TOPIC, Chain
+from node.chain.outbox import Outbox
+from node.control.server import Control
+from node.log import EventLog
+from node.net.addresses import AddressBook
+from node.net.clock import SteadyClock
+from node.net.host import Host
+from node.net.presence import Presence
+from node.net.staged_rows import StagedRows
+from node.net.swarm import Swarm
+from node.network_spec.consensus_rules import chain_law_of, law_of, obstacle, rules_of
+from node.network_spec.network_file import NetworkTerms
+from node.network_spec.timeline import calendar_of
+from node.overlay.consensus.agreement import kept
+from node.overlay.feeds.reconcile import ReconcileLimits
+from node.overlay.peer import Peer, PeerLimits, Surroundings
+from node.overlay.replicas.custody import ReplicateLimits
+from node.sessions.key_restore_test import keep, last, voteless
+from node.sessions.onchain.anchoring import Anchoring
+from node.sessions.open_home import OpenHome
+from node.sessions.replicas.placement_seed import ChainLots, InterimLots, Lots
+from node.sessions.replicas.quota import Offering
+from node.sessions.services import StorageServices
+from node.store import Key
+from node.store.replicas import ReplicaFiles
+from node.supervisor import Supervision
+from node.tor.interface import Tor
+from node.transport_setup import tron_of
+from node.wallet.eras import EraKeyFiles
+
+Rows = Mapping[tuple[str, Key], bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class SupervisedTasks:
+    """The nursery in which features start their tasks, and the supervisor that restarts them."""
+
+    nursery: trio.Nursery
+    supervision: Supervision
+
+    def keep(self, part: str, run: Callable[[], Awaitable[None]]) -> None:
+        """Start a task that is restarted on its own if it fails. `part` names it in the log and in `status`."""
+        self.nursery.start_soon(self.supervision.keep, part, run)
+
+
+class DaemonContext:
+    """The shared components of a node. They are built together because they refer to each other.
+
+    `swarm` carries the node's network frames and must not be running yet.
+    """
+
+    def __init__(
+        self,
+        desk: OpenHome,
+        terms: NetworkTerms,
+        swarm: Swarm,
+        book: AddressBook,
+        tor: Tor | None,
+        rows: Rows,
+        log: EventLog,
+        parts: Supervision | None = None,
+    ) -> None:
+        self.desk = desk
+        self.terms = terms
+        self.swarm = swarm
+        self.book = book
+        self.tor = tor
+        self.log = log
+        self.parts = parts or Supervision(log, desk.home.path)
+        self.me = NodeId(desk.secrets.identity.public)
+        self.network = terms.network
+        self.calendar = calendar_of(terms)
+        self.capacity = desk.config.replicas_gb * 1_000_000_000
+        self.addresses: tuple[bytes, ...] = ()
+        """The addresses at which the node is reachable, once it is running."""
+        self.replicas = ReplicaFiles(desk.home.replicas)
+        self.staged_rows = StagedRows(desk.store)
+        self.peer = self._peer(rows)
+        self.host = Host(self.peer, swarm, desk.store, SteadyClock(), self.staged_rows)
+        self.lots = self._lots()
+        self.chain = self._chain()
+        self.tron = tron_of(desk.home, desk.config, terms)
+        self.presence = Presence(self.host, self.peer, book, self.calendar, self.network)
+        inventory = self.peer.replicate.inventory
+        self.offering = Offering(
+            desk.home, self.capacity, self.replicas, self.host, inventory, self.presence, self.calendar, log
+        )
+        self.storage = StorageServices(
+            desk, self.network, self.calendar, self.host, self.peer, swarm, self.presence, self.replicas, self.lots, log
+        )
+        self.replication = self.storage.replication
+        self.sessions = self.storage.sessions
+        self.index = self.storage.index
+        self.annotations = self.storage.annotations
+        self.anchoring = self._anchoring()
+        self.control = Control(desk.home.path, log)
+
+    def _peer(self, rows: Rows) -> Peer:
+        """Create the peer state machine. Its callbacks refer to components that are created after it."""
+        dependencies = Surroundings(
+            self.network,
+            verify_as_is,
+            tuple(one.node for one in self.terms.bootstrap if one.node != self.me),
+            keeps=lambda _owner: True,
+            locate=self.book.locate,
+            first_epoch=int(time.time()),
+            seed_at=lambda slot: self.lots.seed_at(slot),  # noqa: PLW0108
+            is_here=lambda chunk: self.storage.catalog.has(chunk) or self.desk.chunks.has(chunk),
+            has_room=self.replicas.has_room,
+            consensus=self._consensus() if obstacle(self.terms.genesis) is None else None,
+            execution=None,
+            rules={TOPIC: self._validate_transaction},
+            rows=self.staged_rows,
+            is_current=lambda node: self.presence.is_current(node),  # noqa: PLW0108
+        )
+        limits = limits_of(self.calendar, self.capacity)
+        return Peer(self.desk.secrets.identity, random.SystemRandom(), dependencies, limits, rows)
+
+    def _consensus(self) -> Callable[[Rows], ConsensusParticipant]:
+        """Return the factory that restores this node's consensus participant from its stored rows."""
+        law = law_of(self.terms)
+        secrets = self.desk.secrets
+        rules, genesis = rules_of(law)
+        home = self.desk.home
+        now = Millis(time.time_ns() // 1_000_000)
+        eras = EraKeyFiles(home.eras, secrets.identity, self.network, self.calendar.era(now))
+        if eras.is_new and (tried := last(home.drill)) is not None:
+            with suppress(OSError):  # the disk may be full
+                keep(home.drill, voteless(tried))
+        own = Own(
+            self.me,
+            secrets.identity,
+            eras.keys_of,
+            eras.new_keys,
+            secrets.address,
+            capacity=self.capacity,
+            retire=eras.retire,
+            has_signed=eras.has_signed,
+        )
+        store = self.desk.store
+        return lambda rows: ConsensusParticipant(
+            rules, genesis, self.calendar.began, own, kept(rows), lambda table, key: store.peek(table, (key,))
+        )
+
+    def _lots(self) -> Lots:
+        """Create the source of randomness that selects the storage nodes of each chunk."""
+        if self.peer.agreement is None:
+            return InterimLots(self.network)
+        return ChainLots(self.peer.agreement.participant, self.me, lambda: self.calendar.slot(self.host.clock.now()))
+
+    def _chain(self) -> Chain | None:
+        """Create the execution layer, if the network has a chain."""
+        if self.peer.agreement is None:
+            return None
+        executor = Executor(self.desk.home.chain, chain_law_of(self.terms))
+        executor.on_full = lambda why: self.log.error("disk.full", reason=why, mend="free some disk space")
+        keys = self.desk.secrets
+        participant = self.peer.agreement.participant
+        return Chain(self.host, participant, executor, keys.account_key, self.log, keys.former)
+
+    def _anchoring(self) -> Anchoring | None:
+        """Create the component that anchors this node's sessions on the chain."""
+        if self.chain is None:
+            return None
+        desk = self.desk
+        chain = self.chain
+        chain_id = self.chain.executor.law.chain_id
+        secrets = (*desk.secrets.former, desk.secrets.account_key)
+        outboxes = [Outbox(desk.store, chain, secret, chain_id, self.log) for secret in secrets]
+        return Anchoring(desk.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock)
+
+    def _validate_transaction(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
+        return Acceptance.IGNORE if self.chain is None else self.chain.judge(topic, author, data)
+
+
+def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:
+    """Return the peer limits that follow from the network's calendar and the node's storage capacity."""
+    hour = calendar.hour_ms
+    replicate = ReplicateLimits(
+        hour_ms=hour,
+        hour_slots=calendar.hour_slots,
+        era_hours=calendar.era_hours,
+        overlap_hours=min(24, calendar.era_hours),
+        repair_ms=24 * hour,
+        answer_ms=min(60_000, hour // 2),
+        jitter_ms=hour // 3,
+        quota_bytes=capacity,
+    )
+    reconcile = ReconcileLimits(interval_ms=min(60_000, hour // 4))
+    return PeerLimits(upkeep_ms=min(30_000, hour // 4), replicate=replicate, reconcile=reconcile)

@@ -1,0 +1,62 @@
+"""The daemon's reactions to events of the peer and the chain: log entries and clock corrections."""
+
+from functools import partial
+
+from consensus.blocks.actions import DoubleHeard, NewFinal, RecordRefused, Silent
+from node.daemon.context import DaemonContext
+from node.network_spec.consensus_rules import obstacle
+from node.overlay.consensus.agreement import TwinSeen
+from node.overlay.consensus.clocks import OFFSET_MS_MAX, ClockOffset
+from node.overlay.feeds.logs import Outrun
+from node.overlay.machine import Rejected
+
+
+def subscribe(context: DaemonContext) -> None:
+    """Subscribe to the events, and warn if the network has no chain."""
+    log = context.log
+    host = context.host
+    host.on_fact(Rejected, lambda fact: log.debug("frame.rejected", peer=fact.peer, reason=fact.reason))
+    if reason := obstacle(context.terms.genesis):
+        log.warning("chain.none", reason=reason)
+    host.on_fact(ClockOffset, partial(_adjust_clock, context))
+    host.on_fact(Outrun, partial(_report_twin, context))
+    host.on_fact(NewFinal, lambda fact: log.info("chain.final", hour=fact.point.hour, block=fact.point.block))
+    host.on_fact(RecordRefused, lambda fact: log.debug("chain.refused", topic=fact.topic.value, reason=fact.reason))
+    host.on_fact(Silent, partial(_report_silence, context))
+    host.on_fact(
+        DoubleHeard,
+        lambda fact: log.error(
+            "chain.double", what=fact.what, mend="stop the other node that uses this key, then restart this node"
+        ),
+    )
+
+
+def _adjust_clock(context: DaemonContext, fact: ClockOffset) -> None:
+    """Adopt the peers' time, and warn if the offset is too large for the node to perform its duties."""
+    if fact.offset is None:
+        context.log.debug("clock.unknown", peers=fact.samples)
+        return
+    context.host.clock.correct(fact.offset)
+    if abs(fact.offset) > OFFSET_MS_MAX:
+        context.log.warning("clock.off", ms=fact.offset, peers=fact.samples, mend="correct this machine's clock")
+
+
+def _report_twin(context: DaemonContext, _fact: object) -> None:
+    if not context.presence.has_twin:
+        return
+    if context.peer.agreement is not None:
+        context.host.tell(TwinSeen())
+    context.log.error(
+        "identity.twice", mend="stop the other process that uses this node's keys, then restart this node"
+    )
+
+
+def _report_silence(context: DaemonContext, fact: Silent) -> None:
+    """Log why the node is not signing at the moment."""
+    if fact.until:
+        reason = "the node's keys were restored from a backup or are signing elsewhere"
+        mend = "if another node is using these keys, stop it"
+    else:
+        reason = "the node's keys have signed on a chain of which it has no blocks"
+        mend = "let the node connect to a peer that has the chain"
+    context.log.warning("chain.silent", until_hour=fact.until or None, reason=reason, mend=mend)

@@ -1,0 +1,108 @@
+"""The wiring of the TRON client and of payouts."""
+
+from collections.abc import Collection
+from functools import partial
+from typing import Final
+
+from consensus.ids import Address, NodeId
+from node.chain.governance import signers_of
+from node.daemon.context import DaemonContext, SupervisedTasks
+from node.network_spec.network_file import Carrier, payouts_of
+from node.network_spec.payout_config import Payouts
+from node.payouts.batch_api import Batches, FoundingCalls, PausingCalls
+from node.payouts.disburse import Disbursing
+from node.payouts.inbox import BatchInbox
+from node.payouts.month_close import Closing
+from node.payouts.prepare import Preparing
+from node.payouts.signature_exchange import Passing
+from node.payouts.signing_api import Approving
+from node.payouts.treasury_api import TreasuryCalls
+from node.payouts.tron_account_api import TronPurse
+from node.tron.outbox import LOOK_S as TRON_LOOK_S
+from node.tron.outbox import TronOutbox
+from node.tron.worker_client import Tron
+
+SANDBOX_LOOK_S: Final = 0.5
+"""The interval at which a devnet polls its TRON transactions. It is short because a devnet uses a local sandbox."""
+
+
+class TronFeature:
+    """The TRON client and its outbox of transactions."""
+
+    def __init__(self, context: DaemonContext, client: Tron) -> None:
+        interval_s = SANDBOX_LOOK_S if context.terms.genesis.carrier is Carrier.LOOPBACK else TRON_LOOK_S
+        self.client = client
+        self.outbox = TronOutbox(context.desk.store, client, context.log, interval_s)
+        if payouts_of(context.terms) is None:
+            secret = context.desk.secrets.account_key
+            FoundingCalls(client, self.outbox, context.network, secret).offer(context.control)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Load the outbox, and start the client and the sender."""
+        await self.outbox.load()
+        tasks.keep("tron", self.client.run)
+        tasks.keep("sendings", self.outbox.run)
+
+
+class PayoutFeature:
+    """The preparation, signing and sending of payout batches."""
+
+    def __init__(self, context: DaemonContext, payouts: Payouts, payrolls: Closing, tron: TronFeature) -> None:
+        control = context.control
+        keys = context.desk.secrets.accounts
+        signers = partial(_signers, context)
+        builder = Preparing(context.network, payouts, payrolls, tron.client, context.host.clock.now)
+        self._sender = Disbursing(payouts, tron.outbox, context.desk.home.payrolls, signers, context.log)
+        self._exchange = _signature_exchange(context, payouts)
+        Batches(context.network, builder, self._sender, signers).offer(control)
+        PausingCalls(payouts, tron.client, tron.outbox, keys).offer(control)
+        self._exchange.offer(control)
+        Approving(payouts, builder, self._exchange, signers, keys).offer(control)
+
+    async def start(self, tasks: SupervisedTasks) -> None:
+        """Start sending batches and exchanging signatures."""
+        tasks.keep("payouts", self._sender.run)
+        tasks.keep("payouts to sign", self._exchange.run)
+
+
+def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
+    """Register the account and treasury calls, which also exist without TRON in order to say what is missing."""
+    payouts = payouts_of(context.terms)
+    TronPurse(context.tron, outbox, payouts, context.desk.secrets.accounts).offer(context.control)
+    TreasuryCalls(payouts, context.tron, outbox, partial(_signers, context)).offer(context.control)
+
+
+async def _signers(context: DaemonContext) -> Collection[Address]:
+    """Return the payout signers: those elected by vote, or else those in the network file."""
+    voted = [] if context.chain is None else await signers_of(context.chain.executor, context.chain.head)
+    payouts = payouts_of(context.terms)
+    return voted or (() if payouts is None else payouts.signers)
+
+
+def _signature_exchange(context: DaemonContext, payouts: Payouts) -> Passing:
+    """Create the exchange with the nodes of the signers and of the compliance key."""
+    desk = context.desk
+    signers = partial(_signers, context)
+
+    def registered() -> list[tuple[NodeId, Address]]:
+        if context.chain is None:
+            return []
+        members = context.chain.participant.next()[0].checkpoint.registry.members.values()
+        return [(member.node, member.address) for member in sorted(members, key=lambda member: member.since)]
+
+    async def participants() -> Collection[Address]:
+        return {*await signers(), payouts.compliance}
+
+    inbox = BatchInbox(desk.home.inbox, context.network, payouts, signers, context.host.clock.now)
+    partners = [NodeId(bytes.fromhex(node)) for node in desk.config.payouts_partners.split()]
+    return Passing(
+        context.me,
+        desk.secrets.accounts,
+        context.network,
+        context.swarm,
+        inbox,
+        registered,
+        participants,
+        partners,
+        context.log,
+    )

@@ -1,0 +1,206 @@
+"""The restart loop around the daemon, and the features that depend on it or outlive a single daemon.
+
+process ── alerts, health monitor
+  └─ store and tor ── reopened if either fails
+       └─ daemon, key calls, backups, chunk offloading ── rebuilt after a failure or a key rotation
+"""
+
+import os
+import random
+import signal
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+import trio
+
+from consensus.ids import NodeId
+from node.alerts.channels import channels_of
+from node.alerts.delivery import AlertSending
+from node.appliance.notify import beat, extend, extended, tell
+from node.backup.api import BackupCalls
+from node.backup.scheduler import DailyBackup
+from node.config import Home
+from node.daemon.context import SupervisedTasks
+from node.daemon.wiring import Daemon, build
+from node.exits import UNAVAILABLE
+from node.health.monitor import NodeLooking
+from node.libp2p.swarm import Libp2pSwarm
+from node.log import EventLog
+from node.net.addresses import AddressBook
+from node.net.multiaddrs import binary
+from node.network_spec.network_file import NetworkTerms
+from node.overlay.machine import Received
+from node.sessions.key_api import Safekeeping
+from node.sessions.offload import ChunkMoving
+from node.sessions.open_home import OpenHome, opened, reclaim
+from node.settings import Config
+from node.supervisor import Supervision
+from node.transport_setup import Carried, carrier, onions_by
+from node.wallet.vault import Secrets
+
+REFUSED_MAX: Final = 1000
+"""The maximum number of peers that are refused because their frames crashed a daemon."""
+ANSWER_S: Final = 2.0
+"""The time a browser gets to load its last page before the node, and with it the web UI, starts or restarts."""
+GRACE_S: Final = 4
+"""The shutdown timeout, which keeps a stop under 5 s. Unfinished work resumes at the next start."""
+
+Announce = Callable[[Daemon, tuple[bytes, ...]], None]
+"""Called with the first daemon that is up, and its addresses."""
+
+
+async def run_node(
+    home: Home, config: Config, terms: NetworkTerms, secrets: Secrets, log: EventLog, announce: Announce
+) -> None:
+    """Run a node until SIGTERM or SIGINT. Errors that prevent the first start are raised, later ones are retried."""
+    async with trio.open_nursery() as nursery:
+        tasks = SupervisedTasks(nursery, Supervision(log, home.path))
+        loop = _RestartLoop(home, config, terms, secrets, log, announce, tasks)
+        _start_alerts(home, config, secrets, log, tasks)
+        await tasks.supervision.keep("store or tor", loop.run, lambda: loop.was_up)
+        nursery.cancel_scope.cancel()
+    log.info("node.stopped")
+
+
+def _start_alerts(home: Home, config: Config, secrets: Secrets, log: EventLog, tasks: SupervisedTasks) -> None:
+    """Start alert delivery and the health monitor, which keep running while the daemon is down."""
+    channels = channels_of(config, partial(onions_by, home, config))
+    tasks.keep("alerts", AlertSending(home, secrets.identity.public.hex(), channels, log).run)
+    tasks.keep("looks", NodeLooking(home).run)
+
+
+class _RestartLoop:
+    """Rebuilds the daemon from disk after a failure or a key rotation, while tor keeps running."""
+
+    def __init__(
+        self,
+        home: Home,
+        config: Config,
+        terms: NetworkTerms,
+        secrets: Secrets,
+        log: EventLog,
+        announce: Announce,
+        tasks: SupervisedTasks,
+    ) -> None:
+        self._home = home
+        self._config = config
+        self._terms = terms
+        self._secrets = secrets
+        self._log = log
+        self._announce = announce
+        self._nursery = tasks.nursery
+        self._supervision = tasks.supervision
+        self.was_up = False
+        self._renewed = trio.Event()
+        """Set when the daemon must restart with new keys."""
+        self._refused = dict[NodeId, None]()
+        """Peers whose frames crashed a daemon. The next daemon refuses them for a while."""
+
+    async def run(self) -> None:
+        """Run until a signal arrives. Raise failures of the store or tor, and errors that stop the first start."""
+        async with AsyncExitStack() as stack:
+            with extended(self._nursery):
+                desk = await stack.enter_async_context(
+                    opened(self._home, self._config, self._secrets, stays=True, on_full=self._on_full)
+                )
+                carried = await stack.enter_async_context(carrier(self._home, self._config, self._terms, self._log))
+                back, left = await reclaim(desk)
+            if desk.restored or back:
+                self._log.warning("store.restored", rows=sum(desk.restored.values()), sessions=len(back))
+            if left:
+                mend = "the files are kept: run `lucid-node recover` for details"
+                self._log.warning("store.unknown", files=len(left), mend=mend)
+            with trio.CancelScope() as scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
+                    await self._supervision.keep("node", partial(self._run_daemons, desk, carried), lambda: self.was_up)
+
+    async def _run_daemons(self, desk: OpenHome, carried: Carried) -> None:
+        """Run a daemon built from the store, and replace it whenever the keys are rotated."""
+        while True:
+            self._renewed = trio.Event()
+            await self._run_daemon(await self._build(replace(desk, secrets=self._secrets), carried))
+
+    async def _run_daemon(self, daemon: Daemon) -> None:
+        try:
+            async with trio.open_nursery() as nursery:
+                starting = trio.CancelScope()
+                nursery.start_soon(_extend_start_timeout, starting, daemon)
+                addresses = await nursery.start(daemon.run)
+                starting.cancel()
+                self._on_up(daemon, addresses)
+                tasks = SupervisedTasks(nursery, self._supervision)
+                self._start_backups(daemon, tasks)
+                self._start_offloading(daemon, tasks)
+                await self._renewed.wait()
+                await trio.sleep(ANSWER_S)
+                self._log.info("keys.renewed")
+                nursery.cancel_scope.cancel()
+        finally:
+            if isinstance(daemon.host.handling, Received):
+                self._refused = {daemon.host.handling.peer: None, **self._refused}
+                while len(self._refused) > REFUSED_MAX:
+                    self._refused.popitem()
+
+    def _start_backups(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
+        if self._config.backup_to:
+            daily = DailyBackup(self._home, self._secrets, self._log, daemon.host.clock.now)
+            BackupCalls(daily).offer(daemon.control)
+            tasks.keep("backup", daily.run)
+
+    def _start_offloading(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
+        if self._config.store_chunks_to:
+            offloader = ChunkMoving(self._home, self._secrets.identity_seed, daemon.desk.store, daemon.desk.chunks)
+            tasks.keep("chunks", partial(offloader.run, self._log))
+
+    async def _build(self, desk: OpenHome, carried: Carried) -> Daemon:
+        identity = self._secrets.identity
+        nodes = {one.node: [binary(text) for text in one.addresses] for one in self._terms.bootstrap}
+        book = AddressBook(NodeId(identity.public), nodes)
+        swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
+        daemon = await build(desk, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
+        Safekeeping(daemon.desk, self._on_new_keys).offer(daemon.control)
+        for peer in self._refused:
+            daemon.peer.refuse(daemon.host.clock.now(), peer)
+        return daemon
+
+    def _on_new_keys(self, secrets: Secrets) -> None:
+        self._secrets = secrets
+        self._renewed.set()
+
+    def _on_up(self, daemon: Daemon, addresses: tuple[bytes, ...]) -> None:
+        if not self.was_up:
+            self.was_up = True
+            self._announce(daemon, addresses)
+            tell("READY=1")
+            self._nursery.start_soon(beat)
+
+    def _on_full(self, why: str) -> None:
+        self._log.error(
+            "disk.full", reason=why, mend="free some disk space: until then the node writes and sends nothing"
+        )
+
+
+async def _extend_start_timeout(starting: trio.CancelScope, daemon: Daemon) -> None:
+    """Extend systemd's start timeout while start-up makes progress. Re-executing a lost chain can take hours."""
+    with starting:
+        await extend(daemon.start_progress)
+
+
+async def stop_on_signal(work: trio.CancelScope, everything: trio.CancelScope, log: EventLog) -> None:
+    """Cancel `work` on the first signal, and cancel `everything` after the grace period.
+
+    A signal that arrives after `work` was cancelled exits the process immediately.
+    """
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        async for _ in signals:
+            if work.cancel_called:
+                os._exit(UNAVAILABLE)
+            log.info("node.shutdown")
+            tell("STOPPING=1")
+            work.cancel()
+            everything.deadline = trio.current_time() + GRACE_S
+            return
