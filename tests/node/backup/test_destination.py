@@ -286,7 +286,7 @@ def test_a_backup_that_does_not_protect_the_recordings_comes_with_a_warning(mach
     code, _, stderr = machine.backup("drill")
     assert (code, "--chunks" in stderr) == (0, True)
     (inside := machine.path / "copy").mkdir()
-    assert "inside the home" in machine.run("backup", "--to", inside).facts["warnings"][0]
+    assert "inside the data directory" in machine.run("backup", "--to", inside).facts["warnings"][0]
 
 
 def test_doctor_reports_an_incomplete_manual_backup_but_not_one_that_had_to_wait(machine: Machine) -> None:
