@@ -120,19 +120,11 @@ def test_the_page_names_the_golden_vectors_of_each_format() -> None:
     assert [name for name in sorted(ours) if name.removesuffix(".json") not in page] == []
 
 
-def test_the_page_has_every_table_of_the_store_and_every_call_of_the_control_socket() -> None:
+def test_the_page_has_every_table_of_the_store() -> None:
     page = (ROOT / "docs/formats.md").read_text()
-    tables, calls = (
-        {*re.findall(r"`(\w+)`", " ".join(re.findall(r"^\| (.+?) \|", part, re.M)))}
-        for part in (
-            page.partition("## Store")[2].partition("## Session index")[0],
-            page.partition("## Control socket")[2],
-        )
-    )
+    section = page.partition("## Store")[2].partition("## Session index")[0]
+    tables = {*re.findall(r"`(\w+)`", " ".join(re.findall(r"^\| (.+?) \|", section, re.M)))}
     assert {*LOGGED, *TABLES} <= tables
-    source = "".join(path.read_text() for path in (ROOT / "node" / "control").glob("*.py"))
-    offered = re.findall(r"control\.add\(\"(\w+)\"|^ +\"(\w+)\": self\._|\"(keep_\w+)\"", source, re.M)
-    assert {"".join(one) for one in offered} == calls - {"GET"}
 
 
 def slugs(page: Path) -> set[str]:

@@ -32,4 +32,4 @@ def test_the_law_names_the_founders_the_server_first() -> None:
 
 def test_a_network_whose_eras_are_too_short_has_no_chain_and_says_why() -> None:
     odd = replace(genesis(Mode.DEVNET), timing=replace(TIMINGS[Mode.DEVNET], era_hours=1))
-    assert obstacle(odd) == "era_hours is 1: from 3 to 10000 HOURs (docs/protocol.md §1)"
+    assert obstacle(odd) == "era_hours is 1: must be from 3 to 10000 epochs (docs/protocol.md §1)"

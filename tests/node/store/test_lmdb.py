@@ -170,7 +170,7 @@ async def test_one_process_at_a_time_and_readers_beside_it(tmp_path: Path) -> No
     opening = """
 import sys, trio
 from pathlib import Path
-from node.store import Busy
+from node.store import StoreBusyError
 from node.store.lmdb import LmdbStore
 async def main():
     async with LmdbStore.open(Path(sys.argv[1]), stays=True):
@@ -178,7 +178,7 @@ async def main():
         input()
 try:
     trio.run(main)
-except Busy as busy:
+except StoreBusyError as busy:
     print(busy.pid, busy)
 """
     with child(opening, str(tmp_path)) as owner:

@@ -59,5 +59,5 @@ def test_a_type_that_no_key_can_hold_is_refused(part: object) -> None:
 def test_a_row_key_has_511_bytes_and_no_more() -> None:
     room = KEY_BYTES_MAX - len(row_key("t", (b"",)))
     assert len(row_key("t", (b"x" * room,))) == KEY_BYTES_MAX
-    with pytest.raises(ValueError, match="takes 512 bytes, 511 at most"):
+    with pytest.raises(ValueError, match="has 512 bytes, but the limit is 511"):
         row_key("t", (b"x" * (room + 1),))
