@@ -196,10 +196,10 @@ def _decode_map(data: bytes, at: int, depth: int) -> tuple[Value, int]:
         key, at = _decode(data, at, depth - 1)
         if isinstance(key, bool) or not isinstance(key, (int, str)):
             raise MalformedError("a map key is an integer or text")
-        spelled = data[start:at]
-        if spelled <= last:
+        encoded = data[start:at]
+        if encoded <= last:
             raise MalformedError("map keys are repeated or out of order")
-        last = spelled
+        last = encoded
         entries[key], at = _decode(data, at, depth - 1)
     return entries, at
 

@@ -261,22 +261,22 @@ def compare(args: argparse.Namespace) -> int:
     if out is not None:
         _ours(out, "")
         _writable(out)
-    told: dict[str, Any]
+    result: dict[str, Any]
     if "runs" in a or "runs" in b:
         laid = batch_comparison.versus(a, b)
         names = ("a", "b", "ratio", "chance", "differs")
         rows = {one.name: {name: getattr(one, name) for name in names} for one in laid.rows}
         for row in rows.values():
             row |= {side: row[side]._asdict() for side in "ab"}
-        told, (said, table) = {**laid._asdict(), "rows": rows}, batch_comparison.said(laid)
+        result, (said, table) = {**laid._asdict(), "rows": rows}, batch_comparison.said(laid)
     else:
         compared = comparison.compare(a, b)
         figures = {one.name: {"a": one.a, "b": one.b, "ratio": one.ratio} for one in compared.figures}
-        told, (said, table) = {**compared._asdict(), "figures": figures}, comparison.said(compared)
+        result, (said, table) = {**compared._asdict(), "figures": figures}, comparison.said(compared)
     lines = spoken(said, table)
     if out is not None:
         lines.append(f"  page: {beside.write(out, runs, (a, b), said, table)}")
-    print(json.dumps(told) if args.json else "\n".join(lines))
+    print(json.dumps(result) if args.json else "\n".join(lines))
     return HELD
 
 
@@ -328,17 +328,17 @@ def hunt(args: argparse.Namespace) -> int:
             }
         )
         print(f"{left} of {of} faults suffice. To reproduce: lucid-netsim replay {path}", file=sys.stderr)
-    told = {
+    result = {
         "seed": args.seed,
         "worlds": sum(counts.values()),
         "scenarios": dict(sorted(counts.items())),
         "broken": tapes,
     }
     if args.json:
-        print(json.dumps(told))
+        print(json.dumps(result))
     else:
         print(
-            f"{told['worlds']} simulations from seed {args.seed} in {time.monotonic() - spent:.0f} s: "
+            f"{result['worlds']} simulations from seed {args.seed} in {time.monotonic() - spent:.0f} s: "
             f"{len(found)} failed"
         )
     return BROKE if found else HELD
@@ -347,22 +347,22 @@ def hunt(args: argparse.Namespace) -> int:
 def rehearse(args: argparse.Namespace) -> int:
     """Run real hosts on virtual time (`lucid-netsim rehearse`). The exit code is 1 if an invariant was violated."""
     broke = False
-    told = []
+    result = []
     for seed in range(args.seed, args.seed + args.seeds):
         found = rehearsal.rehearse(seed, args.nodes, args.minutes)
         broke |= bool(found.complaints)
-        told.append({"seed": seed, **found._asdict()})
+        result.append({"seed": seed, **found._asdict()})
         if not args.json:
             print("\n".join(rehearsal.say(seed, args.nodes, found)))
     if args.json:
-        print(json.dumps({"nodes": args.nodes, "rehearsals": told, "ok": not broke}))
+        print(json.dumps({"nodes": args.nodes, "rehearsals": result, "ok": not broke}))
     return BROKE if broke else HELD
 
 
 def explain(args: argparse.Namespace) -> int:
     """Describe a scenario's model (`lucid-netsim explain`)."""
-    told = explaining.explained(named(args.scenario))
-    print(json.dumps(told, ensure_ascii=False) if args.json else "\n".join(explaining.say(told)))
+    result = explaining.explained(named(args.scenario))
+    print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(explaining.say(result)))
     return HELD
 
 
@@ -386,12 +386,12 @@ def what_if(args: argparse.Namespace) -> int:
         if batched.partial:
             raise KeyboardInterrupt
         runs[part.name] = batched.results
-    told = whatif_report.numbers(network, played, runs, whatif.answers(network, runs))
-    lines = [*whatif_report.say(told)]
+    result = whatif_report.numbers(network, played, runs, whatif.answers(network, runs))
+    lines = [*whatif_report.say(result)]
     if out is not None:
-        lines.append(f"  report: {whatif_report.write(out, told)}")
-    print(json.dumps(told, ensure_ascii=False) if args.json else "\n".join(lines))
-    return HELD if told["ok"] else BROKE
+        lines.append(f"  report: {whatif_report.write(out, result)}")
+    print(json.dumps(result, ensure_ascii=False) if args.json else "\n".join(lines))
+    return HELD if result["ok"] else BROKE
 
 
 DOES: Final = {

@@ -150,9 +150,9 @@ def _rules(scenario: Scenario) -> dict[str, dict[str, int | str]]:
     }
 
 
-def say(told: Mapping[str, Any]) -> Iterator[str]:
+def say(description: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that `lucid-netsim explain` prints."""
-    yield f"{told['name']}: {told['shows']}"
+    yield f"{description['name']}: {description['shows']}"
     for title, name in (
         ("Real code", "runs"),
         ("Assumptions", "stands_in"),
@@ -161,14 +161,14 @@ def say(told: Mapping[str, Any]) -> Iterator[str]:
     ):
         yield ""
         yield f"{title}:"
-        yield from (f"  - {sentence}" for sentence in told[name])
+        yield from (f"  - {sentence}" for sentence in description[name])
     yield ""
-    yield f"Default duration: {told['minutes']:,} virtual minutes. Options:"
-    width = max((len(name) for name in told["options"]), default=0)
-    for name, one in told["options"].items():
+    yield f"Default duration: {description['minutes']:,} virtual minutes. Options:"
+    width = max((len(name) for name in description["options"]), default=0)
+    for name, one in description["options"].items():
         yield f"  {name:<{width}} = {one['default']:<6} {one['means']}"
-    if told["rules"]:
+    if description["rules"]:
         yield ""
         yield "Consensus parameters default to mainnet. Set them with --network FILE or as options:"
-    for name, one in told["rules"].items():
+    for name, one in description["rules"].items():
         yield f"  {name:<14} = {one['default']:<8} {one['means']}"

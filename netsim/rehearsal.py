@@ -297,13 +297,16 @@ def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
     return made.told(virtual_s)
 
 
-def say(seed: int, nodes: int, told: Rehearsed) -> list[str]:
+def say(seed: int, nodes: int, outcome: Rehearsed) -> list[str]:
     """Return the summary lines for the terminal."""
-    troubles = ", ".join(f"{count} {name}" for name, count in told.troubles.items())
+    troubles = ", ".join(f"{count} {name}" for name, count in outcome.troubles.items())
     return [
-        f"rehearsal of {nodes} hosts, seed {seed}: {'; '.join(told.complaints) or 'every invariant held'}",
-        f"  {told.virtual_s:.0f} virtual seconds, {told.steps:,} steps, {told.commits:,} commits; {troubles}",
-        f"  {told.written} entries written, {told.found} of {told.look_ups} lookups found their node",
-        f"  the slowest stop took {told.slowest_stop_s:g} s; at most {told.most_waiting} actions waited for a disk",
-        f"  trace {told.digest}",
+        f"rehearsal of {nodes} hosts, seed {seed}: {'; '.join(outcome.complaints) or 'every invariant held'}",
+        f"  {outcome.virtual_s:.0f} virtual seconds, {outcome.steps:,} steps, {outcome.commits:,} commits; {troubles}",
+        f"  {outcome.written} entries written, {outcome.found} of {outcome.look_ups} lookups found their node",
+        (
+            f"  the slowest stop took {outcome.slowest_stop_s:g} s; "
+            f"at most {outcome.most_waiting} actions waited for a disk"
+        ),
+        f"  trace {outcome.digest}",
     ]

@@ -127,8 +127,8 @@ def example() -> str:
         span = hints[one.name].__metadata__[0]
         value = one.default
         said = f"{span.means} ({span.low:,} to {span.high:,})" if isinstance(span, Within) else span
-        spelt = f'"{value}"' if isinstance(value, str) else str(value)
-        lines.append(f"{f'{one.name} = {spelt}':<28}# {said}\n")
+        literal = f'"{value}"' if isinstance(value, str) else str(value)
+        lines.append(f"{f'{one.name} = {literal}':<28}# {said}\n")
     return EXAMPLE_HEAD + "".join(lines)
 
 
@@ -341,7 +341,7 @@ def _costs(network: Described, runs: Mapping[str, Sequence[Mapping[str, Any]]]) 
     disk = _scaled(chain, 1, network.stored_gb)
     full = f"above the {network.disk_gb} GB that a node offers" if disk.mean > network.disk_gb else ""
     proofs = estimate([_challenged(run) for run in runs["durability"]])
-    mended = estimate([run["copies_made"] / run["chunk_years"] / REPLICAS for run in runs["durability"]])
+    repairs = estimate([run["copies_made"] / run["chunk_years"] / REPLICAS for run in runs["durability"]])
     lucid = estimate([_lucid_a_year(run, "everybody", run["nodes"]) for run in runs["credits"]])
     middle = estimate([_lucid_a_year(run, "median node", 1) for run in runs["credits"]])
     takes_s = 1_000 * CHALLENGE_MB / network.bandwidth_kb_s
@@ -373,7 +373,7 @@ def _costs(network: Described, runs: Mapping[str, Sequence[Mapping[str, Any]]]) 
         Answer(
             "traffic of repairs",
             "GB in a node-year",
-            _scaled(mended, copies * chunk_mb / 1_000),
+            _scaled(repairs, copies * chunk_mb / 1_000),
             "durability: yearly repairs per copy, times the copies on a node",
         ),
         Answer(

@@ -72,18 +72,18 @@ def numbers(
     }
 
 
-def say(told: Mapping[str, Any]) -> list[str]:
+def say(forecast: Mapping[str, Any]) -> list[str]:
     """Return the lines for the terminal."""
-    network = told["network"]
-    seeds = len(told["seeds"])
-    rows = [("", "expected", "95 % interval", "unit"), *(_row(one) for one in told["answers"])]
-    smaller = [f"{part['name']} {part['nodes']}" for part in told["parts"] if part["nodes"] < network["nodes"]]
+    network = forecast["network"]
+    seeds = len(forecast["seeds"])
+    rows = [("", "expected", "95 % interval", "unit"), *(_row(one) for one in forecast["answers"])]
+    smaller = [f"{part['name']} {part['nodes']}" for part in forecast["parts"] if part["nodes"] < network["nodes"]]
     return lines_of(
         [
-            f"{network['nodes']:,} nodes as described, {seeds} seed{'s' if seeds > 1 else ''}: {answer(told)}",
+            f"{network['nodes']:,} nodes as described, {seeds} seed{'s' if seeds > 1 else ''}: {answer(forecast)}",
             SaidTable(rows, frozenset({0, 3})),
-            *short_of(told),
-            *told["assumed"],
+            *short_of(forecast),
+            *forecast["assumed"],
             *(
                 [f"simulated with fewer nodes than described (use --whole for all): {', '.join(smaller)}"]
                 if smaller
@@ -93,17 +93,17 @@ def say(told: Mapping[str, Any]) -> list[str]:
     )
 
 
-def short_of(told: Mapping[str, Any]) -> list[str]:
+def short_of(forecast: Mapping[str, Any]) -> list[str]:
     """Return the warnings and invariant violations."""
-    wanting = [f"{_label(one['name'])}: {one['verdict']}" for one in told["answers"] if one["verdict"]]
-    return wanting + [f"failed: {sentence}" for sentence in told["broken"]]
+    wanting = [f"{_label(one['name'])}: {one['verdict']}" for one in forecast["answers"] if one["verdict"]]
+    return wanting + [f"failed: {sentence}" for sentence in forecast["broken"]]
 
 
-def answer(told: Mapping[str, Any]) -> str:
+def answer(forecast: Mapping[str, Any]) -> str:
     """Return the outcome as a short phrase."""
-    if told["broken"]:
+    if forecast["broken"]:
         return "an invariant was violated: see below"
-    wanting = len(short_of(told))
+    wanting = len(short_of(forecast))
     return (
         f"{wanting} of these estimates {'is' if wanting == 1 else 'are'} not acceptable"
         if wanting
@@ -126,34 +126,34 @@ def _spell(value: float) -> str:
     return f"{float(f'{value:.3g}'):,.0f}" if abs(value) >= 1_000 else f"{value:.3g}"
 
 
-def write(folder: Path, told: Mapping[str, Any]) -> Path:
+def write(folder: Path, forecast: Mapping[str, Any]) -> Path:
     """Write the JSON file and the HTML page. Raise OSError if writing fails."""
     folder.mkdir(parents=True, exist_ok=True)
-    (folder / FILE).write_text(json.dumps(told, indent=1, ensure_ascii=False) + "\n")
+    (folder / FILE).write_text(json.dumps(forecast, indent=1, ensure_ascii=False) + "\n")
     path = folder / NAME
-    path.write_text(page(told))
+    path.write_text(page(forecast))
     return path
 
 
-def page(told: Mapping[str, Any]) -> str:
+def page(forecast: Mapping[str, Any]) -> str:
     """Render the forecast as a self-contained HTML page."""
-    title = f"What if: {told['network']['nodes']:,} nodes"
-    wanting = short_of(told)
-    rows = [(*_row(one), one["source"]) for one in told["answers"]]
-    kinds = dict.fromkeys(named(part["scenario"]).kind for part in told["parts"])
-    commands = [command for part in told["parts"] for command in part["commands"]]
+    title = f"What if: {forecast['network']['nodes']:,} nodes"
+    wanting = short_of(forecast)
+    rows = [(*_row(one), one["source"]) for one in forecast["answers"]]
+    kinds = dict.fromkeys(named(part["scenario"]).kind for part in forecast["parts"])
+    commands = [command for part in forecast["parts"] for command in part["commands"]]
     head = ("", "expected", "95 % interval", "unit", "source")
     return document(
         title,
         [
             f"<h1>{text(title)}</h1>",
-            f'<p class="answer{" broke" if wanting else ""}">{text(answer(told).capitalize())}.</p>',
+            f'<p class="answer{" broke" if wanting else ""}">{text(answer(forecast).capitalize())}.</p>',
             *([listed("Warnings", wanting)] if wanting else []),
             "<h2>Estimates</h2>" + tabled(head, rows),
             "<h2>Network description</h2>"
-            + tabled(("key", "value"), [(k, str(v)) for k, v in told["network"].items()]),
+            + tabled(("key", "value"), [(k, str(v)) for k, v in forecast["network"].items()]),
             "<h2>Simulations</h2>"
-            + tabled(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in told["parts"]]),
+            + tabled(("part", "nodes"), [(part["name"], str(part["nodes"])) for part in forecast["parts"]]),
             "<h2>Not modelled</h2>"
             + "".join(listed(kind.capitalize(), KINDS[kind].model.leaves_out) for kind in kinds),
             f"<h2>Reproduce these runs</h2><pre>{text(chr(10).join(commands))}</pre>",

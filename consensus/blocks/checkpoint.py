@@ -358,9 +358,9 @@ def credits_digest(law: Constitution, made: HourCredits) -> Digest:
     return credits_name(law, spell(made))
 
 
-def credits_name(law: Constitution, spelled: bytes) -> Digest:
+def credits_name(law: Constitution, encoded: bytes) -> Digest:
     """Return the digest of credits that are already encoded."""
-    return digest("credits", law.network, spelled)
+    return digest("credits", law.network, encoded)
 
 
 def checkpoint_digest(law: Constitution, at: Checkpoint) -> Digest:

@@ -60,8 +60,8 @@ class Tree:
 
     def add(self, state: State, parent: Digest, *, is_late: bool, block: Block | None = None) -> None:
         """Add a child of a block in the tree. Only the header and votes of `block` are retained."""
-        told = None if block is None else Block(block.signed, BlockBody(votes=block.body.votes))
-        self._leaves[state.id] = Leaf(state, parent, is_late, told)
+        stripped = None if block is None else Block(block.signed, BlockBody(votes=block.body.votes))
+        self._leaves[state.id] = Leaf(state, parent, is_late, stripped)
         self._leaves[parent].children.append(state.id)
 
     def justify(self) -> Point:

@@ -58,14 +58,14 @@ class PayloadTerms(NamedTuple):
 
 def terms_of(state: State, slot: int, entity: bytes) -> PayloadTerms:
     """Return the attributes of an entity's payload for a slot, given the state at the start of that slot."""
-    told = facts_of(state)
-    siblings = () if state.payout is None else facts_proof(told, REWARD)
+    facts = facts_of(state)
+    siblings = () if state.payout is None else facts_proof(facts, REWARD)
     return PayloadTerms(
         state.payload,
         slot,
         state.seed,
         recipient_of(state, entity),
-        facts_root(told),
+        facts_root(facts),
         state.granted,
         state.payout,
         siblings,

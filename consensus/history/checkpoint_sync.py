@@ -111,8 +111,8 @@ def accept(law: Constitution, parts: Iterable[bytes], verify: Verify) -> Offered
 
     Costs the proof's signature checks and one hash over all data.
     """
-    spelled, snapshot, *more = parts
-    proof = read_proof(spelled)
+    encoded, snapshot, *more = parts
+    proof = read_proof(encoded)
     verdict = check(proof, genesis_trust(law), verify)
     count = len(credits_named(snapshot))
     rows = {credits_name(law, unhashed(row)): row for row in more[:count]}

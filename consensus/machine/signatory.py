@@ -120,9 +120,9 @@ class Signatory:
         if self.listens(slot):
             return []
         if (silence := self.silence(state)) is not None:
-            told = self._is_silence_told
+            was_reported = self._is_silence_told
             self._is_silence_told = True
-            return [] if told else [Told(silence)]
+            return [] if was_reported else [Told(silence)]
         params = self.law.params
         me = self.own.node
         ranks = [rank for rank, entity in enumerate(drawn) if entity == me]

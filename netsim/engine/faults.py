@@ -114,10 +114,10 @@ def table_of(fault: Fault) -> str:
 
 def described(fault: Fault) -> str:
     """Format a fault on one line, with its table name and fields as in TOML."""
-    told = ", ".join(
+    values = ", ".join(
         f"{name} = {list(value) if isinstance(value, tuple) else value}" for name, value in asdict(fault).items()
     )
-    return f"{table_of(fault)}: {told}"
+    return f"{table_of(fault)}: {values}"
 
 
 def complaints(plan: Plan, nodes: int) -> list[str]:

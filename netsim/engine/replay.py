@@ -240,7 +240,7 @@ def commit() -> str:
     if not (_ROOT / ".git").exists():  # an installed copy, possibly inside an unrelated checkout
         return ""
     try:
-        told = subprocess.run(
+        process = subprocess.run(
             ["git", "describe", "--always", "--dirty=+", "--exclude=*"],
             cwd=_ROOT,
             capture_output=True,
@@ -250,7 +250,7 @@ def commit() -> str:
         )
     except (OSError, subprocess.SubprocessError):
         return ""
-    return told.stdout.strip()
+    return process.stdout.strip()
 
 
 def _same(broken: Broken, digest: str, world: World, again: Broken | None) -> None:

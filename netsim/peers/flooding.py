@@ -53,6 +53,6 @@ class Flood:
     def _spread(self, message: Message, source: NodeId) -> list[Action]:
         self._seen.add(message.id)
         frame = encode_rpc(Rpc(publish=(message,)))
-        told = [peer for peer in self._up if peer not in {source, message.author}]
+        targets = [peer for peer in self._up if peer not in {source, message.author}]
         fact = Delivered(message.topic, message.author, message.id, source, message.data)
-        return [Noted(fact), *(Send(peer, Channel.GOSSIP, frame) for peer in told)]
+        return [Noted(fact), *(Send(peer, Channel.GOSSIP, frame) for peer in targets)]

@@ -94,7 +94,7 @@ def markdown(numbers: Mapping[str, Any], _run: Run, figures: Sequence[str]) -> s
 
 def say(numbers: Mapping[str, Any]) -> list[str]:
     """Return the summary lines for the terminal, including the published results."""
-    told = PUBLISHED.get(numbers["scenario"], GENERAL)
+    published = PUBLISHED.get(numbers["scenario"], GENERAL)
     late = numbers["delivery_ms"]
     victim = numbers["victim_delivery_ms"]
     back = numbers["recovered_s"]
@@ -105,9 +105,9 @@ def say(numbers: Mapping[str, Any]) -> list[str]:
         ),
         (
             f"{numbers['deliveries_lost']:,} of {numbers['deliveries_wanted']:,} deliveries of {numbers['messages']} "
-            f"messages were lost (published: {told.lost})"
+            f"messages were lost (published: {published.lost})"
         ),
-        f"latency: {late['p50']} ms (p50), {late['p99']} ms (p99), {late['max']} ms (max){_published(told)}",
+        f"latency: {late['p50']} ms (p50), {late['p99']} ms (p99), {late['max']} ms (max){_published(published)}",
     ]
     if victim["p50"] is not None:
         lines.append(
@@ -124,7 +124,7 @@ def say(numbers: Mapping[str, Any]) -> list[str]:
         healed = "meshes did not recover" if back is None else f"meshes recovered after {back:g} s"
         late = numbers["delivery_ms_end"]
         lines.append(
-            f"{healed} (published: {told.recovered}); latency in the last half minute: {late['p50']} ms (p50), "
+            f"{healed} (published: {published.recovered}); latency in the last half minute: {late['p50']} ms (p50), "
             f"{late['p99']} ms (p99)"
         )
     lines.append(f"a node received {numbers['copies']:g} times the size of each delivered message")
@@ -132,7 +132,7 @@ def say(numbers: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def _published(told: PublishedOutcome) -> str:
-    if told.p99_ms is None:
+def _published(published: PublishedOutcome) -> str:
+    if published.p99_ms is None:
         return "; published: not known"
-    return f"; published: {told.p99_ms} ms (p99), {told.most_ms:,} ms (max)"
+    return f"; published: {published.p99_ms} ms (p99), {published.most_ms:,} ms (max)"

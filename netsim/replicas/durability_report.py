@@ -166,9 +166,9 @@ def _repairs(numbers: Mapping[str, Any]) -> str:
 def _unread(numbers: Mapping[str, Any]) -> str:
     """Format the availability of the chunks."""
     share = numbers["readable_share"]
-    told = "(not measured)" if share is None else f"{100 * share:.4g} % of the time"
+    availability = "(not measured)" if share is None else f"{100 * share:.4g} % of the time"
     now = f"; {numbers['unreadable']} unreadable at the end" if numbers["unreadable"] else ""
-    return f"{told}{now}"
+    return f"{availability}{now}"
 
 
 def say(numbers: Mapping[str, Any]) -> list[str]:

@@ -89,8 +89,8 @@ def play(
         if over.is_set():
             return None
         if process.returncode > 1 or not lines:
-            told = "".join(complained).strip() or "no error output"
-            raise SeedFailedError(f"seed {seed} exited with code {process.returncode}: {told}")
+            stderr = "".join(complained).strip() or "no error output"
+            raise SeedFailedError(f"seed {seed} exited with code {process.returncode}: {stderr}")
         found: Mapping[str, Any] = json.loads(lines[-1])
         return found
 

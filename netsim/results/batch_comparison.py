@@ -72,13 +72,13 @@ def versus(a: Mapping[str, Any], b: Mapping[str, Any]) -> Versus:
 def _differences(
     a: Mapping[str, Any], b: Mapping[str, Any], mine: Sequence[Mapping[str, Any]], other: Sequence[Mapping[str, Any]]
 ) -> list[str]:
-    told = set_differently(a, b, [key for key in SETTINGS if key != "seed"])
-    told += faults_differ(a, b)
+    differences = set_differently(a, b, [key for key in SETTINGS if key != "seed"])
+    differences += faults_differ(a, b)
     if a["virtual_s"] != b["virtual_s"]:
-        told.append(f"virtual seconds: {a['virtual_s']:g} and {b['virtual_s']:g}")
+        differences.append(f"virtual seconds: {a['virtual_s']:g} and {b['virtual_s']:g}")
     if len(mine) != len(other):
-        told.append(f"seeds: {len(mine)} and {len(other)}")
-    return told + [
+        differences.append(f"seeds: {len(mine)} and {len(other)}")
+    return differences + [
         f"in {name}, seed {run['seed']} failed {run['broken']['check']}"
         for name, runs in (("A", mine), ("B", other))
         for run in runs

@@ -91,8 +91,8 @@ def thinned(series: Series) -> Series:
     points = series.points
     each = max(1, math.ceil((len(points) - 1) / (POINTS_MAX - 1)))
     kept = [(float(f"{x:.5g}"), float(f"{y:.5g}")) for x, y in [*points[:-1:each], *points[-1:]]]
-    told = f" (1 in {each} is shown)" if each > 1 and series.kind == "dots" else ""
-    return replace(series, label=series.label + told, points=kept)
+    data = f" (1 in {each} is shown)" if each > 1 and series.kind == "dots" else ""
+    return replace(series, label=series.label + data, points=kept)
 
 
 def ranged(panel: Panel, others: Sequence[Panel] = ()) -> Panel:
@@ -160,8 +160,8 @@ def svg(figure: Figure, others: Sequence[Figure] = ()) -> str:
         drawn += parts
         boxes.append({**box, "x": [settled.x.low, settled.x.high], "y": [settled.y.low, settled.y.high]})
         top = box["bottom"] + 44
-    told = {**asdict(figure), "boxes": boxes}
-    metadata = html.escape(json.dumps(told, ensure_ascii=False, allow_nan=False, separators=(",", ":")), quote=False)
+    data = {**asdict(figure), "boxes": boxes}
+    metadata = html.escape(json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")), quote=False)
     label = html.escape(f"{figure.title}. {figure.says}")
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" viewBox="0 0 {WIDTH} {top}" role="img" '
@@ -249,7 +249,7 @@ def read(folder: Path) -> list[Figure]:
     return sorted(figures, key=lambda one: len(one.panels))
 
 
-def _figure(told: Mapping[str, Any]) -> Figure:
+def _figure(data: Mapping[str, Any]) -> Figure:
     panels = [
         Panel(
             Axis(**{**one["x"], "names": tuple(one["x"]["names"])}),
@@ -258,6 +258,6 @@ def _figure(told: Mapping[str, Any]) -> Figure:
             tuple((value, label) for value, label in one["marks"]),
             one["empty"],
         )
-        for one in told["panels"]
+        for one in data["panels"]
     ]
-    return Figure(told["name"], told["title"], told["says"], tuple(panels))
+    return Figure(data["name"], data["title"], data["says"], tuple(panels))

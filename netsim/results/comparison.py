@@ -109,12 +109,12 @@ def faults_differ(a: Mapping[str, Any], b: Mapping[str, Any]) -> list[str]:
     """Return one message for each difference between the fault plans of two results."""
     mine = a.get("faults", [])
     other = b.get("faults", [])
-    told = [
+    differences = [
         f"fault only in {side}: {fault}"
         for side, first, second in (("A", mine, other), ("B", other, mine))
         for fault in _beyond(first, second)
     ]
-    return told or (["the order of the faults"] if mine != other else [])
+    return differences or (["the order of the faults"] if mine != other else [])
 
 
 def _beyond(faults: Sequence[str], others: Sequence[str]) -> list[str]:

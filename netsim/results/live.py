@@ -68,13 +68,13 @@ class Lines:
 
     def __init__(self, to: TextIO) -> None:
         self.to = to
-        self.told = time.monotonic() - 1
+        self.printed = time.monotonic() - 1
 
     def tell(self, share: float) -> None:
         """Print the progress if a second has passed since the last line."""
         now = time.monotonic()
-        if now - self.told >= 1:
-            self.told = now
+        if now - self.printed >= 1:
+            self.printed = now
             print(f"{100 * share:.1f} %", file=self.to, flush=True)
 
 

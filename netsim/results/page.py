@@ -27,14 +27,14 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
     """Render the report of a run or batch. `seen` is the data from netsim.results.animation, for playback."""
     scenario = named(numbers["scenario"])
     many = "runs" in numbers
-    told = explained(scenario)
+    data = explained(scenario)
     kind = KINDS[scenario.kind]
     seeds = f"seeds {numbers['seeds'][0]} to {numbers['seeds'][-1]}" if many else f"seed {numbers['seed']}"
     title = f"{numbers['scenario']}: {numbers['nodes']} nodes, {seeds}"
     options = [(name, str(value), means(scenario, name)) for name, value in dict(numbers["options"]).items()]
     parts = [
         f"<h1>{text(title)}</h1>",
-        f"<p>{text(capitalised(told['shows']))}.</p>",
+        f"<p>{text(capitalised(data['shows']))}.</p>",
         f'<p class="answer{"" if numbers["ok"] else " broke"}">{text(answer(numbers))}</p>',
         _deciding(numbers, kind.decides),
         *([_player(seen)] if seen and seen["hops"] else []),
@@ -42,13 +42,13 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
         *([] if many else ["<h2>Summary</h2>", *_said(kind.report.say(numbers)[1:])]),
         "<h2>Options</h2>" + tabled(("option", "value", "meaning"), options),
         *([listed("Planned faults", numbers["faults"])] if numbers.get("faults") else []),
-        "<h2>Invariants</h2>" + _invariants(told["checks"], numbers),
+        "<h2>Invariants</h2>" + _invariants(data["checks"], numbers),
         folded("All metrics", _estimates(numbers) if many else _figures_of(numbers), is_open=many),
         folded(
             "Model",
-            listed("Real code", told["runs"])
-            + listed("Assumptions", told["stands_in"])
-            + listed("Not modelled", told["leaves_out"]),
+            listed("Real code", data["runs"])
+            + listed("Assumptions", data["stands_in"])
+            + listed("Not modelled", data["leaves_out"]),
         ),
         "<h2>Reproduce this run</h2>" + _again(numbers),
     ]
@@ -165,7 +165,7 @@ def _again(numbers: Mapping[str, Any]) -> str:
 
 def _player(seen: Mapping[str, Any]) -> str:
     """Render the animation player, with a fallback message for browsers without JavaScript."""
-    told = json.dumps(seen, separators=(",", ":")).replace("<", "\\u003c")
+    data = json.dumps(seen, separators=(",", ":")).replace("<", "\\u003c")
     thinned = f" The run is long or large, so {text(seen['thinned'])}." if seen["thinned"] else ""
     kinds = {"has": "received", "": "not yet", "away": "offline", "ill": "frozen, cut off or slow"}
     kinds |= {"bad": "adversary"} if seen["adversaries"] else {}
@@ -183,7 +183,7 @@ def _player(seen: Mapping[str, Any]) -> str:
         'the items that they forward"></canvas><output class="now" aria-live="off"></output><canvas class="strip" '
         'aria-hidden="true"></canvas><input type="range" min="0" step="any" value="0" aria-label="virtual time"><div '
         f'class="buttons">{buttons}</div><output class="node">Point at a node, '
-        f'or select it with the arrow keys.</output><script type="application/json">{told}</script></section>'
+        f'or select it with the arrow keys.</output><script type="application/json">{data}</script></section>'
     )
 
 

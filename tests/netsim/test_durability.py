@@ -137,7 +137,7 @@ def test_corrupt_replicas_are_served_and_never_signed_for(monkeypatch: pytest.Mo
     done = ran(20, 14, **heavy)
     assert done.broken is None
     assert done.measures.numbers()["lies"][SERVED] > 0
-    assert done.measures.rejections["a replica that is not what its owner committed to"] > 0
+    assert done.measures.rejections["a replica that does not match its owner's commitment"] > 0
     real = segment_root
     roots = {real(data) for chunk in done.measures.holders for data in (replica(chunk, j) for j in range(REPLICAS))}
 

@@ -30,12 +30,12 @@ def test_the_example_says_what_stands_for_a_line_that_is_left_out() -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("nodes = 9", "nodes is 9: a whole number from 10 to 100,000"),
+        ("nodes = 9", "nodes is 9: must be a whole number from 10 to 100,000"),
         ('nodes = "many"', "nodes is 'many'"),
         ("nodes = 50.5", "nodes is 50.5"),
         ("departure = true", "departure is True"),
         ("availabilty = 95", "availabilty is unknown: the valid keys are nodes"),
-        ('leader_rule = "lottery"', "leader_rule is 'lottery': sortition, rank, bands"),
+        ('leader_rule = "lottery"', "leader_rule is 'lottery': must be one of sortition, rank, bands"),
         ("slot_timeout_ms = 8000", "from 1,000 to 7,400"),
         ("challenge_hours = 20", "two challenges must fit into repair_hours (24)"),
         ("nodes 9", "is not TOML"),
@@ -125,7 +125,7 @@ def test_the_command_answers_with_confidence_and_says_what_is_short(
     mean_ms = lifetime_ms(20)
     assert mean_ms is not None
     assert lost["value"]["mean"] == pytest.approx(2 * YEAR_MS / mean_ms * repair_h * 3_600_000 / mean_ms, rel=1e-3)
-    assert "above 0.001" in lost["verdict"]
+    assert "above the target of 0.001" in lost["verdict"]
     assert "chunks lost" not in found  # what runs has three copies, and says nothing of two
     assert "above the 1 GB" in found["disk of replicas and the chain"]["verdict"]
     moved = [one["value"]["mean"] for name, one in found.items() if name.startswith("traffic of")]

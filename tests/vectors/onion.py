@@ -1,11 +1,31 @@
 """The records of `onion_v1.json`: a binding, a rotation and an emergency, and the addresses that others published."""
 
-from dataclasses import replace
-from typing import Any, Final
+from dataclasses import dataclass, replace
+from typing import Annotated, Any, ClassVar, Final
 
 from consensus.ids import Millis, Network, NodeId
+from consensus.records import Size, pack
 from consensus.signing import KeyPair
-from node.tor.onion import OnionBinding, OnionRotation, sign_binding, sign_rotation
+from node.tor.onion import OnionRotation, SignedOnion, sign_rotation
+
+
+@dataclass(frozen=True, slots=True)
+class OnionBinding:
+    """A statement that an onion key belongs to an identity for a period. Only the golden vector uses it."""
+
+    VERSION: ClassVar = 1
+    identity: Annotated[NodeId, Size(32)]
+    onion: Annotated[bytes, Size(32)]
+    seq: int
+    not_before: Millis
+    not_after: Millis
+
+
+def sign_binding(binding: OnionBinding, identity: KeyPair, network: Network) -> bytes:
+    """Sign and encode a binding."""
+    body = pack(binding)
+    return pack(SignedOnion(body, identity.sign("onion-binding", network, body), None, None))
+
 
 IDENTITY, OLD, NEW = (KeyPair.from_seed(bytes([number] * 32)) for number in (1, 2, 3))
 BINDING: Final = OnionBinding(
