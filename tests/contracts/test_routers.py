@@ -84,24 +84,24 @@ def test_an_id_is_paid_once_even_to_others_and_years_later(tron: Tron, place: Ad
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == 1
     tron.now_s += 1_000 * DAY_S
     again = refused(tron.pay(place, payment(1, OTHER, 1)))
-    assert again == "payment 000000000000 was made before, and is not made twice"
+    assert again == "payment 000000000000 was already made and is not repeated"
 
 
 @BOTH
 def test_caps_hold_for_a_payment_a_day_and_a_recipient_until_midnight(tron: Tron, place: Address) -> None:
     assert refused(tron.pay(place, payment(1, amount=CAPS.payment + 1))).startswith(
-        "1,000.000001 USDT are more than the router pays at once, 1,000 USDT"
+        "1,000.000001 USDT is more than the router's cap of 1,000 USDT per payment: split the payment"
     )
     for number, amount in ((2, CAPS.payment), (3, CAPS.recipient - CAPS.payment)):
         assert tron.pay(place, payment(number, amount=amount)).result == "SUCCESS"
     tron.now_s += DAY_S - 1
     assert refused(tron.pay(place, payment(4, amount=1))) == (
-        f"0.000001 USDT are more than {written(VOLUNTEER.address)} can still get today, 0 USDT: go on after midnight UTC"
+        f"0.000001 USDT is more than the 0 USDT left of the daily cap for {written(VOLUNTEER.address)}: continue after midnight UTC"
     )
     left = tron.send(OTHER, place, call("leftToday(address)", OTHER.address)).output
     assert [int.from_bytes(left[at : at + 32], "big") for at in (0, 32)] == [500 * USDT_1, 1_500 * USDT_1]
     assert tron.pay(place, payment(5, OTHER, 500 * USDT_1)).result == "SUCCESS"
-    assert "more than the router still pays today, 0 USDT" in refused(tron.pay(place, payment(6, OTHER, 1)))
+    assert "more than the 0 USDT left of the router's daily cap" in refused(tron.pay(place, payment(6, OTHER, 1)))
     tron.now_s += 1
     assert tron.pay(place, payment(6, amount=CAPS.payment)).result == "SUCCESS"
 
@@ -135,15 +135,17 @@ def test_what_usdt_refuses_or_cuts_leaves_the_id_unpaid(tron: Tron, place: Addre
         ("addBlackList(address)", "removeBlackList(address)", (place,)),
     ):
         owner(off, *said)
-        assert "USDT refused the transfer" in refused(tron.pay(place, payment(1)))
+        assert "USDT rejected the transfer" in refused(tron.pay(place, payment(1)))
         owner(on, *said)
     owner("setParams(uint256,uint256)", 10, 1)
-    assert f"{written(VOLUNTEER.address)} would get 9.99 USDT of 10 USDT" in refused(tron.pay(place, payment(1)))
+    assert f"{written(VOLUNTEER.address)} would receive only 9.99 USDT of 10 USDT" in refused(
+        tron.pay(place, payment(1))
+    )
     assert (
         tron.send(DISBURSER, place, reclaim(SUPPLY // 10 - 1)).result == "SUCCESS"
     )  # a fee does not lock the money in
     owner("setParams(uint256,uint256)", 0, 0)
-    assert "the router has less than that" in refused(tron.pay(place, payment(1)))
+    assert "the router's balance is too low" in refused(tron.pay(place, payment(1)))
     assert tron.ask(place, "paid(bytes32)", payment(1).id) == tron.has(VOLUNTEER.address) == 0
     assert tron.pay(place, payment(1, amount=1)).result == "SUCCESS"
 
@@ -158,8 +160,8 @@ def test_whoever_is_frozen_is_paid_once_he_can_use_it(tron: Tron, place: Address
 
 
 def test_a_router_pays_neither_nothing_nor_itself(tron: Tron) -> None:
-    assert refused(tron.pay(V0, payment(1, amount=0))) == "a payment of nothing is none"
-    assert "would get 0 USDT" in refused(tron.pay(V0, payment(1)._replace(to=V0)))
+    assert refused(tron.pay(V0, payment(1, amount=0))) == "the amount of a payment must not be zero"
+    assert "would receive only 0 USDT" in refused(tron.pay(V0, payment(1)._replace(to=V0)))
 
 
 # ------------------------------------------------------------------ attestations
@@ -182,7 +184,7 @@ def test_an_attestation_holds_for_one_payment_of_one_router_until_it_expires(tro
         (right, tron.attest(right, by=OTHER)),
         (right, tron.attest(right, router=V0)),
     ):
-        assert "has not attested this payment" in tried(made, said)
+        assert "has not attested a payment of this amount to this recipient" in tried(made, said)
     elsewhere = routers.attestation(Digest(bytes(32)), KYC_ROUTER, right, KYC, word.expires_s)
     assert "has not attested" in tried(right, word._replace(signature=sign_digest(COMPLIANCE.secret, elsewhere)))
     tron.now_s = word.expires_s + 1

@@ -145,14 +145,14 @@ def test_what_broke_and_what_was_interrupted_is_said_first_and_all_is_escaped(
     broken = {"check": "LookUps", "sentence": "1 < 2 & <b>3</b>", "now": 1, "node": -1}
     base = {**held, "ok": False, "broken": broken, "digest": "<i>"}
     made = page(base, [])
-    assert "Broken: LookUps: 1 &lt; 2 &amp; &lt;b&gt;3&lt;/b&gt;." in made
+    assert "Failed: LookUps: 1 &lt; 2 &amp; &lt;b&gt;3&lt;/b&gt;." in made
     assert "<li>trace &lt;i&gt;</li>" in made
     assert 'class="open"' in made
     assert "<figure" not in made
     assert "interrupted" in page({**base, "partial": True}, [])
     assert "A target was missed" in page({**base, "broken": None}, [])
     many = {**base, "runs": [base], "seeds": [1], "figures": {}, "broken": {"1": "LookUps"}}
-    assert "Broken: LookUps with seed 1" in page(many, [])
+    assert "Failed: LookUps with seed 1" in page(many, [])
     hostile = Series("</metadata><script>", "line", [(0, 1)])
     panel = Panel(Axis("<u>"), Axis("&amp;"), (hostile, hostile))
     (tmp_path / "one.svg").write_text(svg(Figure("one", "</svg><b>", "<i>says", (panel,))))
