@@ -163,7 +163,7 @@ class _Line:
         self._lock = trio.Lock()
         self._last = now()  # end of the last piece
         self._missed = Millis(0)  # end of the last reported gap
-        self._told = len(look())
+        self._reported = len(look())
         self._away: Gap | None = None
         self.capturing = False
 
@@ -190,7 +190,7 @@ class _Line:
     async def tell(self) -> None:
         """Send the gap of a suspend on an idle stream, after giving the source time to report a gap itself."""
         async with self._lock:
-            slept = self._look()[self._told :]
+            slept = self._look()[self._reported :]
             if self._away is None and slept and self._now() - slept[-1].last >= GRACE_MS:
                 await self._gap(self._now(), None)
 
@@ -201,8 +201,8 @@ class _Line:
 
     async def _gap(self, until: Millis, other: Gap | None) -> None:
         """Send one gap for everything missing since the last piece. `other` is a gap reported by the source."""
-        slept = self._look()[self._told :]
-        self._told += len(slept)
+        slept = self._look()[self._reported :]
+        self._reported += len(slept)
         missing = [Gap(max(self._last, one.first), one.last, SUSPENDED) for one in slept]
         if self._away is not None:
             missing.append(Gap(self._away.first, until, self._away.reason))

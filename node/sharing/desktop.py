@@ -63,7 +63,7 @@ class SharedDesktop:
         clipboard: Clipboard,
         fps: int,
         now: Callable[[], Millis],
-        told: Callable[..., None],
+        audit: Callable[..., None],
         participants: list[Participant],
         policy: Policy = FREE,
         signed: bytes = b"",
@@ -71,17 +71,17 @@ class SharedDesktop:
     ) -> None:
         """Create the desktop of one session.
 
-        `told` is called with the kind and the fields of each audit event. Admitted guests are appended to
+        `audit` is called with the kind and the fields of each audit event. Admitted guests are appended to
         `participants`. `signed` is the signed policy, as sent to guests. `breach` is called to end the session if the
         policy is violated.
         """
         self.opening, self.participants, self.policy = opening, participants, policy
-        self.grants, self.guests = Grants(policy, told), list[Guest]()
+        self.grants, self.guests = Grants(policy, audit), list[Guest]()
         self.allowed = self.grants.allowed
         self._signed, self._breach = signed, breach
         self._came, self._front = dict[NodeId, Millis](), ""
         self._broadcast, self._hands, self._clipboard = Broadcast(self.guests, pacing, fps), hands, clipboard
-        self._now, self._told = now, told
+        self._now, self._audit = now, audit
         self.invitations = Invitations()
         self._gap_patience = 0.0
         self._received = dict[NodeId, dict[str, int]]()
@@ -233,26 +233,26 @@ class SharedDesktop:
 
         def copied(text: str) -> None:
             if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
-                self._told("copy", characters=len(text))
+                self._audit("copy", characters=len(text))
                 for guest in here:
                     guest.say(Said.COPIED, text)
                 self.used(COPY)
 
-        def tell(picture: dict[str, int]) -> None:
+        def announce(picture: dict[str, int]) -> None:
             for guest in self.guests if self.grants.may(COPY) else ():
                 if not guest.watches:
                     guest.say(Said.PICTURE, picture)
 
         def pictured(picture: bytes) -> None:
             keep(picture)
-            tell({"size": len(picture)})
+            announce({"size": len(picture)})
 
         may_leave = partial(self.grants.may, COPY)
-        await self._clipboard.watch(may_leave, copied, pictured, lambda most: tell({"most": most}), self._tell_all)
+        await self._clipboard.watch(may_leave, copied, pictured, lambda most: announce({"most": most}), self._tell_all)
 
     async def steer(self) -> None:
         """Monitor the guests' connections and send them status updates, until cancelled."""
-        told, input_state = trio.current_time(), self._input_state()
+        status_at, input_state = trio.current_time(), self._input_state()
         silent, suspension = set[Guest](), ""
         while True:
             await trio.sleep(PACE_S)
@@ -264,8 +264,8 @@ class SharedDesktop:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
                 for guest in self.guests:
                     self._tell_monitors(guest)
-            if trio.current_time() - told >= LINE_S or self._input_state() != input_state:
-                told, input_state = trio.current_time(), self._input_state()
+            if trio.current_time() - status_at >= LINE_S or self._input_state() != input_state:
+                status_at, input_state = trio.current_time(), self._input_state()
                 self._tell_all()
             self._broadcast.adapt()
 
@@ -284,9 +284,8 @@ class SharedDesktop:
         """Serve one stream from an authenticated node until it ends."""
         async with stream:
             said = DeskMessages(stream.receive_some, GUEST_BYTES_MAX)
-            with suppress(
-                BadMessageError, ValueError, trio.BrokenResourceError
-            ):  # the guest disconnected or violated the protocol
+            # These errors mean that the guest disconnected or violated the protocol.
+            with suppress(BadMessageError, ValueError, trio.BrokenResourceError):
                 try:
                     with trio.fail_after(HELLO_S):
                         first = await said.next()
@@ -332,9 +331,8 @@ class SharedDesktop:
                 ) from error
         self._check_entry(secret, node)
         for former in [one for one in self.guests if one.node == node]:
-            former.say(
-                Said.NO, "you have connected to this desktop again from somewhere else"
-            )  # not delivered if that connection is broken
+            # This is not delivered if the earlier connection is broken.
+            former.say(Said.NO, "you have connected to this desktop again from somewhere else")
             self._leave(former)
         of = self.opening
         received = self._received.get(node, {"since": 0, "count": 0})
@@ -345,7 +343,7 @@ class SharedDesktop:
         self._came.setdefault(node, guest.since)
         self.guests.append(guest)
         self._judge_front()
-        self._told("guest", node=node.hex(), watches=guest.watches)
+        self._audit("guest", node=node.hex(), watches=guest.watches)
         self._tell_all()
         self._tell_monitors(guest)
         self._broadcast.join(guest)
@@ -395,7 +393,7 @@ class SharedDesktop:
     def _leave(self, guest: Guest) -> None:
         self.guests.remove(guest)
         self.grants.asked = {one: at for one, at in self.grants.asked.items() if one[0] != guest.node}
-        self._told("left", node=guest.node.hex())
+        self._audit("left", node=guest.node.hex())
         for right in () if self.guests else tuple(self.grants.once):
             self.used(right)
         self._tell_all()
@@ -462,7 +460,7 @@ class SharedDesktop:
         """Write a guest's action to the audit trail. Raises BadMessageError if the guest exceeds the rate limit."""
         if not guest.may_be_noted():
             raise BadMessageError("too many audit events from one guest")
-        self._told(kind, node=guest.node.hex(), **fields)
+        self._audit(kind, node=guest.node.hex(), **fields)
 
     async def release(self) -> None:
         """Release the mouse buttons that guests are holding, for example after a right has been revoked."""

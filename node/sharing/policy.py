@@ -62,9 +62,9 @@ def unwelcome(policy: Policy, node: NodeId, came: Millis, now: Millis) -> str:
 
 def fronts(trail: bytes) -> Iterator[str]:
     """Yield the class of each window that got the focus, according to lines of the audit trail."""
-    for told in map(json.loads, trail.splitlines()):
-        if told["k"] == "focus" and told["class"]:
-            yield told["class"]
+    for event in map(json.loads, trail.splitlines()):
+        if event["k"] == "focus" and event["class"]:
+            yield event["class"]
 
 
 def _is_within(hours: Hours, today: int, minute: int) -> bool:

@@ -36,13 +36,13 @@ class RdpVisit(Visit):
     def announce(self) -> None:
         """Print how to connect."""
         place = f"127.0.0.1:{self._port}"
-        self._told(
+        self._print(
             f"The desktop is at {place} for RDP clients on this machine, with any user name and password:", place
         )
         freerdp = next(filter(shutil.which, ("xfreerdp", "xfreerdp3")), "xfreerdp")  # the names in FreeRDP 2 and 3
-        self._told(f"  {freerdp} /v:{place} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
-        self._told(f"  remmina -c rdp://guest:guest@{place}")
-        self._told(NOTICE)
+        self._print(f"  {freerdp} /v:{place} /u:guest /p:guest /cert:ignore +clipboard +auto-reconnect")
+        self._print(f"  remmina -c rdp://guest:guest@{place}")
+        self._print(NOTICE)
 
     def _rights(self, facts: dict[str, Any]) -> None:
         """Report each change at the terminal, since an RDP client cannot show it."""
@@ -55,12 +55,12 @@ class RdpVisit(Visit):
         elif "suspended" in facts:
             state = f"Your input is blocked: {facts['suspended']}."
         if state != self._state:
-            self._told(state)
+            self._print(state)
         self._state = state
 
     async def consent(self, _words: Sequence[str], _page: Page) -> None:
         """Ask for consent in the terminal, because an RDP client cannot show the policy."""
-        self._told("Type yes if you agree.")
+        self._print("Type yes if you agree.")
         answer = await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
         if answer.strip().lower() != "yes":
             raise CheckFailedError(DECLINED)
@@ -79,7 +79,7 @@ class RdpVisit(Visit):
                 return
             except (CommandError, BadMessageError, OSError) as error:
                 if sentence != (sentence := str(error)):
-                    self._told(f"The desktop is unreachable: {error}. Your client will retry.")
+                    self._print(f"The desktop is unreachable: {error}. Your client will retry.")
                 await trio.sleep(RETRY_S)
             else:
                 if not self._is_paused:

@@ -287,7 +287,7 @@ async def rdp_server() -> AsyncIterator[RdpServer]:
             begin = f"DISPLAY={lock} HOME={place} {XRDP}-chansrv & exec {XRDP} -n -c {place}/config"
             async with child([*wall, "sh", "-c", begin]):
                 with trio.move_on_after(START_S):
-                    while not server.door.exists():  # noqa: ASYNC110 - xrdp tells nobody that it listens
+                    while not server.door.exists():  # noqa: ASYNC110 - xrdp does not signal readiness
                         await trio.sleep(0.05)
                 if not server.door.exists():
                     raise UnavailableError(f"xrdp did not start: {_last_words(place / 'log')}")

@@ -61,11 +61,11 @@ class Door:
         sign: Sign,
         invite: Callable[[Role], Invitation],
         now: Callable[[], Millis],
-        told: Callable[..., None],
+        audit: Callable[..., None],
     ) -> None:
-        """Create the endpoint. `told` is called with the kind and the fields of each audit event."""
+        """Create the endpoint. `audit` is called with the kind and the fields of each audit event."""
         self._opening, self._agreements, self._sign, self._invite = opening, agreements, sign, invite
-        self._now, self._told = now, told
+        self._now, self._audit = now, audit
         self._offers = dict[NodeId, tuple[Role, Millis]]()
         self.refused_guest: Callable[[], None] = lambda: None
         """Called whenever a guest is refused."""
@@ -116,7 +116,7 @@ class Door:
         if not agreement.is_signed(node, signature):
             raise GuestRefusedError("your node has not signed the agreement")
         self._agreements.keep(replace(ours, guest=signature), self._now())
-        self._told("agreement", node=node.hex(), agreement=agreement.name.hex(), until=until)
+        self._audit("agreement", node=node.hex(), agreement=agreement.name.hex(), until=until)
         await stream.send_all(DeskMessage(Said.WELCOME, b"").pack())
 
     async def _let_in(self, node: NodeId, name: bytes, said: DeskMessages, stream: trio.abc.Stream) -> None:
@@ -136,7 +136,7 @@ class Door:
             )
         if not self._agreements.update(replace(kept, joined=counts), self._now()):
             raise GuestRefusedError(ENDED)
-        self._told("again", node=node.hex(), agreement=name.hex())
+        self._audit("again", node=node.hex(), agreement=name.hex())
         invitation = self._invite(agreement.role)
         self.reserve(invitation.secret, node)
         self._admitted[agreement.name] = node

@@ -206,11 +206,11 @@ class SharedFiles:
     """Serves uploads and downloads in the shared directory, as far as the owner allows them."""
 
     def __init__(
-        self, folder: Path, permission: Permission, told: Callable[..., None], paste: Callable[..., Awaitable[None]]
+        self, folder: Path, permission: Permission, audit: Callable[..., None], paste: Callable[..., Awaitable[None]]
     ) -> None:
-        """Create the handler. `told` receives the audit events, and `paste` sets the desktop's clipboard."""
+        """Create the handler. `audit` receives the audit events, and `paste` sets the desktop's clipboard."""
         self._paste, self._copied, self._copies = paste, b"", 0
-        self.folder, self._permission, self._told = folder, permission, told
+        self.folder, self._permission, self._audit = folder, permission, audit
         self._coming = dict[tuple[NodeId, str], _Coming]()
         self._finished = dict[tuple[NodeId, str], dict[str, object]]()
         self._promised = 0
@@ -239,7 +239,7 @@ class SharedFiles:
 
     async def announce(self, guests: list[Guest]) -> None:
         """Send the file list to guests who may download, whenever it changes, until cancelled."""
-        told = dict[Guest, list[dict[str, object]]]()
+        announced_to = dict[Guest, list[dict[str, object]]]()
         while True:
             here = [one for one in guests if not one.watches and not self._permission.refusal(one.node, DOWNLOAD)]
             listing = list[dict[str, object]]()
@@ -247,9 +247,9 @@ class SharedFiles:
                 with suppress(FileRefusedError):  # the directory does not exist
                     listing = announced(await trio.to_thread.run_sync(self.listing))
             for guest in here:
-                if told.get(guest) != listing:
+                if announced_to.get(guest) != listing:
                     guest.say(Said.LIST, listing)
-            told = dict.fromkeys(here, listing)
+            announced_to = dict.fromkeys(here, listing)
             await trio.sleep(LOOK_S)
 
     def _open(self, name: str) -> BinaryIO:
@@ -285,7 +285,7 @@ class SharedFiles:
         await self._paste(
             {FILES: "".join(f"{one}\r\n" for one in uris).encode(), "x-special/gnome-copied-files": listed}
         )
-        self._told(PASTE, node=node.hex(), files=len(places))
+        self._audit(PASTE, node=node.hex(), files=len(places))
 
     # ------------------------------------------------------------------ guests
 
@@ -409,12 +409,12 @@ class SharedFiles:
             try:
                 await self._while_allowed(node, right, coming, partial(run, fields))
             except (FileRefusedError, ConnectionLostError, BadMessageError) as error:
-                self._told("refused", node=node.hex(), right=right, reason=str(error), **fields)
+                self._audit("refused", node=node.hex(), right=right, reason=str(error), **fields)
                 await coming.line.refuse(str(error))
                 fields = {}
             else:
                 del fields["passed"]
-                self._told(right, node=node.hex(), **fields)
+                self._audit(right, node=node.hex(), **fields)
             finally:
                 await trio.sleep(PAUSE_S)
         return fields

@@ -147,10 +147,10 @@ def receipts(trail: Iterable[bytes], session: SessionId) -> Iterator[GuestReceip
         for line in lines:
             if b'"k":"seen"' not in line:
                 continue
-            told = json.loads(line)
-            digest, signature = Digest(bytes.fromhex(told["digest"])), bytes.fromhex(told["signature"])
-            seen = SeenFrames(session, told["first"], told["last"], told["frames"], digest)
-            yield GuestReceipt(NodeId(bytes.fromhex(told["node"])), seen, signature)
+            event = json.loads(line)
+            digest, signature = Digest(bytes.fromhex(event["digest"])), bytes.fromhex(event["signature"])
+            seen = SeenFrames(session, event["first"], event["last"], event["frames"], digest)
+            yield GuestReceipt(NodeId(bytes.fromhex(event["node"])), seen, signature)
 
 
 def compared(signed: Iterable[GuestReceipt], recorded: Sequence[Frame], network: Network) -> dict[NodeId, Sight]:

@@ -80,8 +80,8 @@ class Visit:
     way = b""
     """The suffix of the HELLO message, which selects the kind of viewer."""
 
-    def __init__(self, ask: Asked, invitation: Invitation, told: Callable[..., None], agree: Agree) -> None:
-        self._ask, self._invitation, self._told, self._agree = ask, invitation, told, agree
+    def __init__(self, ask: Asked, invitation: Invitation, print_line: Callable[..., None], agree: Agree) -> None:
+        self._ask, self._invitation, self._print, self._agree = ask, invitation, print_line, agree
         self._token = secrets.token_urlsafe(16)
         self._port, self._network = 0, ""
         self._telling = trio.Lock()
@@ -103,8 +103,8 @@ class Visit:
 
     def announce(self) -> None:
         """Print the viewer's URL and the recording notice."""
-        self._told(f"The desktop is at {self.url}", self.url)
-        self._told(NOTICE)
+        self._print(f"The desktop is at {self.url}", self.url)
+        self._print(NOTICE)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve the page until cancelled."""
@@ -235,16 +235,16 @@ class Visit:
                     )
                 if any(bytes.fromhex(facts["policy"])) and facts["policy"] != self._agreed_policy:
                     words, self.agreed = self._policy(facts), trio.Event()
-                    self._told("\n  ".join(("This desktop has a policy:", *words)))
+                    self._print("\n  ".join(("This desktop has a policy:", *words)))
                     await self.consent(words, page)
                     await self.agreed.wait()
                     self._agreed_policy = facts["policy"]
-                told = await self._asked("consent", facts)
-                await self._tell(desk, DeskMessage(Said.CONSENT, bytes.fromhex(told["signature"])))
+                signed = await self._asked("consent", facts)
+                await self._tell(desk, DeskMessage(Said.CONSENT, bytes.fromhex(signed["signature"])))
                 return
             case Said.WELCOME:
                 self._network = json.loads(message.content)["network"]
-                self._told("Connected. The session is recorded, and your node has signed the notice.")
+                self._print("Connected. The session is recorded, and your node has signed the notice.")
                 if self.name:
                     await self._tell(desk, DeskMessage(Said.HELLO, self.name.encode()))
             case Said.RIGHTS:
@@ -265,7 +265,7 @@ class Visit:
             sentence = await self._agree()
         except (CommandError, OSError) as error:
             sentence = f"The desktop's owner offered to let you reconnect later, but the agreement failed: {error}"
-        self._told(sentence)
+        self._print(sentence)
         await page.send_message(bytes((Said.AGAIN,)) + json.dumps(sentence).encode())
 
     async def consent(self, words: Sequence[str], page: Page) -> None:

@@ -163,25 +163,25 @@ class Clipboard:
     def _told(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
         """Handle the reply to our request, which is either the list of targets or the content."""
         if happened.target == self._targets:
-            told = self._window.get_full_property(self._here, X.AnyPropertyType) if happened.property else None
-            has_picture = told is not None and self._picture in told.value and self._text not in told.value
+            reply = self._window.get_full_property(self._here, X.AnyPropertyType) if happened.property else None
+            has_picture = reply is not None and self._picture in reply.value and self._text not in reply.value
             self._ask(self._picture if has_picture else self._text)
             return ()
         if not happened.property:
             return ()
         kind = PICTURE if happened.target == self._picture else TEXT
-        told = self._window.get_property(self._here, X.AnyPropertyType, 0, most(kind) // 4 + 1)
-        if told is None:
+        reply = self._window.get_property(self._here, X.AnyPropertyType, 0, most(kind) // 4 + 1)
+        if reply is None:
             return ()
-        if told.property_type == self._incr:
-            if [*told.value[:1]] > [most(kind)]:  # some programs do not announce a size
+        if reply.property_type == self._incr:
+            if [*reply.value[:1]] > [most(kind)]:  # some programs do not announce a size
                 return [(kind, None)]
             self._coming = kind, bytearray()
         self._window.delete_property(self._here)
         if self._coming:
             return ()
-        data = bytes(told.value)
-        return [(kind, data if len(data) <= most(kind) and not told.bytes_after else None)]
+        data = bytes(reply.value)
+        return [(kind, data if len(data) <= most(kind) and not reply.bytes_after else None)]
 
     def _go_on(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
         """Continue an incoming or outgoing INCR transfer."""
@@ -192,9 +192,9 @@ class Clipboard:
         if self._coming is None or happened.atom != self._here or happened.state != X.PropertyNewValue:
             return ()
         kind, data = self._coming
-        told = self._window.get_full_property(self._here, X.AnyPropertyType)
-        if told is not None and len(told.value):
-            data += bytes(told.value)
+        reply = self._window.get_full_property(self._here, X.AnyPropertyType)
+        if reply is not None and len(reply.value):
+            data += bytes(reply.value)
             if len(data) > most(kind):
                 self._coming = None
                 return [(kind, None)]

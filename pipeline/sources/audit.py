@@ -308,7 +308,7 @@ async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event
             lost.append(reason)
             over.set()
 
-    async def tell() -> None:
+    async def begin_when_ready() -> None:
         for event in heard:
             await event.wait()
         if not over.is_set():
@@ -320,7 +320,7 @@ async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event
                 nursery.start_soon(watch, lambda ready: _watch_keys(control, keys, hearing.log, ready), heard[0])
                 nursery.start_soon(watch, lambda ready: _watch_windows(view, hearing, ready, titles=titles), heard[1])
                 nursery.start_soon(_either, stop, over)
-                nursery.start_soon(tell)
+                nursery.start_soon(begin_when_ready)
                 while not over.is_set():
                     with trio.move_on_after(hearing.log.left_s()):
                         await over.wait()

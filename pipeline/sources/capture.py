@@ -148,12 +148,12 @@ async def resolve(display: str, view: Viewing) -> Viewing:
 
 async def _look(display: str, view: Viewing | None) -> tuple[int, int, str]:
     try:
-        status, told, said = await _ask("--display", display, *_of(view))
+        status, output, said = await _ask("--display", display, *_of(view))
     except NoEncoderError as error:
         raise NoDisplayError(str(error)) from error
     if status:
         raise (NoDisplayError if status == NO_SERVER else CaptureUnavailableError)(said)
-    width, height, *identity = json.loads(told)
+    width, height, *identity = json.loads(output)
     return width, height, identity[0] if identity else ""
 
 

@@ -120,7 +120,7 @@ async def virtual_speaker() -> AsyncIterator[None]:
         command += ["-L", f"module-native-protocol-unix socket={door}", "-L", "module-null-sink sink_name=desk"]
         async with child(command):
             with trio.move_on_after(START_S):
-                while not os.path.exists(door):  # noqa: ASYNC110 - it tells nobody that it listens
+                while not os.path.exists(door):  # noqa: ASYNC110 - it does not signal readiness
                     await trio.sleep(0.05)
             if not os.path.exists(door):
                 raise NoSoundError("pulseaudio did not start: run `pulseaudio -n --daemonize=no` to see why")

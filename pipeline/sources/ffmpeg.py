@@ -54,7 +54,7 @@ class Program:
         os.set_blocking(self._in, False)
         self._times, self._pending, self._skip = deque[int](), bytearray(), _HEADER
 
-    def encode(self, picture: Any, at: int, *, key: bool) -> list[tuple[int, bytes]]:  # noqa: ARG002 - as a library does
+    def encode(self, picture: Any, at: int, *, key: bool) -> list[tuple[int, bytes]]:  # noqa: ARG002 - shared interface
         """Submit a frame, and return the time and byte stream of each frame that is ready."""
         planes = zip(picture.planes, (1, 2, 2), strict=True)
         left = memoryview(

@@ -31,8 +31,8 @@ class Hidden:
     @classmethod
     def read(cls, text: str) -> "Hidden":
         """Decode the output of `text`."""
-        told = json.loads(text) if text else {"windows": (), "applications": (), "zones": ()}
-        return cls(tuple(told["windows"]), tuple(told["applications"]), tuple(map(tuple, told["zones"])))
+        fields = json.loads(text) if text else {"windows": (), "applications": (), "zones": ()}
+        return cls(tuple(fields["windows"]), tuple(fields["applications"]), tuple(map(tuple, fields["zones"])))
 
     def names(self, names: Iterable[str]) -> bool:
         """Check whether one of these classes or titles is listed as covered."""

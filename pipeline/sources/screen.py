@@ -289,7 +289,7 @@ class Reel:
         self._picture, self._light = None, clock()
         return True
 
-    def encode(self, at: int, flags: Flag, tell: Tell) -> None:
+    def encode(self, at: int, flags: Flag, send: Tell) -> None:
         """Encode and send the last frame, grabbed at time `at`, preceded by a segment header if it needs one."""
         if self._picture is None:
             assert self._last is not None
@@ -300,12 +300,12 @@ class Reel:
             parameters, data, is_key = parameters_and_picture(stream)
             if parameters and parameters != self._parameters:
                 self._parameters = parameters
-                tell(ScreenMessage(MessageKind.EPOCH, self._begun + ms, beginning(parameters, *self._size)))
+                send(ScreenMessage(MessageKind.EPOCH, self._begun + ms, beginning(parameters, *self._size)))
             self._since_key += 1
             if is_key:
                 self._keyed, self._since_key = self._begun + ms, 1
-            told = flags & ~Flag.KEY | (Flag.KEY if is_key else Flag(0))
-            tell(ScreenMessage(MessageKind.PICTURE, self._begun + ms, data, told))
+            frame_flags = flags & ~Flag.KEY | (Flag.KEY if is_key else Flag(0))
+            send(ScreenMessage(MessageKind.PICTURE, self._begun + ms, data, frame_flags))
 
     def has_been_dark(self, at: int) -> bool:
         """Return whether the screen has been black for DARK_MS. Call this while it is not changing."""
@@ -331,11 +331,11 @@ class Camera:
         part: Portion,
         chosen: Encoder,
         wishes: Wishes,
-        tell: Tell,
+        send: Tell,
         hidden: Hidden = Hidden(),  # noqa: B008 - it never changes
     ) -> None:
         self._display, self._part, self._encoder, self._wishes = display, part, chosen, wishes
-        self._tell, self._hidden = tell, hidden
+        self._tell, self._hidden = send, hidden
         self._at = 0
         """The time at which the last frame was grabbed."""
         self._awake = 0
@@ -489,12 +489,12 @@ def _look(display: str, part: Portion, hidden: Hidden) -> None:
 
 def _try(chosen: Encoder) -> None:
     """Test an encoder on a few blank frames, and raise or exit if it fails."""
-    side, told = 320, list[bytes]()
+    side, encoded = 320, list[bytes]()
     with closing((Program if chosen.program else Library)(chosen, side, side, 15)) as encoding:
         for number in range(TRIAL_PICTURES):
             picture = av.VideoFrame(side, side, "yuv420p")
-            told += [stream for _, stream in encoding.encode(picture, number * 66, key=not number)]
-    if not any(parameters_and_picture(stream)[2] for stream in told):
+            encoded += [stream for _, stream in encoding.encode(picture, number * 66, key=not number)]
+    if not any(parameters_and_picture(stream)[2] for stream in encoded):
         sys.exit("the encoder produced no keyframe")
 
 

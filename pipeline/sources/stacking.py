@@ -256,8 +256,8 @@ class WindowTracker:
 
     def _opaque(self, window: Any, program: Any, border: int) -> list[Rect] | None:
         """Return the parts that an application declares opaque to the compositor, or None if all of it is opaque."""
-        for told in (window, program):
-            opacity = told.get_full_property(self._connection.get_atom("_NET_WM_WINDOW_OPACITY"), Xatom.CARDINAL)
+        for candidate in (window, program):
+            opacity = candidate.get_full_property(self._connection.get_atom("_NET_WM_WINDOW_OPACITY"), Xatom.CARDINAL)
             if opacity is not None and int(opacity.value[0]) < _OPAQUE:
                 return []
         if program.get_geometry().depth != _WITH_ALPHA:

@@ -110,14 +110,14 @@ class Viewport:
         """Return whether the content may have changed since the last call. Always True without damage reports."""
         self._hear()
         with self._explaining():
-            told, self._damaged = self._damaged, self._damage is None
-            if told and self._damage is not None:
+            was_damaged, self._damaged = self._damaged, self._damage is None
+            if was_damaged and self._damage is not None:
                 self._connection.damage_subtract(self._damage)
             # The reply arrives after the damage has been cleared, so no change is lost between two frames.
             at = self._root.query_pointer()
             place = (at.root_x, at.root_y)
             moved, self._pointer = place != self._pointer, place
-        return told or moved
+        return was_damaged or moved
 
     def news(self) -> int | None:
         """Return a descriptor that becomes readable on the next change, or None if a change is already pending."""

@@ -44,7 +44,7 @@ class Carried:
     def __init__(self, stage: Stage, folder: Path, nursery: trio.Nursery) -> None:
         self.stage, self._nursery = stage, nursery
         desk = stage.desk
-        self.files = SharedFiles(folder, Permission(desk.refusal, desk.refused), desk._told, self.paste)
+        self.files = SharedFiles(folder, Permission(desk.refusal, desk.refused), desk._audit, self.paste)
         desk.streams |= {Said.OFFER: self.files.receive, Said.FETCH: self.files.send}
         self.told = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
