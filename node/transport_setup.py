@@ -212,7 +212,7 @@ def outside_by(home: Home, config: Config) -> Endpoint:
 
 
 @contextmanager
-def outside_meanwhile(home: Home, config: Config, tell: Callable[[str], None]) -> Iterator[Endpoint]:
+def outside_meanwhile(home: Home, config: Config, report: Callable[[str], None]) -> Iterator[Endpoint]:
     """Provide a command with a SOCKS port that can reach hosts outside the Tor network.
 
     In managed mode a temporary tor is started if no node is running, for example on a machine that has no data
@@ -224,7 +224,7 @@ def outside_meanwhile(home: Home, config: Config, tell: Callable[[str], None]) -
         return
     with TemporaryDirectory(prefix="lucid-") as folder:
         mode = ManagedTor(Path(folder), torrc, config.tor_bridges)
-        with tor_beside(mode, _limits(config, torrc), tell):
+        with tor_beside(mode, _limits(config, torrc), report):
             yield mode.folder / "outside"
 
 

@@ -120,8 +120,8 @@ def judge(
     closed: AnchoredAt | None = None
     headed: dict[int, AnchoredAt] = {}
     for anchor in evidence.anchors:
-        where, told = _told(anchor, headers, law)
-        for one in told:
+        where, events = _told(anchor, headers, law)
+        for one in events:
             match one:
                 case Opened() if one.session == opening.session:
                     _check_opened(one, opening)
@@ -151,8 +151,8 @@ def _told(
     if time_s != law.time_of(header.slot):
         raise MalformedError("an anchor's payload timestamp does not match its slot")
     receipt = shown(fields[RECEIPTS_ROOT], anchor.at, anchor.nodes)
-    told = [found for log in receipt.logs if receipt.ok and (found := said(log)) is not None]
-    return AnchoredAt(header.slot, anchor.block, time_s), told
+    events = [found for log in receipt.logs if receipt.ok and (found := said(log)) is not None]
+    return AnchoredAt(header.slot, anchor.block, time_s), events
 
 
 def _check_opened(one: Opened, opening: Opening) -> None:

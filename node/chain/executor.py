@@ -81,8 +81,8 @@ class Executor(Questions):
 
     def __init__(self, folder: Path, law: ChainLaw) -> None:
         words = [folder, law.chain_id, law.began_s, law.slot_s]
-        mend = f"see the log; if {folder} is damaged, remove it and the node will re-execute its blocks"
-        super().__init__("node.chain.worker", [*map(str, words)], "executes blocks", mend)
+        hint = f"see the log; if {folder} is damaged, remove it and the node will re-execute its blocks"
+        super().__init__("node.chain.worker", [*map(str, words)], "executes blocks", hint)
         self.law = law
         self.on_full: Callable[[str], None] | None = None
         """Called when the disk is full."""

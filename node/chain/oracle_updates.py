@@ -39,21 +39,21 @@ class Views(Protocol):
 
 async def orders(executor: Views, terms: PayloadTerms, state: State) -> list[Order]:
     """Return the calls still missing after the payload's parent. `state` is the consensus state at the slot's start."""
-    told, time_s = facts_of(state), executor.law.time_of(terms.slot)
+    facts, time_s = facts_of(state), executor.law.time_of(terms.slot)
     made = []
-    if told.credits.size:
-        (known,) = await _asked(executor, terms, "WorkCreditsOracle", "creditsRoot", [told.credits.number])
+    if facts.credits.size:
+        (known,) = await _asked(executor, terms, "WorkCreditsOracle", "creditsRoot", [facts.credits.number])
         if not known:
-            made.append(commit_credits(told.credits, time_s, facts_proof(told, CREDITS)))
-    if told.voters.size:
-        entries = await _unknown(executor, terms, told, state.checkpoint.electorate.voters)
+            made.append(commit_credits(facts.credits, time_s, facts_proof(facts, CREDITS)))
+    if facts.voters.size:
+        entries = await _unknown(executor, terms, facts, state.checkpoint.electorate.voters)
         if entries:
             proofs = list_proofs(voters_entries(state.checkpoint.electorate.voters))
             made.append(
                 enrol_voters(
-                    told.voters,
+                    facts.voters,
                     time_s,
-                    facts_proof(told, VOTERS),
+                    facts_proof(facts, VOTERS),
                     entries,
                     [proofs[entry.place] for entry in entries],
                 )
@@ -62,7 +62,7 @@ async def orders(executor: Views, terms: PayloadTerms, state: State) -> list[Ord
 
 
 async def _unknown(
-    executor: Views, terms: PayloadTerms, told: Facts, voters: Mapping[Address, bool]
+    executor: Views, terms: PayloadTerms, facts: Facts, voters: Mapping[Address, bool]
 ) -> list[VoterEntry]:
     """Return those of this slot's voters whose entry for this era is unapplied and would change the contract."""
     accounts = sorted(voters)
@@ -74,7 +74,7 @@ async def _unknown(
     return [
         VoterEntry(place, account, voters[account])
         for place, account, has, era in zip(places, looked, votes, taken, strict=True)
-        if bool(has) is not voters[account] and era <= told.voters.number
+        if bool(has) is not voters[account] and era <= facts.voters.number
     ][:ENROLLED_MOST]
 
 

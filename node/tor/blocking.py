@@ -18,8 +18,8 @@ ARRIVES_S: Final = 300.0
 
 
 @contextmanager
-def tor_beside(mode: ManagedTor, limits: TorLimits, tell: Callable[[str], None]) -> Iterator[None]:
-    """Start tor and enter the block once it has bootstrapped, reporting progress to `tell`. Raises UnavailableError."""
+def tor_beside(mode: ManagedTor, limits: TorLimits, report: Callable[[str], None]) -> Iterator[None]:
+    """Start tor and enter the block once it has bootstrapped, passing progress to `report`. Raises UnavailableError."""
     arrived, ended = Future[None](), Event()
 
     async def keep() -> None:
@@ -28,7 +28,7 @@ def tor_beside(mode: ManagedTor, limits: TorLimits, tell: Callable[[str], None])
             while status.progress < 100:
                 if status.state is TorState.DOWN or trio.current_time() >= deadline:
                     raise UnavailableError(f"cannot connect to the Tor network: {status.reason}")
-                tell(f"tor: {status.progress} %, {status.reason}")
+                report(f"tor: {status.progress} %, {status.reason}")
                 with trio.move_on_at(deadline):
                     status = await tor.changed(status)
             arrived.set_result(None)

@@ -64,9 +64,9 @@ class Heartbeat:
         """Count circuit traffic until the control connection closes."""
         async with control.events("CIRC_BW") as events:
             async for event in events:
-                told = event.pairs
-                self._received += int(told.get("READ", 0))
-                self._sent += int(told.get("WRITTEN", 0))
+                fields = event.pairs
+                self._received += int(fields.get("READ", 0))
+                self._sent += int(fields.get("WRITTEN", 0))
 
     async def is_heard(self, control: TorControl) -> bool:
         """Return whether any connected relay completes a one-hop circuit."""

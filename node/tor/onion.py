@@ -95,18 +95,6 @@ def _checksum(key: bytes) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class OnionBinding:
-    """A statement that an onion key belongs to an identity from `not_before` to `not_after` (Unix ms)."""
-
-    VERSION: ClassVar = 1
-    identity: Annotated[NodeId, Size(32)]
-    onion: Bytes32
-    seq: int
-    not_before: Millis
-    not_after: Millis
-
-
-@dataclass(frozen=True, slots=True)
 class OnionRotation:
     """A statement that an identity has moved to a new onion address. The old one works until `old_until` (Unix ms).
 
@@ -136,12 +124,6 @@ class SignedOnion:
 
 
 _ROTATION: Final = "onion-rotation"
-
-
-def sign_binding(binding: OnionBinding, identity: KeyPair, network: Network) -> bytes:
-    """Sign and encode a binding."""
-    body = pack(binding)
-    return pack(SignedOnion(body, identity.sign("onion-binding", network, body), None, None))
 
 
 def sign_rotation(

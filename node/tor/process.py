@@ -114,5 +114,5 @@ class TorProcess:
             lines = log.read_text(errors="replace").splitlines()
         except OSError:
             lines = []
-        told = [line for line in lines if "[err]" in line or "[warn]" in line] or lines
-        return f"{'; '.join(_STAMP.sub('', line) for line in told[-3:]) or 'no output'} (see {log})"
+        relevant = [line for line in lines if "[err]" in line or "[warn]" in line] or lines
+        return f"{'; '.join(_STAMP.sub('', line) for line in relevant[-3:]) or 'no output'} (see {log})"

@@ -145,12 +145,12 @@ class Ethereum:
         call = self._methods.get(method)
         if call is None:
             signs = method.startswith(("eth_send", "eth_sign", "personal_"))
-            mend = (
+            hint = (
                 ": this node does not sign transactions; sign in your wallet and use eth_sendRawTransaction"
                 if signs
                 else ""
             )
-            raise RpcError(NOT_FOUND, f"the method {method[:60]} does not exist/is not available{mend}")
+            raise RpcError(NOT_FOUND, f"the method {method[:60]} does not exist/is not available{hint}")
         try:
             return call(*params)
         except RpcError:

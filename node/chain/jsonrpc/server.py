@@ -152,9 +152,9 @@ class RpcServer:
             return json.dumps(_fault(None, wrong))
         answers, size = list[str](), 0
         for one in asked:
-            told = await self._one(one, first if size < ANSWER_BYTES_MAX else _too_large)
-            answers += [told] if told else []
-            size += len(told)
+            response = await self._one(one, first if size < ANSWER_BYTES_MAX else _too_large)
+            answers += [response] if response else []
+            size += len(response)
         return f"[{','.join(answers)}]" if answers else ""
 
     async def _one(self, asked: Any, first: Called | None) -> str:
@@ -169,16 +169,18 @@ class RpcServer:
                 result = None if first is None else await first(method, params)
                 result = await self._called(method, params) if result is None else result
         except RpcError as fault:
-            told = json.dumps(_fault(asked.get("id"), fault))
+            response = json.dumps(_fault(asked.get("id"), fault))
         except trio.TooSlowError:
-            told = json.dumps(
+            response = json.dumps(
                 _fault(asked.get("id"), RpcError(INTERNAL, f"timed out after {ANSWER_S:g} s: the node is busy"))
             )
         except Exception as error:
-            told = json.dumps(_fault(asked.get("id"), RpcError(INTERNAL, self.serving.failed(asked["method"], error))))
+            response = json.dumps(
+                _fault(asked.get("id"), RpcError(INTERNAL, self.serving.failed(asked["method"], error)))
+            )
         else:
-            told = f'{{"jsonrpc":"2.0","id":{json.dumps(asked.get("id"))},"result":{result}}}'
-        return told if "id" in asked else ""
+            response = f'{{"jsonrpc":"2.0","id":{json.dumps(asked.get("id"))},"result":{result}}}'
+        return response if "id" in asked else ""
 
     async def _called(self, method: str, params: list[Any]) -> str:
         """Run a method and return its result as JSON. Raises RpcError."""

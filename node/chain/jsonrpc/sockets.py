@@ -86,9 +86,9 @@ class Subscriptions:
         return await self._asked("lucid_since", head, wanted)
 
     async def _tell(self, name: str, result: Any) -> None:
-        told = {"subscription": name, "result": result}
+        outgoing = {"subscription": name, "result": result}
         await self._socket.send_message(
-            json.dumps({"jsonrpc": "2.0", "method": "eth_subscription", "params": told}, separators=(",", ":"))
+            json.dumps({"jsonrpc": "2.0", "method": "eth_subscription", "params": outgoing}, separators=(",", ":"))
         )
 
     async def _watch(self, name: str, head: str, wanted: Any) -> None:
@@ -135,9 +135,9 @@ async def converse(chain: WatchedChain, stream: trio.SocketStream, read: bytes, 
             subscriptions = Subscriptions(chain, socket, nursery)
             while True:
                 message = await socket.get_message()
-                told = await answer(message.encode() if isinstance(message, str) else message, subscriptions.called)
-                if told:
-                    await socket.send_message(told)
+                outgoing = await answer(message.encode() if isinstance(message, str) else message, subscriptions.called)
+                if outgoing:
+                    await socket.send_message(outgoing)
     except* (ConnectionClosed, trio.TooSlowError):
         pass  # the client disconnected
 

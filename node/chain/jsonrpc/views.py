@@ -196,8 +196,8 @@ def receipt_of(
     found, gas, logs = [], 0, 0
     for at, (one, receipt) in enumerate(zip(taken, receipts, strict=True)):
         gas += receipt.gas_used
-        told = [log_of(log, name, header, one, at, logs + number) for number, log in enumerate(receipt.logs)]
-        logs += len(told)
+        formatted = [log_of(log, name, header, one, at, logs + number) for number, log in enumerate(receipt.logs)]
+        logs += len(formatted)
         found.append(
             {
                 "transactionHash": data(one.hash),
@@ -210,7 +210,7 @@ def receipt_of(
                 "gasUsed": quantity(receipt.gas_used),
                 "effectiveGasPrice": quantity(price_of(one, header)),
                 "contractAddress": None,
-                "logs": told,
+                "logs": formatted,
                 "logsBloom": data(bloom_of(receipt.logs)),
                 "type": quantity(getattr(one, "type_id", 0) or 0),
                 "status": quantity(int(receipt.ok)),

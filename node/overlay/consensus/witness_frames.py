@@ -141,7 +141,7 @@ def write_witness(record: Any) -> bytes:
 def read_witness(frame: bytes) -> Any:
     """Decode a frame. Raises MalformedError for invalid bytes or an ill-formed claim or request."""
     if len(frame) > FRAME_BYTES_MAX:
-        raise MalformedError(f"a witness frame has at most {FRAME_BYTES_MAX} bytes")
+        raise MalformedError(f"a witness frame exceeds the limit of {FRAME_BYTES_MAX} bytes")
     if not frame or frame[0] >= len(KINDS):
         raise MalformedError("not a witness frame")
     record: Any = unpack(KINDS[frame[0]], frame[1:])

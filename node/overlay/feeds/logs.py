@@ -431,17 +431,17 @@ class Logs:
         if reason := self._pen.refusal(now, shelf.chain(self.me), order):
             return [Finished(call, AppendRefused(reason))]
         out: list[Out] = []
-        told: list[Out] = []
+        notices: list[Out] = []
         entries, position = self._pen.write(shelf.chain(self.me), order)
         for data in entries:
             alone = self._open(data)
             out += self._take(shelf, shelf.chain(self.me), alone)
-            told.append(Announce(log.name.lower(), data))
+            notices.append(Announce(log.name.lower(), data))
         out.append(self._pen.move(log, position))
         size = sum([len(item.raw) for item in shelf.chain(self.me)])
         if log is LogName.INDEX and size > self._limits.snapshot_bytes:
-            told.append(Noted(SnapshotDue(log, size)))
-        return [*out, *told, Finished(call, position.previous)]
+            notices.append(Noted(SnapshotDue(log, size)))
+        return [*out, *notices, Finished(call, position.previous)]
 
     # Loading from the store
 

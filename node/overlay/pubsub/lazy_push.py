@@ -85,7 +85,7 @@ class LazyPush:
         for peer in self._promises.pop(message_id, ()):
             self._scores.kept(now, peer)
 
-    def on_ihave(self, now: Millis, peer: NodeId, told: Iterable[Ihave], topics: Iterable[str]) -> list[Action]:
+    def on_ihave(self, now: Millis, peer: NodeId, adverts: Iterable[Ihave], topics: Iterable[str]) -> list[Action]:
         """Send IWANT for advertised messages that we are missing on subscribed topics."""
         limits, share = self._limits, self._count(now, peer)
         out: list[Action] = []
@@ -95,7 +95,7 @@ class LazyPush:
             return out
         seen, promises, due = self._seen.ids, self._promises, Millis(now + limits.followup_ms)
         wanted: list[bytes] = []
-        for message_id in [each for topic, ids in told if topic in topics for each in ids if each not in seen]:
+        for message_id in [each for topic, ids in adverts if topic in topics for each in ids if each not in seen]:
             if len(message_id) != _ID_BYTES:
                 continue
             asked = promises.get(message_id)

@@ -206,7 +206,12 @@ def test_it_is_gathered_from_what_a_node_keeps_however_long_ago_it_was_and_stays
 
 
 @pytest.mark.parametrize(
-    ("later", "most", "mend"), [(256, 9, "ask again in an HOUR"), (6, 9, "checkpoint load"), (6, 0, "has had more")]
+    ("later", "most", "mend"),
+    [
+        (256, 9, "try again in an epoch or two"),
+        (6, 9, "checkpoint load"),
+        (6, 0, "a proof holds at most 0 changes of voters"),
+    ],
 )
 def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
     told: Told, later: int, most: int, mend: str, monkeypatch: pytest.MonkeyPatch
@@ -215,7 +220,7 @@ def test_a_proof_that_stays_far_behind_what_is_final_is_told_with_its_mend(
     monkeypatch.setattr(anchor_evidence, "HAND_OVERS_MAX", most)
     shown = read_proof(told.rows[PROOF, (NEWEST,)]).finality.point.block
     rows = KeptRows({**told.rows, ("heights", (shown,)): key_of(2)})
-    with pytest.raises(anchor_evidence.NotAnchoredError, match=f"ends at block 2: .*{mend}"):
+    with pytest.raises(anchor_evidence.NotAnchoredError, match=f"proven only up to block 2: .*{mend}"):
         anchor_evidence.gather(SESSION, rows, told.executed.get, told.trust)
 
 

@@ -110,7 +110,7 @@ def test_a_heard_block_is_executed_at_once_and_kept_before_anything_else(town: T
     other = member(town, execution=Unwilling())
     acceptance, out = other.on_heard(town.now, "blocks", A, data)
     assert [one.fact for one in out if isinstance(one, Noted)] == [
-        RecordRefused(Topic.BLOCKS, "a block whose payload is invalid")
+        RecordRefused(Topic.BLOCKS, "block has an invalid payload")
     ]
     assert len(other.participant.tree) == 1
 

@@ -161,7 +161,7 @@ def test_a_provider_is_told_of_until_it_expires() -> None:
 
 REFUSED = [
     (b"\xff\xff", "not protobuf"),
-    (bytes(70_000), "70000 bytes, 65536 at most"),
+    (bytes(70_000), "70000 bytes exceed the limit of 65536"),
     (b"\x08\x09", "unknown DHT message type 9"),
     (asked(KadType.FIND_NODE, b""), "a request without a key"),
     (asked(KadType.GET_VALUE, b""), "a request without a key"),

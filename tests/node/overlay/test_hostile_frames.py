@@ -312,7 +312,7 @@ def test_what_is_right_is_taken_in_and_its_replay_is_not(channel: Channel) -> No
 def test_what_is_too_long_is_refused_unread(channel: Channel) -> None:
     speech = SPEECHES[channel]
     reason = refused(channel, speech.right + bytes(speech.most + 1 - len(speech.right)), speech.exchange)
-    assert "at most" in reason or channel in ANSWERED  # whose frames are measured by the host
+    assert "the limit of" in reason or channel in ANSWERED  # whose frames are measured by the host
 
 
 @pytest.mark.parametrize(

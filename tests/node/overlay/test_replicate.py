@@ -699,14 +699,14 @@ def test_a_challenge_on_an_unknown_receipt_gets_the_current_one_and_on_an_unknow
     ("change", "reason"),
     [
         ({"network": Network(b"x" * 32)}, "another network"),
-        ({"since": 0, "until": 30}, "another time"),
-        ({"since": 1 << 40, "until": 1 << 41}, "another time"),
-        ({"until": 1 << 40}, "another time"),
-        ({"root": Digest(bytes(32))}, "other bytes"),
-        ({"size": 5}, "other bytes"),
-        ({"j": 2}, "other bytes"),
+        ({"since": 0, "until": 30}, "not valid at this time"),
+        ({"since": 1 << 40, "until": 1 << 41}, "not valid at this time"),
+        ({"until": 1 << 40}, "not valid at this time"),
+        ({"root": Digest(bytes(32))}, "does not match the size and root"),
+        ({"size": 5}, "does not match the size and root"),
+        ({"j": 2}, "does not match the size and root"),
         ({"owner": node_id(5)}, "another chunk"),
-        ({"holder": OWNER}, "owner itself"),
+        ({"holder": OWNER}, "signed by the chunk's owner"),
     ],
 )
 def test_a_receipt_for_anything_else_is_rejected(change: dict[str, Any], reason: str) -> None:
@@ -1018,9 +1018,11 @@ def test_the_receipts_in_an_offer_are_checked_one_by_one() -> None:
 
     first, second = receipt_of(one, chunk), receipt_of(two, chunk)
     assert "twice" in refused(new, one.node, offering(first, first), -1)
-    assert "ourselves" in refused(new, one.node, offering(first, receipt_of(two, chunk, holder=new.node)), -1)
+    assert "lists this node" in refused(new, one.node, offering(first, receipt_of(two, chunk, holder=new.node)), -1)
     assert "invalid signature" in refused(new, one.node, offering(first, SignedReceipt(second.packed, bytes(64))), -1)
-    assert "another time" in refused(new, one.node, offering(first, receipt_of(two, chunk, since=0, until=9)), -1)
+    assert "not valid at this time" in refused(
+        new, one.node, offering(first, receipt_of(two, chunk, since=0, until=9)), -1
+    )
     assert "neither owns nor holds" in refused(new, one.node, offering(second), -1)
     assert new.machine.on_frame(world.now, one.node, offering(first, second), -1)[1] == Send(
         one.node, Channel.REPLICAS, frames.reply(Answered.YES), -1
@@ -1251,7 +1253,7 @@ def test_a_frame_that_breaks_a_cap_is_rejected(value: Any) -> None:
 
 
 def test_an_oversized_frame_is_not_decoded() -> None:
-    assert "at most" in refused(candidate(), OWNER, bytes(frames.FRAME_BYTES_MAX + 1))
+    assert "exceeds the limit" in refused(candidate(), OWNER, bytes(frames.FRAME_BYTES_MAX + 1))
 
 
 def seen(chunk: Digest) -> list[bytes]:

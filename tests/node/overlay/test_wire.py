@@ -279,7 +279,7 @@ def rebuilt(**changed: bytes | None) -> bytes:
         ({"topic": b"\xff"}, "a topic that is not UTF-8"),
         ({"topic": b"t" * 129}, "a topic of 129 bytes, 1 to 128 are allowed"),
         ({"key": public_key_pb(NodeId(bytes(32)))}, "a message with a key that is not its author's"),
-        ({"data": bytes(1_000_001)}, "data of 1000001 bytes, 1000000 at most"),
+        ({"data": bytes(1_000_001)}, "data of 1000001 bytes exceeds the limit of 1000000"),
     ],
     ids=str,
 )
@@ -309,15 +309,15 @@ CONTROL: Final = Rpc(
 @pytest.mark.parametrize(
     ("limits", "reason"),
     [
-        (RpcLimits(frame_bytes_max=len(encode_rpc(CONTROL)) - 1), "485 bytes, 484 at most"),
-        (RpcLimits(data_bytes_max=3), "data of 4 bytes, 3 at most"),
-        (RpcLimits(messages_max=1), "2 messages, 1 at most"),
-        (RpcLimits(topics_max=0), "1 subscriptions, 0 at most"),
+        (RpcLimits(frame_bytes_max=len(encode_rpc(CONTROL)) - 1), "485 bytes exceed the limit of 484"),
+        (RpcLimits(data_bytes_max=3), "data of 4 bytes exceeds the limit of 3"),
+        (RpcLimits(messages_max=1), "2 messages exceed the limit of 1"),
+        (RpcLimits(topics_max=0), "1 subscriptions exceed the limit of 0"),
         (RpcLimits(topic_bytes_max=4), "a topic of 7 bytes, 1 to 4 are allowed"),
         (RpcLimits(ids_max=1), "more than 1 message ids"),
         (RpcLimits(ids_max=2), "more than 2 message ids"),
         (RpcLimits(id_bytes_max=39), "a message id longer than 39 bytes"),
-        (RpcLimits(exchanged_max=0), "1 exchanged peers, 0 at most"),
+        (RpcLimits(exchanged_max=0), "1 exchanged peers exceed the limit of 0"),
     ],
     ids=str,
 )
@@ -330,14 +330,20 @@ def test_every_cap_of_a_gossip_frame_is_kept(limits: RpcLimits, reason: str) -> 
 @pytest.mark.parametrize(
     ("message", "reason"),
     [
-        (KadMessage(KadType.PING, bytes(129)), "a key of 129 bytes, 128 at most"),
-        (KadMessage(KadType.PING, b"", KadRecord(bytes(129), b"")), "a record's key of 129 bytes, 128 at most"),
-        (KadMessage(KadType.PING, b"", KadRecord(b"", bytes(32_769))), "a value of 32769 bytes, 32768 at most"),
-        (KadMessage(KadType.PING, b"", KadRecord(b"", b"", "0" * 65)), "a time of 65 bytes, 64 at most"),
-        (KadMessage(KadType.PING, closer=(KadPeer(b""),) * 65), "65 peers, 64 at most"),
-        (KadMessage(KadType.PING, providers=(KadPeer(b""),) * 65), "65 peers, 64 at most"),
-        (KadMessage(KadType.PING, closer=(KadPeer(bytes(65)),)), "a peer id of 65 bytes, 64 at most"),
-        (KadMessage(KadType.PING, closer=(KadPeer(b"", (b"",) * 17),)), "17 addresses, 16 at most"),
+        (KadMessage(KadType.PING, bytes(129)), "a key of 129 bytes exceeds the limit of 128"),
+        (
+            KadMessage(KadType.PING, b"", KadRecord(bytes(129), b"")),
+            "a record's key of 129 bytes exceeds the limit of 128",
+        ),
+        (
+            KadMessage(KadType.PING, b"", KadRecord(b"", bytes(32_769))),
+            "a value of 32769 bytes exceeds the limit of 32768",
+        ),
+        (KadMessage(KadType.PING, b"", KadRecord(b"", b"", "0" * 65)), "a time of 65 bytes exceeds the limit of 64"),
+        (KadMessage(KadType.PING, closer=(KadPeer(b""),) * 65), "65 peers exceed the limit of 64"),
+        (KadMessage(KadType.PING, providers=(KadPeer(b""),) * 65), "65 peers exceed the limit of 64"),
+        (KadMessage(KadType.PING, closer=(KadPeer(bytes(65)),)), "a peer id of 65 bytes exceeds the limit of 64"),
+        (KadMessage(KadType.PING, closer=(KadPeer(b"", (b"",) * 17),)), "17 addresses exceed the limit of 16"),
         (KadMessage(KadType.PING, closer=(KadPeer(b"", (bytes(257),)),)), "an address longer than 256 bytes"),
         (KadMessage(KadType.PING, closer=(KadPeer(b"", (), 4),)), "unknown connection type 4"),
     ],
