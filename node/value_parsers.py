@@ -145,7 +145,7 @@ def duration(text: str) -> float:
                 )
             seconds += number * last
     if not 0 < seconds < 1e9:
-        raise ArgumentTypeError(f"{text!r} is out of range: a duration must be above 0 and below 30 years")
+        raise ArgumentTypeError(f"{text!r} is out of range: write a duration above 0 and below 30 years")
     return seconds
 
 

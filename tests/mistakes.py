@@ -71,10 +71,10 @@ class _Place:
 def mutants_of(text: str) -> list[Mutant]:
     """All mutants of a module's text, by lines.
 
-    Comparisons move their border and turn around, arithmetic takes the opposite operator, numbers are one more and one less, texts
-    a letter longer, `and` and `or` change places and lose a side each, conditions are negated, None is returned, statements
-    left out, min is max, sorted is list, slices lose a bound. Left alone are docstrings, sentences of errors, decorators,
-    and of annotations all but numbers.
+    Comparisons move their border and turn around, arithmetic takes the opposite operator, numbers are one more and one
+    less, texts a letter longer, `and` and `or` change places and lose a side each, conditions are negated, None is
+    returned, statements left out, min is max, sorted is list, slices lose a bound. Left alone are docstrings, sentences
+    of errors, decorators, and of annotations all but numbers.
     """
     tree = ast.parse(text)
     found = []

@@ -1,4 +1,6 @@
-"""Several processes in one home without a daemon: recorders, what is said of sessions, recovery; and one of them is killed."""
+"""Several processes in one home without a daemon: recorders, what is said of sessions, recovery; and one of them is
+killed.
+"""
 
 import os
 import signal

@@ -24,14 +24,18 @@ COMMAND = [sys.executable, "-P", "-m", "node"]
         (CheckFailedError("no"), NO, "no"),
         (BaseExceptionGroup("", [ExceptionGroup("", [UsageError("in a group")])]), USAGE, "in a group"),
         (BaseExceptionGroup("", [ValueError(), KeyboardInterrupt()]), UNAVAILABLE, "interrupted"),
-        (BaseExceptionGroup("", [ValueError(), BaseExceptionGroup("", [KeyboardInterrupt()])]), UNAVAILABLE, "interrupted"),
+        (
+            BaseExceptionGroup("", [ValueError(), BaseExceptionGroup("", [KeyboardInterrupt()])]),
+            UNAVAILABLE,
+            "interrupted",
+        ),
         (BrokenPipeError(), UNAVAILABLE, ""),
         (MemoryError(), UNAVAILABLE, "memory"),
         (EOFError(), USAGE, "the input ended"),
         (OSError(28, "No space left on device", "/a/file"), UNAVAILABLE, "/a/file: no space left"),
         (OSError(24, "Too many open files"), UNAVAILABLE, "ulimit -n"),
     ],
-)  # fmt: skip
+)
 def test_what_the_world_does_is_no_fault_of_the_program(error: BaseException, code: int, part: str) -> None:
     sentence, got = explain(error)
     assert (got, part in sentence) == (code, True)
@@ -93,7 +97,7 @@ def begun(*words: str, setup: str = "", env: dict[str, str] | None = None) -> tu
         ("export LC_ALL=C PYTHONUTF8=0 PYTHONCOERCECLOCALE=0 PYTHONIOENCODING=ascii", 0, ""),
         ("umask 077", 0, ""),
     ],
-)  # fmt: skip
+)
 def test_a_verdict_is_the_same_wherever_it_is_asked_for(
     setup: str, code: int, part: str, recorded: str, home: Path, tmp_path: Path
 ) -> None:

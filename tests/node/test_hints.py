@@ -20,6 +20,7 @@ PLACEHOLDERS: Final = {
     "KEY": "ab" * 32,
     "MONTH": "1",
     "PERIOD": "1",
+    "COMMAND": "status",
     "USDT": "0.3",
     "TRX": "5",
     "ADDRESS": TRON_ACCOUNT,

@@ -33,7 +33,11 @@ def place(tmp_path: Path) -> Path:
 def run(place: Path) -> Run:
     def run_it(*words: str | Path, ann: bool = False, code: int = 0) -> str:
         root = Path(__file__).parents[2]
-        start = [sys.executable, "-c", f"import sys; sys.path.insert(0, {str(root)!r}); from node.cli import main; sys.exit(main())"]  # fmt: skip
+        start = [
+            sys.executable,
+            "-c",
+            f"import sys; sys.path.insert(0, {str(root)!r}); from node.cli import main; sys.exit(main())",
+        ]
         change = ["setpriv", f"--reuid={ANN}", f"--regid={ANN}", "--clear-groups"] if ann else []
         done = subprocess.run(
             [*change, *start, *map(str, words)],

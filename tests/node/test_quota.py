@@ -20,7 +20,9 @@ GB = 10**9
 
 
 class Told:
-    """What an offering says to the machine and to the directory, of a disk that holds so much for others and has so much to spare."""
+    """What an offering says to the machine and to the directory, of a disk that holds so much for others and has so
+    much to spare.
+    """
 
     def __init__(self, home: Path, held: int) -> None:
         self.held, self.spare = held, 5 * GB

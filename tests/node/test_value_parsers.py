@@ -83,18 +83,55 @@ def test_the_normal_form_of_a_line_is_its_own(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "seconds"),
     [
-        ("90", 90), ("90s", 90), ("5m", 300), ("2h", 7200), ("1.5", 1.5), ("1e3", 1000),
-        ("5 min", 300), ("5\u00a0Min.", 300), ("2H", 7200), ("90 sec", 90), ("1h30m", 5400), ("1h30", 5400), ("1 h 30 min", 5400),
-        ("1:30", 90), ("1:02:03", 3723), ("90:00", 5400), ("1,5 h", 5400), ("0.5h", 1800), ("2 days", 172_800), ("90 days", 7_776_000), ("1 week", 604_800),
+        ("90", 90),
+        ("90s", 90),
+        ("5m", 300),
+        ("2h", 7200),
+        ("1.5", 1.5),
+        ("1e3", 1000),
+        ("5 min", 300),
+        ("5\u00a0Min.", 300),
+        ("2H", 7200),
+        ("90 sec", 90),
+        ("1h30m", 5400),
+        ("1h30", 5400),
+        ("1 h 30 min", 5400),
+        ("1:30", 90),
+        ("1:02:03", 3723),
+        ("90:00", 5400),
+        ("1,5 h", 5400),
+        ("0.5h", 1800),
+        ("2 days", 172_800),
+        ("90 days", 7_776_000),
+        ("1 week", 604_800),
     ],
-)  # fmt: skip
+)
 def test_a_length_of_time_is_read_as_it_is_written(text: str, seconds: float) -> None:
     assert duration(text) == seconds
 
 
 @pytest.mark.parametrize(
-    "text", ["", "soon", "0", "-5", "nan", "inf", "5x", "1:75", "1:2:3:4", "h", "5 m 3 q", "1,500 s", "1e99", "m5", "s", "5 min ago", "9" * 400]
-)  # fmt: skip
+    "text",
+    [
+        "",
+        "soon",
+        "0",
+        "-5",
+        "nan",
+        "inf",
+        "5x",
+        "1:75",
+        "1:2:3:4",
+        "h",
+        "5 m 3 q",
+        "1,500 s",
+        "1e99",
+        "m5",
+        "s",
+        "5 min ago",
+        "9" * 400,
+    ],
+)
 def test_what_is_no_length_of_time_is_named_with_the_mend(text: str) -> None:
     with pytest.raises(ArgumentTypeError, match=r"write|take") as refused:
         duration(text)
@@ -113,8 +150,22 @@ def test_sizes_count_as_they_are_written() -> None:
 
 @pytest.mark.parametrize(
     ("read", "text"),
-    [(quota, "500 MB"), (quota, "2000000"), (quota, "much"), (quota, "1,500"), (size, "16 apples"), (size, ""), (chunk_bytes, "1:2"), (chunk_bytes, "9:"), (fps, "0"), (fps, "61"), (fps, "ten"), (setting, "slot_s"), (setting, "slot_s=x")],
-)  # fmt: skip
+    [
+        (quota, "500 MB"),
+        (quota, "2000000"),
+        (quota, "much"),
+        (quota, "1,500"),
+        (size, "16 apples"),
+        (size, ""),
+        (chunk_bytes, "1:2"),
+        (chunk_bytes, "9:"),
+        (fps, "0"),
+        (fps, "61"),
+        (fps, "ten"),
+        (setting, "slot_s"),
+        (setting, "slot_s=x"),
+    ],
+)
 def test_a_number_that_cannot_be_is_refused_in_words(read: object, text: str) -> None:
     with pytest.raises(ArgumentTypeError, match=r"write|LOW:HIGH"):
         read(text)  # type: ignore[operator]
@@ -122,9 +173,23 @@ def test_a_number_that_cannot_be_is_refused_in_words(read: object, text: str) ->
 
 @pytest.mark.parametrize(
     "text",
-    [KEY, f" {KEY}", f"{KEY}\r\n", KEY.upper(), f"0x{KEY}", f"0X{KEY.upper()}", f"{KEY[:32]} {KEY[32:]}", " ".join(KEY[at : at + 4] for at in range(0, 64, 4)),
-     ":".join(KEY[at : at + 2] for at in range(0, 64, 2)), f"  signer   {KEY}", f"signer: {KEY}", f"\u200e{KEY}", f'"{KEY}"', f"identity={KEY}"],
-)  # fmt: skip
+    [
+        KEY,
+        f" {KEY}",
+        f"{KEY}\r\n",
+        KEY.upper(),
+        f"0x{KEY}",
+        f"0X{KEY.upper()}",
+        f"{KEY[:32]} {KEY[32:]}",
+        " ".join(KEY[at : at + 4] for at in range(0, 64, 4)),
+        ":".join(KEY[at : at + 2] for at in range(0, 64, 2)),
+        f"  signer   {KEY}",
+        f"signer: {KEY}",
+        f"\u200e{KEY}",
+        f'"{KEY}"',
+        f"identity={KEY}",
+    ],
+)
 def test_a_key_is_the_same_however_it_was_copied(text: str) -> None:
     assert key(text) == KEY
 
@@ -138,11 +203,22 @@ def test_a_key_that_was_not_copied_whole_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "wanted"),
     [
-        ("3dac3c75", "3dac3c75"), ("3DAC3C75", "3dac3c75"), ("3dac3c75…", "3dac3c75"), ("3dac3c75...", "3dac3c75"), (f"{KEY}\n", KEY),
-        ("3dac3c753dac  2026-11-23 10:22:11 UTC  sealed        3    0/9", "3dac3c753dac"), (f"Recording session {KEY}", KEY), (f"  session  {KEY}", KEY),
-        ("Check it: lucid-node verify 3dac3c75", "3dac3c75"), ("0x3dac3c75", "3dac3c75"), ("zzzz", "zzzz"), ("abc", "abc"), ("./gone.tar", "./gone.tar"), ("", ""),
+        ("3dac3c75", "3dac3c75"),
+        ("3DAC3C75", "3dac3c75"),
+        ("3dac3c75…", "3dac3c75"),
+        ("3dac3c75...", "3dac3c75"),
+        (f"{KEY}\n", KEY),
+        ("3dac3c753dac  2026-11-23 10:22:11 UTC  sealed        3    0/9", "3dac3c753dac"),
+        (f"Recording session {KEY}", KEY),
+        (f"  session  {KEY}", KEY),
+        ("Check it: lucid-node verify 3dac3c75", "3dac3c75"),
+        ("0x3dac3c75", "3dac3c75"),
+        ("zzzz", "zzzz"),
+        ("abc", "abc"),
+        ("./gone.tar", "./gone.tar"),
+        ("", ""),
     ],
-)  # fmt: skip
+)
 def test_a_session_is_found_in_what_was_copied_with_it(text: str, wanted: str) -> None:
     assert session(text) == wanted
 
@@ -181,13 +257,21 @@ def day(text: str) -> int:
 @pytest.mark.parametrize(
     ("text", "first", "last"),
     [
-        ("2026-12-01", "2026-12-01T00:00", "2026-12-02T00:00"), ("1.12.2026", "2026-12-01T00:00", "2026-12-02T00:00"), ("31/12/2025", "2025-12-31T00:00", "2026-01-01T00:00"),
-        ("12/31/2025", "2025-12-31T00:00", "2026-01-01T00:00"), ("today", "2026-12-19T00:00", "2026-12-20T00:00"), ("Yesterday", "2026-12-18T00:00", "2026-12-19T00:00"),
-        ("2026-12", "2026-12-01T00:00", "2027-01-01T00:00"), ("2026-12-01 14:30", "2026-12-01T14:30", "2026-12-01T14:31"), ("2026-12-01T14:30+01:00", "2026-12-01T13:30", "2026-12-01T13:31"),
-        ("7 days", "2026-12-12T10:30", "2026-12-12T10:30"), ("2h ago", "2026-12-19T08:30", "2026-12-19T08:30"), ("2026-11-01..2026-11-30", "2026-11-01T00:00", "2026-12-01T00:00"),
+        ("2026-12-01", "2026-12-01T00:00", "2026-12-02T00:00"),
+        ("1.12.2026", "2026-12-01T00:00", "2026-12-02T00:00"),
+        ("31/12/2025", "2025-12-31T00:00", "2026-01-01T00:00"),
+        ("12/31/2025", "2025-12-31T00:00", "2026-01-01T00:00"),
+        ("today", "2026-12-19T00:00", "2026-12-20T00:00"),
+        ("Yesterday", "2026-12-18T00:00", "2026-12-19T00:00"),
+        ("2026-12", "2026-12-01T00:00", "2027-01-01T00:00"),
+        ("2026-12-01 14:30", "2026-12-01T14:30", "2026-12-01T14:31"),
+        ("2026-12-01T14:30+01:00", "2026-12-01T13:30", "2026-12-01T13:31"),
+        ("7 days", "2026-12-12T10:30", "2026-12-12T10:30"),
+        ("2h ago", "2026-12-19T08:30", "2026-12-19T08:30"),
+        ("2026-11-01..2026-11-30", "2026-11-01T00:00", "2026-12-01T00:00"),
         ("2026-12-01 14:30:05 UTC", "2026-12-01T14:30:05", "2026-12-01T14:30:06"),
     ],
-)  # fmt: skip
+)
 def test_a_date_names_a_stretch_of_time(text: str, first: str, last: str) -> None:
     assert period(text, NOW) == (day(first), day(last))
 

@@ -1,6 +1,8 @@
-"""What programs outside the project stand on: every command, option, module and Python name of a release is there in all later ones.
+"""What programs outside the project stand on: every command, option, module and Python name of a release is there in
+all later ones.
 
-`surface.txt`, `modules.txt` and `names.txt` cover the releases whose data is stored beside them. A later release appends to them; no line goes.
+`surface.txt`, `modules.txt` and `names.txt` cover the releases whose data is stored beside them. A later release
+appends to them; no line goes.
 """
 
 import argparse

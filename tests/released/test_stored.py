@@ -1,9 +1,10 @@
-"""What users stored with a release opens whole, and a network made then goes on: on a copy of homes as that release left them.
+"""What users stored with a release opens whole, and a network made then goes on: on a copy of homes as that release
+left them.
 
-`COMMIT.tar.zst` holds an owner's home with four sessions (one a screen), a label, a note and a legal hold, bundles, exported keys and
-what each session played to; and the homes of three nodes with their chain. From 7bd35fb on it also has a backup, a deleted
-session, a policy, an API token, a playable bundle and a guest's receipts. `offered.txt` lists the settings, metrics, fields of
-`status --json` and API routes of the releases.
+`COMMIT.tar.zst` holds an owner's home with four sessions (one a screen), a label, a note and a legal hold, bundles,
+exported keys and what each session played to; and the homes of three nodes with their chain. From 7bd35fb on it also
+has a backup, a deleted session, a policy, an API token, a playable bundle and a guest's receipts. `offered.txt` lists
+the settings, metrics, fields of `status --json` and API routes of the releases.
 """
 
 import contextlib
@@ -131,7 +132,9 @@ import time
 of, of_ns, away = time.time, time.time_ns, {away_s}
 time.time, time.time_ns = lambda: of() - away, lambda: of_ns() - away * 1_000_000_000
 """
-"""A clock for every Python that starts: a devnet's HOUR is 20 s, and those in which nobody published are followed one by one."""
+"""A clock for every Python that starts: a devnet's HOUR is 20 s, and those in which nobody published are followed one
+by one.
+"""
 
 
 async def test_the_nodes_of_a_release_go_on_with_their_chain_an_hour_later(stored: Path) -> None:
