@@ -234,7 +234,7 @@ def test_what_cannot_be_copied_is_named_keeps_nothing_else_back_and_is_tried_aga
         film.truncate(5 << 30)
     code, facts, said = typed("backup", "--to", place, "--chunks")
     assert (code, facts["chunks"], len(facts["faults"])) == (1, len(others), 3)
-    for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 has over 50.0 MB"):
+    for words in (f"{recorded} is damaged", f"{recorded} cannot be read", "film.mp4 is larger than 50.0 MB"):
         assert words in said
     assert "is incomplete" in str(late(account_of(Home(home)), facts["at"]))
     unreadable.rmdir()
