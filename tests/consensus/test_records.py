@@ -328,5 +328,5 @@ class Odd:
 def test_a_class_without_an_encoding_is_a_mistake_of_ours_and_says_so() -> None:
     with pytest.raises(TypeError, match=r"Pair.both: only tuple\[T, ...\]"):
         pack(Pair((1, 2)))
-    with pytest.raises(TypeError, match=r"Odd.n: 'few' is no limit"):
+    with pytest.raises(TypeError, match=r"Odd.n: 'few' is not a limit"):
         pack(Odd(1))
