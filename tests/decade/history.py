@@ -17,7 +17,7 @@ from consensus.ids import Digest, Millis, Network, NodeId, session_id
 from consensus.merkle import segment_root
 from consensus.records import pack
 from consensus.replicas.deposits import Receipt, replica_key, term
-from consensus.replicas.placement import REPLICAS, REVEALED, Registrant, first_holders
+from consensus.replicas.placement import REPLICAS, REVEALED, Registrant
 from consensus.signing import KeyPair
 from node.overlay.replicas.custody import Custody, Holding
 from node.overlay.replicas.replica_frames import SignedReceipt
@@ -30,6 +30,7 @@ from node.wallet.vault import Secrets
 from pipeline.proofs.manifest import Chunk, Closer, Head, Listing, Manifest, Opening, identity, sign
 from pipeline.sealing.replica import encode, replica_secret
 from pipeline.stream import Stream
+from tests.consensus.reference import first_holders
 
 YEAR_MS = 365 * 86_400_000
 RECORDING_MS = 8 * YEAR_MS
