@@ -90,7 +90,7 @@ def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_ap
         name, payload = await grown(on, 1)
         first = (await on.build(terms(FIRST, 1, ME), []))[0]
         wrong: list[tuple[PayloadTerms, Digest, bytes, str]] = [
-            (terms(first, 3), name, payload, "another timestamp"),
+            (terms(first, 3), name, payload, "timestamp differs"),
             (terms(first, 2, ME), name, payload, "grants differ"),
             (terms(named(77), 2), name, payload, "the wrong parent"),
             (terms(first, 2), named(5), payload, "hash differs"),

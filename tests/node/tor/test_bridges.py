@@ -51,7 +51,7 @@ def test_a_transport_takes_its_program(tmp_path: Path, monkeypatch: pytest.Monke
     assert torrc_of("192.0.2.8:1\n[::1]:2") == "UseBridges 1\nBridge 192.0.2.8:1\nBridge [::1]:2\n"
     with pytest.raises(NoTransportError, match="obfs4proxy or lyrebird is not installed: apt-get install obfs4proxy"):
         torrc_of(OBFS4)
-    with pytest.raises(NoTransportError, match="transport carrier, and known are obfs4, "):
+    with pytest.raises(NoTransportError, match="unknown transport carrier: use a bridge with one of obfs4, "):
         torrc_of("carrier 192.0.2.7:1")
     program = tmp_path / "lyrebird"
     program.touch(0o700)

@@ -193,7 +193,7 @@ async def test_authentication_that_fails_names_the_method_the_path_and_the_mend(
     async with fake_tor(folder) as tor:
         tor.methods = "HASHEDPASSWORD"
         with pytest.raises(
-            TorUnreachableError, match=r"offers the authentication HASHEDPASSWORD.*CookieAuthentication 1"
+            TorUnreachableError, match=r"offers HASHEDPASSWORD for authentication.*CookieAuthentication 1"
         ):
             async with open_control(tor.control):
                 pass

@@ -77,9 +77,9 @@ NON_CANONICAL = bytes.fromhex("ee" + "ff" * 30 + "7f")
         ("expyuzz4wqqyqhjn.onion", "56 characters"),
         ("example.com", "56 characters"),
         (spelled(KeyPair.from_seed(bytes(32)).public, 4), "version 4"),
-        (spelled(SMALL_ORDER), "none"),
-        (spelled(NOT_A_POINT), "none"),
-        (spelled(NON_CANONICAL), "none"),
+        (spelled(SMALL_ORDER), "not a point"),
+        (spelled(NOT_A_POINT), "not a point"),
+        (spelled(NON_CANONICAL), "not a point"),
     ],
 )
 def test_what_is_no_v3_address_is_refused_with_the_reason(text: str, why: str) -> None:

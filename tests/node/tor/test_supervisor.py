@@ -144,7 +144,7 @@ async def test_the_way_into_the_network_is_told_with_what_tor_warns_of(autojump_
             b'650 STATUS_CLIENT WARN BOOTSTRAP PROGRESS=14 TAG=handshake SUMMARY="Handshaking" WARNING="Clock skew" COUNT=3\r\n'
         )
         status = await until(tor, lambda status: status.progress == 14)
-        assert "Handshaking (handshake): Clock skew; look at" in status.reason
+        assert "Handshaking (handshake): Clock skew; check this machine" in status.reason
         assert sent(fake, "ADD_ONION") == 0
         await fake.say(b'650 STATUS_CLIENT NOTICE BOOTSTRAP PROGRESS=100 TAG=done SUMMARY="Done"\r\n')
         status = await until(tor, lambda status: status.state is TorState.UP)
@@ -292,7 +292,7 @@ async def test_one_upload_is_enough_after_a_while_and_none_is_told_and_tried_aga
             await fake.heard.wait()
         await fake.say(f"650 HS_DESC FAILED {onion_of(seed)} UNKNOWN $A~a REASON=UPLOAD_REJECTED\r\n".encode())
         status = await until(tor, lambda status: status.state is TorState.DEGRADED)
-        assert "not published within 60 s: a directory refused it (UPLOAD_REJECTED)" in status.reason
+        assert "not published within 60 s: an onion service directory rejected it (UPLOAD_REJECTED)" in status.reason
         script.uploads, script.collisions = 1, 1  # the first attempt's onion is in the way
         before = trio.current_time()
         status = await until(tor, lambda status: status.state is TorState.UP)
