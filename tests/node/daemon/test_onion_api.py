@@ -101,7 +101,7 @@ async def test_peers_learn_both_onions_and_then_the_new_one_alone(
         await until(lambda: seen() == (multiaddr(onion.onion), multiaddr(first)))
         assert {first, onion.onion} <= {*network.onions.known}
         code, refused = await typed(home, "rotate", capfd=capfd)
-        assert (code, "still answers" in str(refused["error"])) == (3, True)
+        assert (code, "is still active" in str(refused["error"])) == (3, True)
         network.later_ms = OVERLAP_MS
         onion.recheck()
         await until(lambda: seen() == (multiaddr(onion.onion),))

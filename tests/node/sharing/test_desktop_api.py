@@ -1,5 +1,6 @@
 """What the daemon says of the desktops that are shared: those whose programs answer, and a sentence for each other."""
 
+import json
 import socket
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,7 +14,10 @@ from node.control.client import ask, short_name
 from node.control.server import Control, Request
 from node.exits import CheckFailedError, UnavailableError, UsageError
 from node.sharing import desktop_api
-from node.sharing.protocol import OWNER
+from node.sharing.protocol import OWNER, Said
+from tests.node.control.declared import assert_declared
+from tests.node.sharing.test_desktop import KEYS, a_desktop
+from tests.node.sharing.test_host_commands import Owner
 
 SESSIONS = ["ab" * 32, "ac" * 32, "bb" * 32, "cc" * 32]
 
@@ -74,3 +78,17 @@ async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch
                 with pytest.raises(kind, match=said):
                     await asked("desk", session=session, do="allow")
             nursery.cancel_scope.cancel()
+
+
+async def test_a_real_desktop_is_described_as_declared(tmp_path: Path) -> None:
+    async with a_desktop() as stage:
+        owner, guest = Owner(stage, tmp_path), stage.comes(KEYS[0])
+        await guest.enters(stage.desk.invite(1_000)[0])
+        stage.desk.invite(1_000)
+        await guest.says(Said.ASK, b"mouse")
+        while not owner.orders.facts()["asks"]:
+            await guest.hears(Said.RIGHTS)
+        desktop = json.loads(json.dumps(owner.orders.facts(), default=bytes.hex))
+        assert all(desktop[name] for name in ("guests", "asks", "invitations"))
+        assert_declared("desks", {"desks": [{**desktop, "answers": True}]})
+        assert_declared("desk", await owner.does(do="invite"))
