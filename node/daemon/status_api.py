@@ -30,7 +30,7 @@ from node.health.calls import (
     OwnBalances,
     QueueLengths,
     ReplicaCounts,
-    ReplicationCounts,
+    ReplicationSummary,
     ServiceAddresses,
     TorSummary,
 )
@@ -159,7 +159,7 @@ class Calls:
             **cast(DiskSpace, daemon.replicas.disk()),
             "leaving": daemon.offering.is_leaving,
             "replicas_leaving": daemon.peer.replicate.withdrawals.waiting(),
-            **cast(ReplicationCounts, await daemon.storage.review.totals()),
+            **cast(ReplicationSummary, await daemon.storage.review.totals()),
             "sessions_missing": daemon.storage.restoration.unrestored,
             "index": cast(IndexSummary, daemon.storage.catalog.status()),
             "newest": [_session_row(row) for row in reversed(await daemon.sessions.progress(most=NEWEST))],

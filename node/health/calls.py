@@ -73,7 +73,7 @@ class DiskSpace(TypedDict):
     replica_room: Annotated[int, "Free bytes that replicas may use."]
 
 
-class ReplicationCounts(TypedDict):
+class ReplicationSummary(TypedDict):
     """The replication state of the owner's sessions."""
 
     sessions: Annotated[int, "The owner's sessions on this disk."]
@@ -114,7 +114,7 @@ class LogOffset(TypedDict):
     entries: Annotated[int, "Entries in that generation."]
 
 
-class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationCounts):
+class DaemonStatus(ReplicaCounts, DiskSpace, ReplicationSummary):
     """The result of `status`."""
 
     node: Hex

@@ -109,9 +109,7 @@ def _backup(home: Home) -> dict[str, Any] | None:
 
 
 def _kept(home: Home) -> dict[str, Any]:
-    """Return the status fields that always come from disk, such as items that need the owner's decision or
-    `recover`.
-    """
+    """Return the status fields that always come from disk, such as items that need a decision or `recover`."""
     payouts: dict[str, Any] = {"ledger": ledger_of(home), **_payouts(home), "backup": _backup(home)}
     payouts["alerts"] = [*watched(home).firing]
     if not has_store(home.store):

@@ -31,9 +31,7 @@ LASTS_S: Final = 30 * 86_400
 
 
 class Approving:
-    """The handlers that attest and sign. `keys` has the current account first; `signers` returns the current
-    signers.
-    """
+    """The signing handlers. `keys` has the current account first; `signers` returns the current signers."""
 
     def __init__(
         self,

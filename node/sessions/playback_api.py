@@ -23,9 +23,7 @@ class Watching:
         control.register(key_calls.SESSION_KEY, self._key)
 
     async def _key(self, request: Request[SessionKeyArguments]) -> SessionKeyResult:
-        """Return the secret that decrypts only this session. Any client of the socket may request any session's
-        secret.
-        """
+        """Return the secret of this session only. Any client of the socket may request that of any session."""
         try:
             session = SessionId(bytes.fromhex(request.args["session"]))
         except ValueError as error:

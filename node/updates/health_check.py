@@ -33,9 +33,7 @@ class ServedNode(ProgramAlone):
         self._tor_s = tor_s
 
     def restart(self) -> None:
-        """Restart the service without waiting. Re-executing the chain can take hours, and systemd tracks that
-        progress.
-        """
+        """Restart the service without waiting: re-executing the chain can take hours, and systemd tracks that."""
         service.run("systemctl", "stop", NAME)
         with suppress(UnavailableError):  # fails if systemd has unloaded the unit
             service.run("systemctl", "reset-failed", NAME)  # do not count the previous version's crashes

@@ -88,9 +88,7 @@ class Annotating:
         return {"changed": replace(now, started=entry.started) != entry, **_annotations(now)}
 
     async def _start(self, entry: IndexEntry) -> Change:
-        """Return a change that records the session's start time once, so that devices without its records can list
-        it.
-        """
+        """Return a change that records the start time once, so that devices without the records can list it."""
         opening = await self._store.get("sessions", (entry.session,)) if entry.started is None else None
         started = None if opening is None else _started(opening)
         return lambda index: None if started is None else index.start(entry.session, started)

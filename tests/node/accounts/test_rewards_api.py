@@ -61,7 +61,7 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
         ["2027-01", "2", "7", "7.00", "70.0000", "%"],
         ["2027-02", "1", "1", "8.00", "40.0000", "%", "still", "open"],
     ]
-    assert "USDT: this network pays nothing out: its file names no treasury." in lines
+    assert "USDT: this network has no payouts: its network file names no treasury." in lines
     first, *rows = file.read_bytes().decode().split("\r\n")
     assert first.startswith("time,month,month_closed,slot,block,transaction,account,lucid,")
     assert [row.split(",")[:4] + row.split(",")[6:8] for row in rows[:-1]] == [

@@ -243,7 +243,7 @@ def test_a_change_is_read_however_it_is_parted_or_refused(monkeypatch: pytest.Mo
     ):
         with pytest.raises(UsageError, match="PARAMETER N"):
             propose(*wrong)
-    with pytest.raises(UsageError, match="is no account"):
+    with pytest.raises(UsageError, match="is not an account address"):
         propose("signers", "x", "y", "z")
 
 

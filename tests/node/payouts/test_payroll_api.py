@@ -101,7 +101,7 @@ def test_what_is_shown_written_and_checked_is_one_payroll(tmp_path: Path, monkey
     (tmp_path / "wrong").write_bytes(pack(replace(listed, income=listed.income + 1)))
     assert shell.run("payroll", "check", str(tmp_path / "wrong")) == (
         1,
-        "No: the income is 1500.000000 USDT by this node, and 1500.000001 USDT in the list.\n",
+        "No: the income is 1500.000000 USDT on this node, but 1500.000001 USDT in the file.\n",
     )
     with pytest.raises(UsageError, match="already exists"):
         shell.run("payroll", "export", "1", "--out", str(file))
@@ -111,7 +111,7 @@ def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch:
     shell, file = Shell(tmp_path, monkeypatch), tmp_path / "other.payroll"
     for data, sentence in (
         (b"", "is empty"),
-        (b"month,account\r\n", "is no payroll"),
+        (b"month,account\r\n", "is not a payroll"),
         (pack(months()[0]), "the payroll of another network"),
     ):
         file.write_bytes(data)

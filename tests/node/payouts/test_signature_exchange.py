@@ -95,7 +95,7 @@ async def test_a_stranger_is_refused_before_he_can_send_anything(tmp_path: Path)
         assert await stranger.give(FILE) == {signer.node.id: STRANGER}
         stream = await stranger.node.swarm.open_stream(signer.node.id, PROTOCOL)
         await stream.write(b"\0" * 65 + b"x" * 100_000)  # whatever he proves and says
-        assert (await stream.read(1000)).startswith(b"\0only nodes")
+        assert (await stream.read(1000)).startswith(b"\0this node only accepts")
         assert signer.has() == []
         signer.partners.append(stranger.node.id)  # a preparer whom the signer knows
         assert await stranger.give(FILE) == {signer.node.id: None}

@@ -212,7 +212,7 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
         assert re.search(r"Confirmed in block \d+, for a fee of 2\.8788 TRX\. Transaction [0-9a-f]{64}\n$", said)
         assert await on.usdt(PAYEE) == 12_500_000
         assert (await typed("withdraw", "all", "--to", written(PAYEE)[:-1] + "x", "--yes"))[0].endswith(
-            "Copy the address anew"
+            "copy the address again"
         )
         assert json.loads((await typed("withdraw", "all", *to, "--yes", "--json"))[1])["block"] > 0
         assert await on.usdt(PAYEE) == 50 * USDT
