@@ -112,7 +112,7 @@ def served_by(sock: socket.socket) -> int:
 
 
 @overload
-def ask(
+def ask(  # noqa: D418
     home: Path,
     call: DaemonCall[_Arguments, _Result],
     args: _Arguments | None = None,
@@ -120,11 +120,12 @@ def ask(
     progress: Callable[[dict[str, Any]], None] = ...,
     fd: int | None = None,
     patience_s: float | None = None,
-) -> _Result: ...
+) -> _Result:
+    """Call by declaration, with a typed result."""
 
 
 @overload
-def ask(
+def ask(  # noqa: D418
     home: Path,
     call: str,
     args: Mapping[str, Any] | None = None,
@@ -132,7 +133,8 @@ def ask(
     progress: Callable[[dict[str, Any]], None] = ...,
     fd: int | None = None,
     patience_s: float | None = None,
-) -> dict[str, Any]: ...
+) -> dict[str, Any]:
+    """Call by name."""
 
 
 def ask(

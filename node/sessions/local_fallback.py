@@ -21,13 +21,15 @@ LOOK_S: Final = 0.2
 
 
 @overload
-def ask_or_do(
+def ask_or_do(  # noqa: D418
     home: Home, call: DaemonCall[_Arguments, _Result], asked: _Arguments, passphrase_file: str | None
-) -> _Result: ...
+) -> _Result:
+    """Call by declaration, with a typed result."""
 
 
 @overload
-def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]: ...
+def ask_or_do(home: Home, call: str, asked: Mapping[str, Any], passphrase_file: str | None) -> dict[str, Any]:  # noqa: D418
+    """Call by name."""
 
 
 def ask_or_do(

@@ -118,7 +118,7 @@ def test_other_lists_are_refused_with_what_is_wrong(tmp_path: Path, monkeypatch:
         with pytest.raises(CommandError, match=sentence):
             shell.run("payroll", "check", str(file))
     for wrong, kind in (("0", UsageError), ("3", UnavailableError)):
-        with pytest.raises(kind, match=f"MONTH {wrong}"):
+        with pytest.raises(kind, match=f"payout period {wrong}"):
             shell.run("payroll", "show", wrong)
     for wrong in ("one", "-1", "1.5"):
         with pytest.raises(UsageError):
