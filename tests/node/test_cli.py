@@ -173,7 +173,7 @@ def test_damage_to_a_stored_chunk_names_the_chunk(damage: str, recorded: str, ty
         (["record"], 2, "no display"),
         (["record", "--display", ":4242"], 3, ":4242"),
         (["record", "--input", "/gone"], 3, "/gone"),
-        (["record", "--input", "/"], 2, "folder"),
+        (["record", "--input", "/"], 2, "directory"),
         (["init"], 2, "already"),
         (["keys", "import", "/gone"], 3, "/gone"),
     ],

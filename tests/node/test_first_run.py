@@ -74,7 +74,7 @@ async def test_a_home_without_a_network_joins_one_on_its_page(tmp_path: Path) ->
             assert csrf is not None
             assert "Welcome to your node" in first
             for data, status, words in (
-                (b"rubbish", 400, "get it again"),
+                (b"rubbish", 400, "get a new copy"),
                 (file.read_bytes(), 200, "You have joined devnet"),
             ):
                 answer = await person.post("join", data={"csrf": csrf[1], "gb": "7"}, files={"network": ("net", data)})

@@ -104,8 +104,8 @@ def test_an_export_brings_back_what_a_node_votes_with_and_a_drill_tells_one_that
     assert typed(*old)[0] == 0, "this home has never taken part in a network"
     made = EraKeyFiles(home / "eras", secrets.identity, NO_NETWORK).new_keys(5)
     code, facts, _ = typed(*old)
-    assert (code, "votes" in facts["drill"]["faults"][0]) == (1, True)
-    assert "votes" in findings(typed)["restore drill"]
+    assert (code, "voting keys" in facts["drill"]["faults"][0]) == (1, True)
+    assert "voting keys" in findings(typed)["restore drill"]
 
     capsys.readouterr()
     words = ["--passphrase-file", str(tmp_path / "phrase"), "keys", "import", str(tmp_path / "old")]

@@ -32,8 +32,8 @@ DONE = BEGUN | dict.fromkeys(("replicas", "replica_bytes", "last_copies", "scarc
     [
         ([], [BEGUN, BEGUN, DONE], 0, "can be switched off now"),
         ([], [BEGUN, *[GONE] * 30, BEGUN, DONE], 0, "can be switched off now"),  # as while it is updated
-        ([], [BEGUN, *[GONE] * 99], 3, "holds 4 replicas"),
-        (["--no-wait"], [BEGUN], 1, "nor before 2027-01-15 08:00:00 UTC"),
+        ([], [BEGUN, *[GONE] * 99], 3, "stores 4 replicas"),
+        (["--no-wait"], [BEGUN], 1, "not before 2027-01-15 08:00:00 UTC"),
         ([], [BEGUN, *[BEGUN | {"untaken": 4}] * 40], 1, "No node accepts the remaining 4 replicas"),
         ([], [BEGUN, BEGUN | {"leaving": False}], 1, "This node stays"),
         (["--stay"], [DONE | {"leaving": False, "done": False}], 0, "offers storage again"),

@@ -155,7 +155,10 @@ def test_who_joins_is_asked_for_room_at_a_terminal_and_offers_some_without(
     ("words", "why"),
     [
         (("--mode", "devnet", "--transport", "loopback"), "fixed port"),
-        (("--mode", "sandbox", "--transport", "loopback", "--bootstrap", "/ip4/127.0.0.1/tcp/1"), "cannot be"),
+        (
+            ("--mode", "sandbox", "--transport", "loopback", "--bootstrap", "/ip4/127.0.0.1/tcp/1"),
+            "invalid network specification",
+        ),
         (("--mode", "sandbox", "--bootstrap", "/dns4/example.org/tcp/1"), "invalid network specification"),
         (("--mode", "sandbox", "--bootstrap", "abc@/onion3/x:1"), "64 hex digits"),
         (("--mode", "sandbox", "--set", "weather=7"), "not a parameter"),

@@ -97,7 +97,12 @@ def test_a_passphrase_from_a_pipe_can_be_asked_for_twice(tmp_path: Path) -> None
 
 @pytest.mark.parametrize(
     ("data", "part"),
-    [(b"", "is empty"), (b"\n\nsecret", "is empty"), (b" \r\n", "is empty"), (b"x" * 70_000, "is no passphrase file")],
+    [
+        (b"", "is empty"),
+        (b"\n\nsecret", "is empty"),
+        (b" \r\n", "is empty"),
+        (b"x" * 70_000, "is not a valid passphrase file"),
+    ],
 )
 def test_a_file_without_a_passphrase_is_named(data: bytes, part: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(data)

@@ -81,7 +81,7 @@ def test_filters_choose_alone_and_together(many: list[Row], typed: Typed) -> Non
     [
         (("--state", "lost"), "'lost' is not one of open, sealed"),
         (("--last", "0"), "write a whole number from 1 to"),
-        (("--all", "--last", "3"), "opposites"),
+        (("--all", "--last", "3"), "cannot be combined"),
         (("--since", "soon"), "'soon' is not a date"),
     ],
 )

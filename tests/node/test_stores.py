@@ -43,7 +43,7 @@ def test_a_recording_waits_for_a_cluster_that_is_away(
         code, said, told = typed("record", "--input", tmp_path / "input")
         assert (code, said["complete"]) == (0, True)
         assert "records are queued in" in told
-        assert "does not answer" in typed("store", "status")[1]["trouble"]
+        assert "does not respond" in typed("store", "status")[1]["trouble"]
         made.mongod(mongod.PORT, "--replSet", "rs")
         with made.client(mongod.PORT) as asked:
             mongod.until("primary", lambda: asked.admin.command("hello")["isWritablePrimary"])
