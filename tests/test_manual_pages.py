@@ -32,6 +32,7 @@ def prose(name: str) -> str:
 def anchors(name: str) -> Iterator[str]:
     for heading in re.findall(r"^#+ (.+)$", prose(name), re.M):
         yield re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+    yield from re.findall(r'<a id="([^"]+)">', prose(name))
 
 
 @pytest.mark.parametrize("name", PAGES)

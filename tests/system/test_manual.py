@@ -3,7 +3,6 @@
 After changing a message, run this file with LUCID_REFRESH_MANUAL=1 to rewrite the output that no longer matches.
 """
 
-import json
 import os
 import re
 import shutil
@@ -22,7 +21,7 @@ import trio
 from pipeline.child import child
 from pipeline.sources.desktop import virtual_display
 from tests.pipeline.speaker import sound_server
-from tests.system.homes import Homes
+from tests.system.homes import Homes, told
 from tests.system.manual import OMITTED, PAGES, ROOT, VARIES, commands, matches, replace_output
 from tests.system.waiting import within
 
@@ -114,7 +113,7 @@ class Terminal:
         if words[:2] == RUN.split():
             # If another test has the default port, the node picks a free one.
             self._web_address = re.findall(r"http://(127\.0\.0\.1:\d+)", output)[0]
-            await self._wait_for_peer(environment)
+            await told(home / ".lucid", lambda status: bool(status["peers"]))
         for name, pattern in VARIABLES.items():
             if found := re.search(pattern, output):
                 self.environment[name] = found[1]
@@ -147,11 +146,6 @@ class Terminal:
             while not (found := re.match(rf"(?s:.*?){ready}.*\n", log.read_text())):
                 await trio.sleep(0.1)
         return found[0]
-
-    async def _wait_for_peer(self, environment: dict[str, str]) -> None:
-        with within(lambda: "the node has no peer"):
-            while not json.loads(await self._finish("lucid-node status --json", environment))["peers"]:
-                await trio.sleep(0.5)
 
 
 @asynccontextmanager
