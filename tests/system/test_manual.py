@@ -1,6 +1,6 @@
 """Run every command of the manual as written, and compare its output with the page (see tests/system/manual.py).
 
-After changing a message, run this file with LUCID_REFRESH_MANUAL=1 to rewrite the output that no longer matches.
+After changing a message, run this file with LUCID_REFRESH_MANUAL=1 to rewrite the output; `-k` selects a page.
 """
 
 import os
@@ -182,7 +182,9 @@ async def test_each_command_works_and_prints_what_the_page_shows(name: str, tmp_
             real = await terminal.run(command.user, command.text)
             if command.output is None or (command.marker == VARIES and not REFRESH):
                 continue
-            if not matches(page[slice(*command.output)], real):
+            shown = page[slice(*command.output)]
+            # A refresh also rewrites output that still matches, so that the IDs on a page agree with each other.
+            if not matches(shown, real) or (REFRESH and OMITTED not in shown.splitlines()):
                 outdated[command.output] = re.sub(r"(lucid-visit:\S{60})\S+", r"\1…", real)  # too long to show
     if REFRESH:
         (ROOT / name).write_text(replace_output(page, outdated))
