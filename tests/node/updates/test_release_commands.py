@@ -50,7 +50,7 @@ def test_a_pins_wheel_is_fetched_once_for_each_platform_and_one_that_there_is_no
         one.unlink()
     assert build.wheelhouse(pins, "3.11", "aarch64", kept) == [file]
     file.write_bytes(b"changed")
-    with pytest.raises(UnavailableError, match=r"no wheel for aarch64 and Python 3\.11 of lucid-node==7\.0"):
+    with pytest.raises(UnavailableError, match=r"no wheel of lucid-node==7\.0 for aarch64 and Python 3\.11"):
         build.wheelhouse(pins, "3.11", "aarch64", kept)
 
 

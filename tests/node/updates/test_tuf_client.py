@@ -58,7 +58,7 @@ def test_releases_and_their_wheels_come_as_they_were_signed(by: Publishers, node
     name, data = wheel("1.1")
     (file,) = source.wheels([name])
     assert file.read_bytes() == data
-    with pytest.raises(CheckFailedError, match="lists no other"):
+    with pytest.raises(CheckFailedError, match="does not list other"):
         source.wheels(["other.whl"])
     source.forget(frozenset({name}))
     assert [one.name for one in file.parent.iterdir()] == [name]
