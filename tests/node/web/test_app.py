@@ -141,7 +141,7 @@ async def test_a_browser_signs_in_reads_and_signs_out(tmp_path: Path) -> None:
         assert {"HttpOnly", "SameSite=strict"} <= set(done.headers["set-cookie"].split("; "))
         page = await client.get("/")
         assert page.status_code == 503
-        assert "&lt;b&gt;club is no node&#39;s home yet" in page.text
+        assert "&lt;b&gt;club is not a data directory yet" in page.text
         assert "<b>club" not in page.text
         assert (await client.post("/logout")).status_code == 403
         assert (await client.post("/logout", data={"csrf": csrf_of(page)})).status_code == 303

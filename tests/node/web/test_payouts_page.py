@@ -123,6 +123,6 @@ async def test_a_signer_approves_and_pays_on_the_page_with_a_new_code_each_time(
             await tab.send("/payouts/withdraw", to=written(ELSEWHERE), amount="12.5")
             await tab.says("Withdraw 12.50 USDT?")
             await tab.send("/payouts/withdraw/yes", code=new_code(home, secret))
-            await shown(tab, f"12.5 USDT to {written(ELSEWHERE)}", "done")
+            await shown(tab, f"12.5 USDT to {written(ELSEWHERE)}", "confirmed")
             assert (await stage.has(ELSEWHERE), await stage.has(PAID[0])) == (12_500_000, each - 12_500_000)
         nursery.cancel_scope.cancel()
