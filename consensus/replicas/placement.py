@@ -98,25 +98,6 @@ def next_holder(
     return None
 
 
-def first_holders(
-    network: Network, seed: Digest, chunk: Digest, size: int, owner_entity: bytes, registry: Sequence[Registrant]
-) -> tuple[NodeId | None, ...]:
-    """Whom the seed names for replicas 0 to R − 1 if all are there and willing: distinct entities, none the owner's.
-
-    Who is, in a running node, decides node/overlay/replicas/placement_jobs.
-    """
-    entities = {one.node: one.entity for one in registry}
-    taken = {owner_entity}
-    chosen: list[NodeId | None] = []
-    for j in range(REPLICAS):
-        ranked = order(placement_key(network, seed, chunk, j), registry, size, len(registry))
-        node = next_holder(ranked, entities, taken, ())
-        if node is not None:
-            taken.add(entities[node])
-        chosen.append(node)
-    return tuple(chosen)
-
-
 def lots(network: Network, seed: Digest, chunk: Digest, hour: int) -> Digest:
     """Return an epoch's 32 random bytes for one chunk, from which its challengers and its repairer are selected."""
     return digest("watch", network, seed + chunk + hour.to_bytes(8, "big"))
