@@ -8,6 +8,8 @@ from typing import Final
 
 import pytest
 
+from netsim import arguments
+from netsim.__main__ import DOES
 from node.cli import parser
 from tests.system.manual import PAGES, ROOT, VARIES, Command, commands, matches, replace_output
 
@@ -63,6 +65,8 @@ def test_a_command_that_is_not_run_has_a_reason_and_parses(name: str, command: C
     words = shlex.split(Template(command.text.replace("\\\n", " ")).substitute(EXAMPLES), comments=True)
     if "lucid-node" in words[:-1]:  # also after sudo, or as the image that podman runs
         parser().parse_args(words[words.index("lucid-node") + 1 :])
+    elif words[0] == "lucid-netsim":
+        arguments.parser(DOES).parse_args(words[1:])
     elif "./lucid" in words:
         task = words[words.index("./lucid") + 1 :]
         assert re.search(rf"^  {task[0]}\b", (ROOT / "lucid").read_text(), re.M), f"./lucid has no command {task[0]}"
