@@ -344,7 +344,7 @@ class StoredBatch(TypedDict):
 class AttestBatchArguments(TypedDict):
     """The arguments of `attest_batch`."""
 
-    people: Annotated[str, "The recipients who passed the KYC check, in the format of `lucid-node payout attest`."]
+    people: Annotated[str, "The recipients who passed the KYC check, in the format of the file for `payout attest`."]
 
 
 ATTEST_BATCH: Final = DaemonCall(
