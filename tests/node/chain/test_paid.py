@@ -186,7 +186,7 @@ def test_a_payload_that_says_anything_else_of_sessions_is_none() -> None:
     for kind, reason in ((BUSY, "session events differ"), (IDLE, "idle or busy marker")):
         with pytest.raises(InvalidPayloadError, match=reason):
             town.engine.verbs["judge"](of_terms(terms), name, kind + block)
-    with pytest.raises(InvalidPayloadError, match="cut off"):
+    with pytest.raises(InvalidPayloadError, match="are truncated"):
         town.engine.verbs["judge"](of_terms(terms), name, payload[:9])
     town.engine.verbs["judge"](of_terms(terms), name, payload)
 
