@@ -92,7 +92,7 @@ def test_a_policy_means_the_same_however_it_was_saved(data: bytes | str, tmp_pat
         ("[visits]\nhours = 'Mox 8-9'\n", ["line 2: hours: 'mox' is not a day"]),
         ("[visits]\nclock = 'Mars/Base'\n", ["line 2: clock: 'Mars/Base' is not a time zone"]),
         ("[visits]\nguests = 'abc'\n", ["line 2: guests: 'abc' is not a key"]),
-        ("[visits]\nlongest = '0'\n", ["line 2: longest: '0' is out of range: a duration"]),
+        ("[visits]\nlongest = '0'\n", ["line 2: longest: '0' is out of range: write a duration"]),
         ("[screen]\nzones = '40x0+0+0'\n", ["line 2: zones: '40x0+0+0' is not a screen area"]),
         ("[screen]\nothers = 'end'\n", ["line 2: others: this requires `applications`"]),
         ("[screen]\nothers = 'shout'\n", ["line 2: others: 'shout' is neither cover nor end"]),
