@@ -321,7 +321,7 @@ def test_a_network_whose_reports_find_no_block_is_told_so(
             "work determines the leaders only from slot 570: run at least 1142 minutes",
         ),
         (["poot-split", "--option", "share=100"], "share is 100: must be a percentage below 100"),
-        (["poot-split", "--option", "rule=4"], "rule is 1 for sortition, 2 for rank, 3 for bands"),
+        (["poot-split", "--option", "rule=4"], "rule must be 1 for sortition, 2 for rank, 3 for bands"),
         (["poot-collude", "--nodes", "10", "--option", "share=5"], "5 per cent of 10 nodes is less than one node"),
         (["poot-wash", "--option", "sessions=99999"], "must not exceed 15,000 per epoch"),
     ],
