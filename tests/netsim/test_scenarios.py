@@ -222,7 +222,7 @@ def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) ->
     ("text", "sentence"),
     [
         ("nodes = ", "is not TOML"),
-        ('base = "bootstrp"', "there is no scenario bootstrp: there are bootstrap, "),
+        ('base = "bootstrp"', "there is no scenario bootstrp: choose one of bootstrap, "),
         ("node = 3", "node is unknown: the valid keys are base, "),
         ('nodes = "ten"', "nodes must be a whole number above 0"),
         ("minutes = 0", "minutes must be a whole number above 0"),
@@ -230,7 +230,7 @@ def test_a_scenario_of_ones_own_is_a_base_settings_and_faults(tmp_path: Path) ->
         ("options = 3", "options must be a table"),
         ("faults = 3", "faults must be tables in double brackets"),
         ("[faults.crash]\nnode = 1\nat = 1", "faults must be tables in double brackets"),
-        ("[[faults.crash]]\nnode = 1", "lacks at"),
+        ("[[faults.crash]]\nnode = 1", "is missing at"),
         ("[[faults.quake]]\nat = 1", "there is no fault"),
     ],
 )
