@@ -39,7 +39,7 @@ def test_bridges_are_taken_as_web_pages_and_torrcs_have_them(tmp_path: Path) -> 
         bridges_of(tmp_path, f'bridges = ["{OBFS4}", "{plain.splitlines()[0]}"]') == f"{OBFS4}\n{plain.splitlines()[0]}"
     )
     for wrong in ("bridge.example:443", "192.0.2.7", f"{OBFS4}; rm", "192.0.2.7:70000"):
-        with pytest.raises(UsageError, match=r"tor\.bridges is .* must be bridges as `obfs4 ADDRESS"):
+        with pytest.raises(UsageError, match=r"tor\.bridges is .* must be bridges such as `obfs4 ADDRESS"):
             bridges_of(tmp_path, f'bridges = "{wrong}"')
     with pytest.raises(UsageError, match="put them in the torrc of that tor"):
         bridges_of(tmp_path, f'mode = "system"\ncontrol = "/c"\nbridges = "{OBFS4}"')
