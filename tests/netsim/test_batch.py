@@ -130,8 +130,8 @@ def test_what_was_run_differently_is_told() -> None:
         "option x: none and 1",
         "virtual seconds: 60 and 90",
         "seeds: 1 and 2",
-        "in B seed 0 broke C",
-        "in B seed 1 broke C",
+        "in B, seed 0 failed C",
+        "in B, seed 1 failed C",
     ]
     assert not found.paired
     assert "seeds are not paired" in say(found)
