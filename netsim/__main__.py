@@ -89,7 +89,7 @@ def run(args: argparse.Namespace) -> int:
     kind = KINDS[base.kind]
     scrutiny = Scrutiny(args.real_signatures, counts_cpu=out is not None)
     made, numbers, interrupted = _played(what, command, out, scrutiny, as_lines=args.progress)
-    _say(numbers, lines_of(kind.report.say(numbers)), out, as_json=args.json)
+    _say(numbers, lines_of(kind.report.summarize(numbers)), out, as_json=args.json)
     if interrupted:
         return UNAVAILABLE
     if numbers["broken"] and kind.leaves_tape:
@@ -109,7 +109,7 @@ def _played(
     if out is None:
         return made, kind.report.result(made, said), interrupted
     numbers = write(out, kind.report, made, said)
-    page.write(out, numbers, None if seen is None else seen.told())
+    page.write(out, numbers, None if seen is None else seen.to_json())
     return made, numbers, interrupted
 
 

@@ -190,7 +190,7 @@ class Rehearsal:
             if actor.host is not None and actor.host.running:
                 expiry = Millis(EPOCH + self._now() + 24 * 60 * MINUTE)
                 self.written += 1
-                actor.host.tell(Append(LogName.DIRECTORY, b"%d" % self.written, expiry))
+                actor.host.submit(Append(LogName.DIRECTORY, b"%d" % self.written, expiry))
                 self.most_waiting = max(self.most_waiting, actor.host.waiting)
 
     async def _look_up(self) -> None:
@@ -208,7 +208,7 @@ class Rehearsal:
         if host is None or not host.running:
             return
         with trio.move_on_after(patience):
-            found = await host.ask(FindNode(sought))
+            found = await host.request(FindNode(sought))
             self.look_ups += 1
             self.found += found.found or asker.me == sought
 
@@ -250,7 +250,7 @@ class Rehearsal:
         if len(roots) != 1:
             self.complaints.append(f"{len(roots)} different directories at the end: {sorted(roots.values())}")
 
-    def told(self, virtual_s: float) -> Rehearsed:
+    def result(self, virtual_s: float) -> Rehearsed:
         """Return the result."""
         return Rehearsed(
             self._trace.hexdigest(),
@@ -294,7 +294,7 @@ def rehearse(seed: int, nodes: int, minutes: int) -> Rehearsed:
         running._r.setstate(before[1])
     if stopped:
         raise KeyboardInterrupt
-    return made.told(virtual_s)
+    return made.result(virtual_s)
 
 
 def say(seed: int, nodes: int, outcome: Rehearsed) -> list[str]:

@@ -102,7 +102,7 @@ def recipe(
     length = (minutes or scenario.minutes) * MINUTE
     if chosen.get("adversaries", 0) > ADVERSARIES_MAX:
         raise UnknownScenarioError(f"adversaries is per 1,000 nodes and must be at most {ADVERSARIES_MAX}")
-    if wrong := scenario.links(chosen).complaints() + (broken_by(chosen) if kind.has_slots else []):
+    if wrong := scenario.links(chosen).validate() + (broken_by(chosen) if kind.has_slots else []):
         raise UnknownScenarioError("; ".join(wrong))
     own = Plan(scenario.faults(nodes, chosen))
     least = max(chosen.get("join_s", 0) * 1000 + 3 * MINUTE, own.end) + scenario.settle_min * MINUTE

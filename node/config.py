@@ -115,7 +115,7 @@ class Home:
         """Return the directory of one session's journals."""
         return self.path / "journals" / session.hex()
 
-    def journal_folders(self) -> list[Path]:
+    def journal_directories(self) -> list[Path]:
         """Return the existing journal directories, sorted by session ID."""
         folder = self.path / "journals"
         return sorted(path for path in folder.glob("?" * 64) if path.is_dir()) if folder.exists() else []
@@ -192,14 +192,14 @@ class Home:
                 f"cannot create a data directory at {self.path} ({reason(error)}): choose another with --home"
             ) from error
 
-    def leaves_open(self, name: str) -> bool:
+    def is_unset(self, name: str) -> bool:
         """Return whether config.toml leaves a setting unset. Raise the same errors as `config`."""
         self.config()
         file = self.settings
         table = value_parsers.settings(value_parsers.decoded(file.read_bytes())) if file.exists() else {}
         return all(name not in section for section in table.values())
 
-    def choose(self, chosen: Mapping[str, int | str]) -> None:
+    def write_settings(self, chosen: Mapping[str, int | str]) -> None:
         """Write settings to config.toml. Raise UnavailableError if that fails."""
         file = self.settings
         try:

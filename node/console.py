@@ -85,7 +85,7 @@ class Console:
         self._note_suggestion(sentence)
         _try_write(self.err, f"{_shown(sentence)}\n")
 
-    def agrees(self, question: str, undone: str, *, yes: bool) -> bool:
+    def confirm(self, question: str, undone: str, *, yes: bool) -> bool:
         """Ask for confirmation on the terminal, unless `--yes` was given. Raise UsageError if prompting is
         impossible.
         """
@@ -163,7 +163,7 @@ class Progress:
         share = f" of {size(self.total)}" if self.total else ""
         _try_write(self.out, f"\r\x1b[K{self.what}: {size(done)}{share}, {size(rate)}/s{left} {note}")
 
-    def tell(self, text: str) -> None:
+    def show(self, text: str) -> None:
         """Show arbitrary text instead, truncated to the terminal's width."""
         if self.out is not None:
             self.shown = time.monotonic()

@@ -30,21 +30,21 @@ class EventLog:
 
     def debug(self, name: str, **fields: object) -> None:
         """Log a detail of network traffic."""
-        self._tell("debug", name, fields)
+        self._write("debug", name, fields)
 
     def info(self, name: str, **fields: object) -> None:
         """Log an event of normal operation."""
-        self._tell("info", name, fields)
+        self._write("info", name, fields)
 
     def warning(self, name: str, **fields: object) -> None:
         """Log a problem that will need attention."""
-        self._tell("warning", name, fields)
+        self._write("warning", name, fields)
 
     def error(self, name: str, **fields: object) -> None:
         """Log a problem that needs attention now."""
-        self._tell("error", name, fields)
+        self._write("error", name, fields)
 
-    def _tell(self, level: str, name: str, fields: dict[str, object]) -> None:
+    def _write(self, level: str, name: str, fields: dict[str, object]) -> None:
         if LEVELS.index(level) < LEVELS.index(self.level):
             return
         now = time.time()
@@ -79,7 +79,7 @@ class ListenerLog(logging.Handler):
                 mend="raise `ulimit -n`, or check which other files are open",
             )
 
-    def heed(self) -> None:
+    def install(self) -> None:
         """Send trio's listener messages to this handler instead of stderr."""
         speaker = logging.getLogger("trio.serve_listeners")
         speaker.handlers = [self]

@@ -31,7 +31,7 @@ class Supervision:
         self._home = home
         self.failures = Counter[str]()
 
-    async def keep(
+    async def supervise(
         self, part: str, run: Callable[[], Awaitable[object]], is_up: Callable[[], bool] = lambda: True
     ) -> None:
         """Run a task until it returns or is cancelled, and restart it after a failure.
@@ -46,12 +46,12 @@ class Supervision:
             except Exception as error:
                 if not is_up():
                     raise
-                self._failed(part, error)
+                self._record_failure(part, error)
             except BaseExceptionGroup as group:
                 cancelled, errors = group.split(trio.Cancelled)
                 if cancelled is None or not isinstance(errors, ExceptionGroup):
                     raise
-                self._failed(part, errors)  # it failed while it was being cancelled
+                self._record_failure(part, errors)  # it failed while it was being cancelled
                 raise cancelled from None
             else:
                 return
@@ -60,7 +60,7 @@ class Supervision:
             await trio.sleep(pause)
             pause = min(2 * pause, PAUSE_MOST_S)
 
-    def _failed(self, part: str, error: Exception) -> None:
+    def _record_failure(self, part: str, error: Exception) -> None:
         self.failures[part] += 1
         first: BaseException = error
         while isinstance(first, BaseExceptionGroup):

@@ -123,7 +123,7 @@ class Questions:
         lives = 0
         while True:
             before = self.answered
-            status = await self._live()
+            status = await self._run_worker()
             self.deaths += 1
             lives = 0 if self.answered > before else lives + 1
             if lives >= LIVES_MAX and self._is_up and self._waiting:
@@ -133,14 +133,14 @@ class Questions:
                     f"the process that {self._purpose} exited {LIVES_MAX} times while handling this request (status "
                     f"{status})"
                 )
-                self._take([number, VerbFault.INVALID, said])
+                self._handle_response([number, VerbFault.INVALID, said])
             if lives >= LIVES_MAX:
                 raise UnavailableError(
                     f"the process that {self._purpose} exited {lives} times before it was ready (status {status}): "
                     f"{self._mend}"
                 )
 
-    async def _live(self) -> int:
+    async def _run_worker(self) -> int:
         """Run one worker until it exits, and return its exit status."""
         ours, theirs = socket.socketpair()
         command = [sys.executable, "-P", "-m", self._module, str(theirs.fileno()), *self._words]
@@ -156,7 +156,7 @@ class Questions:
                 nursery.start_soon(self._write, stream, self._receive)
                 nursery.start_soon(self._wake, running)
                 async for answer in Messages(stream):
-                    self._take(answer)
+                    self._handle_response(answer)
                 nursery.cancel_scope.cancel()
             with trio.move_on_after(1):
                 return await running.wait()
@@ -177,7 +177,7 @@ class Questions:
         except trio.BrokenResourceError:
             return  # the worker died, which the reader also detects
 
-    def _take(self, answer: list[Any]) -> None:
+    def _handle_response(self, answer: list[Any]) -> None:
         self._is_up |= answer[0] == READY
         waiting = self._waiting.pop(answer[0], None)
         if waiting is not None:

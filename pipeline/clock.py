@@ -57,7 +57,7 @@ class SessionClock:
         """Return the session time: Unix milliseconds, provided that the wall clock was correct at the start."""
         return Millis(self._opened + (self._read(time.CLOCK_BOOTTIME) - self._begun) // _MS)
 
-    def look(self) -> tuple[Suspended | ClockSet, ...]:
+    def poll(self) -> tuple[Suspended | ClockSet, ...]:
         """Return the clock events since the last poll, in the order in which to report them."""
         found: list[Suspended | ClockSet] = []
         asleep, now = self._difference(time.CLOCK_MONOTONIC), self.now()

@@ -62,24 +62,24 @@ class Breaks:
         self._changed.set()
         self._changed = trio.Event()
 
-    async def settled(self) -> None:
+    async def wait_settled(self) -> None:
         """Wait until the pause has taken effect or is over, or the session ends."""
-        await self._while(lambda: bool(self._pause) and not self.is_quiet)
+        await self._wait_while(lambda: bool(self._pause) and not self.is_quiet)
 
     async def watch(self) -> None:
         """Poll the clocks and report suspends until cancelled."""
         while True:
             await trio.sleep(LOOK_S)
-            self.look()
+            self.poll()
             for line in tuple(self._lines):
                 with suppress(
                     trio.BrokenResourceError, trio.ClosedResourceError
                 ):  # the writer has exited, which is reported elsewhere
-                    await line.tell()
+                    await line.report_suspend()
 
-    def look(self) -> Sequence[Suspended]:
+    def poll(self) -> Sequence[Suspended]:
         """Poll the clock and return all suspends so far."""
-        for found in self._clock.look():
+        for found in self._clock.poll():
             match found:
                 case Suspended():
                     self._suspends.append(found)
@@ -91,12 +91,12 @@ class Breaks:
         """Wrap a source so that it restarts after each pause. `passed` is called with each outgoing fragment."""
 
         async def going_on(send: trio.MemorySendChannel[Piece]) -> None:
-            line = _Line(send, self.look, self._clock.now, passed)
+            line = _Line(send, self.poll, self._clock.now, passed)
             self._lines.append(line)
             try:
                 while reason := await self._capture(capturing, line):
-                    line.away(reason)
-                    await self._while(lambda: bool(self._pause))
+                    line.start_gap(reason)
+                    await self._wait_while(lambda: bool(self._pause))
                     if self._stop.is_set():
                         break
             except* SourceLostError:
@@ -115,7 +115,7 @@ class Breaks:
 
         async def end() -> None:
             nonlocal reason
-            await self._while(lambda: not self._pause)
+            await self._wait_while(lambda: not self._pause)
             reason = self._pause
             ending.set()
 
@@ -129,14 +129,14 @@ class Breaks:
                 nursery.start_soon(end)
                 nursery.start_soon(run)
                 async for piece in receive:
-                    await line.take(piece)
+                    await line.forward(piece)
                 nursery.cancel_scope.cancel()
         finally:
             line.capturing = False
             self._wake()
         return reason
 
-    async def _while(self, holds: Callable[[], bool]) -> None:
+    async def _wait_while(self, holds: Callable[[], bool]) -> None:
         """Wait until `holds` returns False or the session ends."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cancel_at_stop, nursery.cancel_scope)
@@ -167,16 +167,16 @@ class _Line:
         self._away: Gap | None = None
         self.capturing = False
 
-    def away(self, reason: str) -> None:
+    def start_gap(self, reason: str) -> None:
         """Start a gap that lasts until the source's next piece."""
         self._away = self._away or Gap(self._now(), self._now(), reason)
 
-    async def take(self, piece: Piece) -> None:
+    async def forward(self, piece: Piece) -> None:
         """Send a piece, preceded by any pending gap."""
         async with self._lock:
             match piece:
                 case Fragment():
-                    await self._gap(piece.first, None)
+                    await self._send_gap(piece.first, None)
                     self._passed(piece)
                     await self._send.send(piece)
                 case Gap():
@@ -184,22 +184,22 @@ class _Line:
                     # that has already been sent.
                     rest = Gap(max(piece.first, self._missed), piece.last, piece.reason)
                     is_new = rest.first == piece.first or rest.last - rest.first >= NOTABLE_MS
-                    await self._gap(piece.last, rest if is_new else None)
+                    await self._send_gap(piece.last, rest if is_new else None)
             self._last = max(self._last, piece.last)
 
-    async def tell(self) -> None:
+    async def report_suspend(self) -> None:
         """Send the gap of a suspend on an idle stream, after giving the source time to report a gap itself."""
         async with self._lock:
             slept = self._look()[self._reported :]
             if self._away is None and slept and self._now() - slept[-1].last >= GRACE_MS:
-                await self._gap(self._now(), None)
+                await self._send_gap(self._now(), None)
 
     async def close(self) -> None:
         """Send the gap that is still open, if any."""
         async with self._lock:
-            await self._gap(self._now(), None)
+            await self._send_gap(self._now(), None)
 
-    async def _gap(self, until: Millis, other: Gap | None) -> None:
+    async def _send_gap(self, until: Millis, other: Gap | None) -> None:
         """Send one gap for everything missing since the last piece. `other` is a gap reported by the source."""
         slept = self._look()[self._reported :]
         self._reported += len(slept)

@@ -73,7 +73,7 @@ class Ancestry:
             yield Keep("chain", (key_of(self.height),), block)
             yield Keep("heights", (block,), key_of(self.height))
 
-    def kept_blocks(self, rows: Mapping[tuple[str, tuple[Any, ...]], bytes]) -> Iterator[tuple[Block, bytes]]:
+    def stored_blocks(self, rows: Mapping[tuple[str, tuple[Any, ...]], bytes]) -> Iterator[tuple[Block, bytes]]:
         """Yield the stored blocks above the last final one: from the chain, from branches and from legacy rows."""
         names = {*self._above(), *(key[0] for (table, key) in rows if table == "branches")}
         read = [self._stored("blocks", name) for name in names]

@@ -28,7 +28,7 @@ class Finalised:
 
     def __init__(self, law: Constitution, genesis: State, stored: Stored) -> None:
         self.snapshots = Snapshots(law, stored)
-        self.root, self.final = self.snapshots.begin() or (genesis, genesis.final)
+        self.root, self.final = self.snapshots.load() or (genesis, genesis.final)
         self.past = Ancestry(genesis.id, self.root.id, self.root.height, stored)
         self._succession = Succession(law, self.root, stored)
         self._law = law

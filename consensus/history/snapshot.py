@@ -138,7 +138,7 @@ class Snapshots:
         """The final checkpoint of the current snapshot."""
         self._credits = frozenset[Digest]()
 
-    def begin(self) -> tuple[State, Point] | None:
+    def load(self) -> tuple[State, Point] | None:
         """Load the snapshot and its checkpoint. Return None if it is missing or unreadable, to start from the
         genesis.
         """

@@ -77,9 +77,9 @@ class Succession:
         if newest is not None:
             yield Keep(PROOF, (NEWEST,), proof_row(newest, self._known))
         if self._wanted:
-            yield from self._show(self._wanted, chain, head.final.block)
+            yield from self._prove_snapshot(self._wanted, chain, head.final.block)
 
-    def _show(self, wanted: Digest, chain: list[tuple[Block, State]], final: Digest) -> Iterator[Keep]:
+    def _prove_snapshot(self, wanted: Digest, chain: list[tuple[Block, State]], final: Digest) -> Iterator[Keep]:
         """Yield the proof of the first block after the snapshot, or retain its blocks until the current voters
         finalise.
         """

@@ -129,7 +129,7 @@ class ConsensusParticipant:
             signed = {key: row for key, row in self._rows.items() if key[0] == "journal"}
             self.signatory = Signatory(self.law, self.own, signed, self._slot)
         kept: list[Doing] = [] if self.signatory is None else self.signatory.start()
-        for block, data in sorted(self.finalised.past.kept_blocks(self._rows), key=lambda one: one[0].header.slot):
+        for block, data in sorted(self.finalised.past.stored_blocks(self._rows), key=lambda one: one[0].header.slot):
             kept += self._follow(block.header.slot)
             parent = self.tree.state(block.header.parent)
             if parent is not None and block_id(block.header, self.law.network) not in self.tree:
@@ -170,7 +170,7 @@ class ConsensusParticipant:
             drawn = self.leaders(state, slot)
             waits = self.signatory.own.node in drawn[1:]
             self._was_pending = waits and self.pools.is_pending(self.rules, state, slot)
-            out += self.signatory.due(state, slot, drawn, self.start_of(slot))
+            out += self.signatory.schedule_duties(state, slot, drawn, self.start_of(slot))
         return out + self._register(state)
 
     @property
@@ -185,7 +185,7 @@ class ConsensusParticipant:
         self._known.approach(self.head(), self._slot)
         return [Wake(("approach",), Millis(now + EMPTY_PAUSE_MS))]
 
-    def clock_compared(self, *, is_on_time: bool) -> None:
+    def set_clock_status(self, *, is_on_time: bool) -> None:
         """Record whether the local clock agrees with the network. Signing requires this, and it is assumed
         initially.
         """
@@ -233,7 +233,7 @@ class ConsensusParticipant:
         """
         self.pools.transactions_wait = not is_empty
 
-    def built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[Doing]:
+    def on_payload_built(self, now: Millis, call: int, name: Digest, payload: bytes) -> list[Doing]:
         """Handle a built payload: sign the header, persist the journal and broadcast the block."""
         state, slot, rank = self._building.pop(call)
         if self.signatory is None or self.head().id != state.id or slot != self._slot:
@@ -242,17 +242,17 @@ class ConsensusParticipant:
         if block is None:
             return out
         data = pack(block)
-        return [*out, *self._take(now, block, data, None)[1], Spread(Topic.BLOCKS, data)]
+        return [*out, *self._process_block(now, block, data, None)[1], Spread(Topic.BLOCKS, data)]
 
     def _on_vote(self, slot: int) -> list[Doing]:
         """Cast this node's vote, once per epoch."""
         if self.signatory is None or slot != self._slot or self.is_behind or not self.is_on_time:
             return []
         head = self.head()
-        if head.id not in self._full and self.pools.leaves_out(self.rules, head):
+        if head.id not in self._full and self.pools.omits_report(self.rules, head):
             head = self.tree.parent(head.id)
         vote, out = self.signatory.vote(self._known.at(head, slot), head.id)
-        return out if vote is None else [*out, *self._on_vote_heard(vote)[1], Spread(Topic.VOTES, pack(vote))]
+        return out if vote is None else [*out, *self._process_vote(vote)[1], Spread(Topic.VOTES, pack(vote))]
 
     def _register(self, state: State) -> list[Doing]:
         """Register for the next era when due. If the network requires no proof of work, do so immediately."""
@@ -260,11 +260,11 @@ class ConsensusParticipant:
             return []
         self._call += 1
         wanted = self.signatory.register(state, self._slot, self._call)
-        return self.proven(self._call, bytes(16)) if wanted and state.checkpoint.difficulty <= 1 else wanted
+        return self.on_work_proven(self._call, bytes(16)) if wanted and state.checkpoint.difficulty <= 1 else wanted
 
-    def proven(self, call: int, nonce: bytes) -> list[Doing]:
+    def on_work_proven(self, call: int, nonce: bytes) -> list[Doing]:
         """Handle the result of a `Prove` action by broadcasting the registration. Ignore a superseded call."""
-        signed = None if self.signatory is None else self.signatory.proven(call, nonce)
+        signed = None if self.signatory is None else self.signatory.finish_registration(call, nonce)
         if signed is None:
             return []
         self.pools.add_registration(signed)
@@ -282,15 +282,15 @@ class ConsensusParticipant:
 
     # Incoming records
 
-    def hear(self, now: Millis, topic: Topic, data: bytes, peer: NodeId) -> tuple[Acceptance, list[Doing]]:
+    def on_record(self, now: Millis, topic: Topic, data: bytes, peer: NodeId) -> tuple[Acceptance, list[Doing]]:
         """Validate a record from a peer, and return the result and the actions that follow."""
         try:
             if topic is Topic.BLOCKS:
-                return self._take(now, read_block(data), data, peer)
+                return self._process_block(now, read_block(data), data, peer)
             if self.is_behind:
                 return Acceptance.IGNORE, []  # the state needed to validate it is not available yet
             if topic is Topic.VOTES:
-                return self._on_vote_heard(read_vote(data))
+                return self._process_vote(read_vote(data))
             found = take_in(self.rules, self.pools, self.next, self._slot, topic, data)
         except MalformedError as error:
             return self._refuse(topic, str(error))
@@ -305,7 +305,7 @@ class ConsensusParticipant:
         """
         head = self._head or self.head()
         if self.is_behind:
-            slot = self._known.reached(head).slot + 1
+            slot = self._known.latest_state(head).slot + 1
             return self._known.at(head, slot), slot
         slot = max(self._slot, head.slot + 1)
         return self._known.at(head, slot), slot
@@ -327,7 +327,7 @@ class ConsensusParticipant:
             self._views[key] = self._known.at(state, start)
         return self._views[key]
 
-    def _on_vote_heard(self, signed: SignedVote) -> tuple[Acceptance, list[Doing]]:
+    def _process_vote(self, signed: SignedVote) -> tuple[Acceptance, list[Doing]]:
         vote = signed.vote
         hour = self._slot // self.params.hour_slots
         key = vote.target_hour, vote.voter
@@ -351,7 +351,7 @@ class ConsensusParticipant:
         else:
             self._unplaced.setdefault(key, signed)
         self._count(signed, is_placed=view is not None)
-        return Acceptance.ACCEPT, [] if self.signatory is None else self.signatory.heard_vote(public, signed)
+        return Acceptance.ACCEPT, [] if self.signatory is None else self.signatory.observe_vote(public, signed)
 
     def _count(self, signed: SignedVote, *, is_placed: bool = True) -> None:
         """Add a vote with a valid signature to the pools, and to the fork choice if its target is known."""
@@ -366,7 +366,7 @@ class ConsensusParticipant:
 
     # Blocks
 
-    def _take(self, now: Millis, block: Block, data: bytes, peer: NodeId | None) -> tuple[Acceptance, list[Doing]]:
+    def _process_block(self, now: Millis, block: Block, data: bytes, peer: NodeId | None) -> tuple[Acceptance, list[Doing]]:
         """Process a block from a peer or from this node."""
         header = block.header
         name = block_id(header, self.law.network)
@@ -381,7 +381,7 @@ class ConsensusParticipant:
             if header.slot <= self.tree.parent(self.tree.root).slot:
                 return Acceptance.IGNORE, []  # the block is already final or never can be
             self._orphans.add(block, data)
-            return Acceptance.IGNORE, [] if peer is None else [FetchBlocks(peer, self.question())]
+            return Acceptance.IGNORE, [] if peer is None else [FetchBlocks(peer, self.block_locator())]
         state = self._known.after(parent, block, name)
         if isinstance(state, InvalidBlockError):
             return self._refuse(Topic.BLOCKS, str(state))
@@ -404,13 +404,13 @@ class ConsensusParticipant:
     def _on_early(self, now: Millis) -> list[Doing]:
         out: list[Doing] = []
         for block, data in self._early.take():
-            acceptance, actions = self._take(now, block, data, None)
+            acceptance, actions = self._process_block(now, block, data, None)
             out += actions
             if acceptance is Acceptance.ACCEPT:
                 out.append(Spread(Topic.BLOCKS, data))
         return out
 
-    def executed(self, now: Millis, call: int, *, valid: bool) -> list[Doing]:
+    def on_payload_executed(self, now: Millis, call: int, *, valid: bool) -> list[Doing]:
         """Handle the execution result: if the payload is valid, add the block and process the records that waited for
         it.
         """
@@ -420,10 +420,10 @@ class ConsensusParticipant:
         if not valid:
             remember(self._unpayable, state.id, None, REMEMBERED_MAX)
             return self._refuse(Topic.BLOCKS, UNPAYABLE)[1]
-        out = self._join(block, data, state, is_late=is_late) + self._waiting_for(now, state.id)
+        out = self._join(block, data, state, is_late=is_late) + self._process_dependents(now, state.id)
         for peer in [peer for peer, name in self._catching.items() if name == state.id]:
             del self._catching[peer]
-            out.append(FetchBlocks(peer, self.question(state.id)))
+            out.append(FetchBlocks(peer, self.block_locator(state.id)))
         return out
 
     def _join(self, block: Block, data: bytes, state: State, *, is_late: bool) -> list[Doing]:
@@ -443,15 +443,15 @@ class ConsensusParticipant:
             Keep("branches", (state.id,), b""),
             Told(NewBlock(state.id, header.parent, header.slot, header.rank, header.entity)),
         ]
-        return out if self.signatory is None else out + self.signatory.heard_block(state, block)
+        return out if self.signatory is None else out + self.signatory.observe_block(state, block)
 
-    def _waiting_for(self, now: Millis, name: Digest) -> list[Doing]:
+    def _process_dependents(self, now: Millis, name: Digest) -> list[Doing]:
         """Process the orphans and votes that were waiting for a block."""
         out: list[Doing] = []
         for block, data in self._orphans.take(name):
-            out += self._take(now, block, data, None)[1]
+            out += self._process_block(now, block, data, None)[1]
         for key in [key for key, signed in self._unplaced.items() if signed.vote.target == name]:
-            out += self._on_vote_heard(self._unplaced[key])[1]
+            out += self._process_vote(self._unplaced[key])[1]
             del self._unplaced[key]
         return out
 
@@ -481,15 +481,15 @@ class ConsensusParticipant:
 
     def peer_up(self, peer: NodeId) -> list[Doing]:
         """Request missing blocks from a newly connected peer."""
-        return [FetchBlocks(peer, self.question())]
+        return [FetchBlocks(peer, self.block_locator())]
 
-    def question(self, *got: Digest) -> bytes:
+    def block_locator(self, *got: Digest) -> bytes:
         """Return a block locator for this node's branch, preceded by the blocks in `got` just received from another
         branch.
         """
         return catchup.question((*got, *(one.id for one in self.tree.ancestors(self.head().id))), self.finalised.past)
 
-    def answer(self, asked: bytes) -> bytes:
+    def serve_blocks(self, asked: bytes) -> bytes:
         """Return the blocks of this node's branch that a requester is missing. Raise MalformedError for a bad
         locator.
         """
@@ -500,7 +500,7 @@ class ConsensusParticipant:
         """Return the encoding of a stored block, or None."""
         return self._bytes.get(block) or self._stored("blocks", block)
 
-    def answered(self, now: Millis, peer: NodeId, answer: bytes) -> tuple[Acceptance, list[Doing]]:
+    def on_sync_response(self, now: Millis, peer: NodeId, answer: bytes) -> tuple[Acceptance, list[Doing]]:
         """Process the blocks of a sync response in order, and request more as long as the peer sends new ones."""
         try:
             read = [(read_block(data), data) for data in unpack(catchup.BlockAnswer, answer).blocks]
@@ -510,7 +510,7 @@ class ConsensusParticipant:
             return Acceptance.ACCEPT, [Told(fact)]
         out: list[Doing] = []
         for block, data in read:
-            acceptance, actions = self._take(now, block, data, None)
+            acceptance, actions = self._process_block(now, block, data, None)
             out += actions
             if acceptance is Acceptance.REJECT:
                 return acceptance, out
@@ -522,6 +522,6 @@ class ConsensusParticipant:
         if known is not None:  # nothing new: continue after it, as long as that makes progress
             if before is not None and before.slot >= known.slot:
                 return Acceptance.ACCEPT, out
-            out.append(FetchBlocks(peer, self.question(last)))
+            out.append(FetchBlocks(peer, self.block_locator(last)))
         remember(self._catching, peer, last, REMEMBERED_MAX)
         return Acceptance.ACCEPT, out

@@ -83,7 +83,7 @@ class Pools:
         self.heard_at.setdefault(key, slot)
         return _keep(self.reports, key, signed)
 
-    def leaves_out(self, rules: Rules, head: State) -> bool:
+    def omits_report(self, rules: Rules, head: State) -> bool:
         """Return whether the head omits a report that it could have included and that had been pending for a long
         time.
         """
@@ -101,7 +101,7 @@ class Pools:
 
     def body(self, rules: Rules, state: State, slot: int, payload: bytes) -> BlockBody:
         """Build a block body for a slot from the records that are valid on the given branch, oldest first."""
-        able = self._able(rules, state, slot)
+        able = self._includable(rules, state, slot)
         double_votes = tuple(islice(able.double_votes, EVIDENCE_MAX))
         accused = {one.first.vote.voter for one in double_votes}
         proposers = (one for one in able.double_proposals if one.first.header.entity not in accused)
@@ -119,9 +119,9 @@ class Pools:
 
     def is_pending(self, rules: Rules, state: State, slot: int) -> bool:
         """Return whether a block for this slot would have content. Stop at the first valid record."""
-        return self.transactions_wait or any(True for _ in chain.from_iterable(self._able(rules, state, slot)))
+        return self.transactions_wait or any(True for _ in chain.from_iterable(self._includable(rules, state, slot)))
 
-    def _able(self, rules: Rules, state: State, slot: int) -> "_Able":
+    def _includable(self, rules: Rules, state: State, slot: int) -> "_Able":
         """Return lazy iterators over the includable records of each kind."""
         return _Able(
             (one for one in self.votes.values() if check_vote(rules, state, one) is None),

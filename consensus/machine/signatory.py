@@ -89,7 +89,7 @@ class Signatory:
         """Stop signing, because another process has this node's keys and the two could sign conflicting messages."""
         self.is_doubled = True
 
-    def listens(self, slot: int) -> bool:
+    def is_listening(self, slot: int) -> bool:
         """Return whether the node must not sign in a slot, because it has just started or its key is in use
         elsewhere.
         """
@@ -115,9 +115,9 @@ class Signatory:
         self._journals["journal", SILENCE] = made
         return Keep("journal", SILENCE, pack(made))
 
-    def due(self, state: State, slot: int, drawn: tuple[bytes, ...], start: Millis) -> list[Doing]:
+    def schedule_duties(self, state: State, slot: int, drawn: tuple[bytes, ...], start: Millis) -> list[Doing]:
         """Return the timers for proposing and voting in a slot, given the state at its start."""
-        if self.listens(slot):
+        if self.is_listening(slot):
             return []
         if (silence := self.silence(state)) is not None:
             was_reported = self._is_silence_told
@@ -190,7 +190,7 @@ class Signatory:
         checkpoint.
         """
         at = state.checkpoint
-        if self._tried == at.hour or self.listens(slot):
+        if self._tried == at.hour or self.is_listening(slot):
             return []
         if at.hour % self.law.params.era_hours >= self.law.params.era_hours - STATE_HOURS:
             return []  # too late for the next era's registry, and it would count for no other era
@@ -198,7 +198,7 @@ class Signatory:
             return []
         self._tried = at.hour
         keys = self.own.new_keys(at.registry.era + 1)
-        self.own.retire(self._named(state))
+        self.own.retire(self._keys_in_use(state))
         one = Registration(
             node=self.own.node,
             era=at.registry.era + 1,
@@ -214,14 +214,14 @@ class Signatory:
         self._proving = {call: one}
         return [Prove(call, at.block, at.difficulty)]
 
-    def _named(self, state: State) -> set[bytes]:
+    def _keys_in_use(self, state: State) -> set[bytes]:
         """Return this node's era keys that may still have to sign. While finality is stalled, old keys keep voting."""
         known = (state.at_final, *state.recent)
         voters = {voter for at in known for voter in (*at.voters, *at.successors, *at.electors)}
         members = [at.registry.members.get(self.own.node) for at in known]
         return {voter.key for voter in voters if voter.node == self.own.node} | {one.era_key for one in members if one}
 
-    def proven(self, call: int, nonce: bytes) -> SignedRegistration | None:
+    def finish_registration(self, call: int, nonce: bytes) -> SignedRegistration | None:
         """Return the signed registration with its proof of work, or None if the call was superseded."""
         one = self._proving.pop(call, None)
         if one is None:
@@ -229,7 +229,7 @@ class Signatory:
         one = replace(one, nonce=nonce)
         return SignedRegistration(one, self.own.identity.sign_as_is(registration_signable(one, self.law.network)))
 
-    def heard_vote(self, public: bytes, signed: SignedVote) -> list[Doing]:
+    def observe_vote(self, public: bytes, signed: SignedVote) -> list[Doing]:
         """Check a received vote. If it is signed with this node's key, update the journal or detect a duplicate
         process.
         """
@@ -238,30 +238,30 @@ class Signatory:
             return []
         row = signer.row
         hour = self._since // self.law.params.hour_slots
-        doubled = signer.heard_vote(signed, hour)
-        return self._learnt(signer, row, "vote", signed.vote.target_hour if doubled else None)
+        doubled = signer.observe_vote(signed, hour)
+        return self._on_own_signature(signer, row, "vote", signed.vote.target_hour if doubled else None)
 
-    def heard_block(self, state: State, block: Block) -> list[Doing]:
+    def observe_block(self, state: State, block: Block) -> list[Doing]:
         """Check a block's header and votes for this node's signatures. A syncing node sees them nowhere else."""
         member = state.checkpoint.registry.members.get(NodeId(block.header.entity))
-        out = [] if member is None else self.heard_header(member.era_key, block.signed)
+        out = [] if member is None else self.observe_header(member.era_key, block.signed)
         for signed in block.body.votes:
             if signed.vote.voter == self.own.node:
                 at = next(one for one in state.recent if one.hour == signed.vote.target_hour)
-                out += self.heard_vote(at.key_of[self.own.node], signed)
+                out += self.observe_vote(at.key_of[self.own.node], signed)
         return out
 
-    def heard_header(self, public: bytes, signed: SignedHeader) -> list[Doing]:
-        """Check a received header in the same way as `heard_vote` checks a vote."""
+    def observe_header(self, public: bytes, signed: SignedHeader) -> list[Doing]:
+        """Check a received header in the same way as `observe_vote` checks a vote."""
         signer = self._signer(public) if signed.header.entity == self.own.node else None
         if signer is None:
             return []
         row = signer.row
         hour = signed.header.slot // self.law.params.hour_slots
-        doubled = signer.heard_proposal(signed, self._since)
-        return self._learnt(signer, row, "block", hour if doubled else None)
+        doubled = signer.observe_proposal(signed, self._since)
+        return self._on_own_signature(signer, row, "block", hour if doubled else None)
 
-    def _learnt(self, signer: Signer, row: bytes, what: str, doubled: int | None) -> list[Doing]:
+    def _on_own_signature(self, signer: Signer, row: bytes, what: str, doubled: int | None) -> list[Doing]:
         """Return the actions after seeing a signature by this node's key.
 
         `row` is the journal before the signature was seen, and `doubled` the epoch in which a duplicate process signed.

@@ -76,7 +76,7 @@ class Signer:
         """Sign a message of a kind that cannot conflict with another: a witness statement or a report."""
         return self._key.sign_as_is(message)
 
-    def heard_vote(self, signed: SignedVote, since: int) -> bool:
+    def observe_vote(self, signed: SignedVote, since: int) -> bool:
         """Return whether a vote by this key reveals a duplicate process. `since` is the epoch in which this one
         started.
 
@@ -92,8 +92,8 @@ class Signer:
         self.journal = replace(kept, source_hour=source, target_hour=vote.target_hour, vote=signed.signature)
         return False
 
-    def heard_proposal(self, signed: SignedHeader, since: int) -> bool:
-        """Check a header as `heard_vote` checks a vote. `since` is the slot in which this process started."""
+    def observe_proposal(self, signed: SignedHeader, since: int) -> bool:
+        """Check a header as `observe_vote` checks a vote. `since` is the slot in which this process started."""
         header = signed.header
         kept = self.journal
         if header.slot < kept.slot or signed.signatures.signatures == (kept.proposal,):

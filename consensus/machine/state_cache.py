@@ -45,26 +45,26 @@ class Conclusions:
         law = self._rules.law
         first = slot - slot % law.params.hour_slots
         if state.slot + 1 < first:
-            state = self._deduce(("at", state.id, first), partial(self._hour_after, state, first))
-        return self._deduce(("at", state.id, slot), partial(at_slot, law, state, slot))
+            state = self._memoize(("at", state.id, first), partial(self._hour_after, state, first))
+        return self._memoize(("at", state.id, slot), partial(at_slot, law, state, slot))
 
-    def reached(self, state: State) -> State:
+    def latest_state(self, state: State) -> State:
         """Return the latest state reached in the empty epochs after a block."""
         return self._followed.get(state.id, state)
 
     def is_near(self, state: State, slot: int) -> bool:
         """Return whether at most one batch of empty epochs remains between a block and a slot."""
         size = self._rules.law.params.hour_slots
-        return slot // size <= self.reached(state).slot // size + EMPTY_HOURS
+        return slot // size <= self.latest_state(state).slot // size + EMPTY_HOURS
 
     def approach(self, state: State, slot: int) -> None:
         """Process one batch of the empty epochs between a block and a slot."""
         size = self._rules.law.params.hour_slots
-        self._hour_after(state, min(slot // size, self.reached(state).slot // size + EMPTY_HOURS) * size)
+        self._hour_after(state, min(slot // size, self.latest_state(state).slot // size + EMPTY_HOURS) * size)
 
     def _hour_after(self, state: State, first: int) -> State:
         """Return the state at the first slot of an epoch, resuming from the last state reached."""
-        known = self.reached(state)
+        known = self.latest_state(state)
         made = at_slot(self._rules.law, known if known.slot < first else state, first)
         self._followed.pop(state.id, None)
         self._followed[state.id] = max(known, made, key=lambda one: one.slot)
@@ -74,19 +74,19 @@ class Conclusions:
 
     def leaders(self, state: State, slot: int) -> tuple[bytes, ...]:
         """Return the leaders of a slot, given the state at its start."""
-        return self._deduce(("leaders", state.id, slot), partial(leaders, self._rules.law, state, slot))
+        return self._memoize(("leaders", state.id, slot), partial(leaders, self._rules.law, state, slot))
 
     def after(self, parent: State, block: Block, name: Digest) -> State | InvalidBlockError:
         """Return the state after the block with ID `name`, or the validation error."""
-        return self._deduce(("after", name, block.signed.signatures), partial(self._extended, parent, block))
+        return self._memoize(("after", name, block.signed.signatures), partial(self._try_extend, parent, block))
 
-    def _extended(self, parent: State, block: Block) -> State | InvalidBlockError:
+    def _try_extend(self, parent: State, block: Block) -> State | InvalidBlockError:
         try:
             return extend(self._rules, self.at(parent, block.header.slot), block)
         except InvalidBlockError as error:
             return InvalidBlockError(*error.args)  # drop the traceback, which references the block
 
-    def _deduce(self, key: Any, made: Callable[[], Deduced]) -> Deduced:
+    def _memoize(self, key: Any, made: Callable[[], Deduced]) -> Deduced:
         if key not in self._known:
             found = made()
             if len(self._known) >= CONCLUSIONS_MAX:

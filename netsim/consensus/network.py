@@ -131,42 +131,42 @@ class Citizen:
 
     def start(self, now: Millis) -> Sequence[Action]:
         """Start the consensus and begin connecting to peers."""
-        return [SetTimer(GREET, now), *self.told(self.agreement.start(now))]
+        return [SetTimer(GREET, now), *self.to_actions(self.agreement.start(now))]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
         """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, Channel.BLOCKS, frame, exchange):
-                return self.told(self.agreement.on_frame(now, peer, frame, exchange))
+                return self.to_actions(self.agreement.on_frame(now, peer, frame, exchange))
             case Received(peer, _, frame, _):
-                return self._heard(now, peer, frame)
+                return self._on_gossip(now, peer, frame)
             case Failed(_, _, exchange):
-                return self.told(self.agreement.on_failed(exchange))
+                return self.to_actions(self.agreement.on_failed(exchange))
             case TimerFired(key):
                 return self._greet(now) if key == GREET else self._timer(now, key)
             case PeerUp(peer, _):
                 self._up[peer] = None
-                return self.told(self.agreement.on_peer_up(now, peer))
+                return self.to_actions(self.agreement.on_peer_up(now, peer))
             case PeerLost(peer):
                 self._up.pop(peer, None)
-                return self.told(self.agreement.on_peer_lost(peer))
+                return self.to_actions(self.agreement.on_peer_lost(peer))
             case _:
                 return []
 
-    def _heard(self, now: Millis, peer: NodeId, frame: bytes) -> Sequence[Action]:
+    def _on_gossip(self, now: Millis, peer: NodeId, frame: bytes) -> Sequence[Action]:
         if not frame:
             return []
         acceptance, out = self.agreement.on_heard(now, TOPICS[frame[0]].value, peer, frame[1:])
         if acceptance is Acceptance.REJECT:
             return [Noted(Rejected(peer, "invalid"))]
-        return self.told(out)
+        return self.to_actions(out)
 
     def _timer(self, now: Millis, key: TimerKey) -> Sequence[Action]:
         out = self.agreement.on_timer(now, key)
         size = self.society.law.params.hour_slots
         if key[1] == "slot" and self.work is not None and self.participant.slot_at(now) % size == 1:
             out += self._report(now, self.participant.slot_at(now) // size - 1)
-        return self.told(out)
+        return self.to_actions(out)
 
     def _report(self, now: Millis, hour: int) -> list[Out]:
         """Submit this node's report for the epoch that just ended."""
@@ -180,7 +180,7 @@ class Citizen:
         missing = [node for node in self.others if node not in self._up and node > self.me]
         return [SetTimer(GREET, Millis(now + GREET_MS)), *(Send(node, Channel.GOSSIP, b"") for node in missing)]
 
-    def told(self, out: Iterable[Out]) -> list[Action]:
+    def to_actions(self, out: Iterable[Out]) -> list[Action]:
         """Convert consensus output to actions, sending each announcement to all connected peers."""
         done: list[Action] = []
         for one in out:

@@ -49,13 +49,13 @@ LINKS: Final = replace(TOR, life_ms=0, silent=0, outbox_frames=4_096)
 class Equivocator(Citizen):
     """A node that signs two conflicting versions of each vote and block, and sends each to half of its peers."""
 
-    def told(self, out: Iterable[Out]) -> list[Action]:
+    def to_actions(self, out: Iterable[Out]) -> list[Action]:
         """Convert consensus output to actions, sending two versions of each of this node's own votes and blocks."""
         done: list[Action] = []
         for one in out:
             other = self._other(one) if isinstance(one, Announce) else None
             if other is None or not isinstance(one, Announce):
-                done += super().told([one])
+                done += super().to_actions([one])
                 continue
             tag = bytes((TOPICS.index(Topic(one.topic)),))
             for place, peer in enumerate(self.others):

@@ -62,7 +62,7 @@ class LinkModel:
     doubled: int = 0
     overtaken: int = 0
 
-    def complaints(self) -> list[str]:
+    def validate(self) -> list[str]:
         """Return one message for each invalid value."""
         wrong = [
             f"{name} is {share} thousandths: it must be between 0 and 1000"

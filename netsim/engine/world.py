@@ -110,7 +110,7 @@ class World:
         cpu_ns: Callable[[], int] | None = None,
         recorded: Iterable[int] = (),
     ) -> None:
-        if wrong := links.complaints():
+        if wrong := links.validate():
             raise ValueError("; ".join(wrong))
         self.seed = seed
         self.make = make

@@ -122,7 +122,7 @@ class Intruder:
         """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, Channel.DHT, frame, exchange):
-                return self._asked(peer, frame, exchange) if exchange < 0 else self._answered(frame)
+                return self._on_request(peer, frame, exchange) if exchange < 0 else self._on_response(frame)
             case Received():
                 return self.overhear(now, event)
             case PeerUp(peer):
@@ -139,11 +139,11 @@ class Intruder:
 
     # Hooks for subclasses
 
-    def named(self, key: bytes) -> Sequence[NodeId]:
+    def closer_peers(self, key: bytes) -> Sequence[NodeId]:
         """Return the nodes to list in response to a lookup of a key."""
         return nsmallest(NAMED_MAX, self.known, key=lambda node: place(node) ^ point(key))
 
-    def provided(self, key: bytes) -> Sequence[NodeId]:
+    def providers_for(self, key: bytes) -> Sequence[NodeId]:
         """Return the providers to list in response to a lookup of a key."""
         del key
         return ()
@@ -193,7 +193,7 @@ class Intruder:
         frame = encode_kad(KadMessage(KadType.FIND_NODE, self.rng.randbytes(32)))
         return [self.request(node, Channel.DHT, frame)]
 
-    def _answered(self, frame: bytes) -> list[Action]:
+    def _on_response(self, frame: bytes) -> list[Action]:
         for peer in decode_kad(frame).closer:
             try:
                 self._hear_of(node_id(peer.id))
@@ -201,14 +201,14 @@ class Intruder:
                 continue
         return []
 
-    def _asked(self, peer: NodeId, frame: bytes, exchange: int) -> list[Action]:
+    def _on_request(self, peer: NodeId, frame: bytes, exchange: int) -> list[Action]:
         kind, key = decode_kad(frame)[:2]
         if kind is KadType.PING:
             return [Send(peer, Channel.DHT, encode_kad(KadMessage(KadType.PING)), exchange)]
         if kind not in {KadType.FIND_NODE, KadType.GET_VALUE, KadType.GET_PROVIDERS}:
             return []
-        closer = tuple([KadPeer(peer_id(node)) for node in self.named(key) if node != peer])
-        providers = self.provided(key) if kind is KadType.GET_PROVIDERS else ()
+        closer = tuple([KadPeer(peer_id(node)) for node in self.closer_peers(key) if node != peer])
+        providers = self.providers_for(key) if kind is KadType.GET_PROVIDERS else ()
         said = KadMessage(kind, key, closer=closer, providers=tuple([KadPeer(peer_id(node)) for node in providers]))
         return [Send(peer, Channel.DHT, encode_kad(said), exchange)]
 
@@ -216,7 +216,7 @@ class Intruder:
 class RandomIdEclipse(Intruder):
     """An adversary that directs every lookup to other adversaries."""
 
-    def named(self, key: bytes) -> Sequence[NodeId]:
+    def closer_peers(self, key: bytes) -> Sequence[NodeId]:
         """Return only adversaries."""
         self.done += 1
         return self.among_us(key)
@@ -225,10 +225,10 @@ class RandomIdEclipse(Intruder):
 class TargetedEclipse(Intruder):
     """An adversary close to one node, which returns only other adversaries when that node is looked up."""
 
-    def named(self, key: bytes) -> Sequence[NodeId]:
+    def closer_peers(self, key: bytes) -> Sequence[NodeId]:
         """Return only adversaries for the target, and the closest known nodes for any other key."""
         if key != peer_id(self.crew.target):
-            return super().named(key)
+            return super().closer_peers(key)
         self.done += 1
         return self.among_us(key)
 
@@ -245,14 +245,14 @@ class ContentEclipse(Intruder):
         """Whether this adversary returns false providers instead of none."""
         return self.crew.members.index(self.me) % 2 == 1
 
-    def named(self, key: bytes) -> Sequence[NodeId]:
+    def closer_peers(self, key: bytes) -> Sequence[NodeId]:
         """Return only adversaries for the targeted key, and the closest known nodes for any other key."""
         if key != self.crew.content:
-            return super().named(key)
+            return super().closer_peers(key)
         self.done += 1
         return self.among_us(key)
 
-    def provided(self, key: bytes) -> Sequence[NodeId]:
+    def providers_for(self, key: bytes) -> Sequence[NodeId]:
         """Return adversaries as false providers of the targeted key, if this one is active."""
         return self.among_us(key) if self.is_active and key == self.crew.content else ()
 

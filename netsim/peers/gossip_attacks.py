@@ -165,7 +165,7 @@ class Router:
         """Handle an event and return the resulting actions."""
         match event:
             case Received(peer, _, frame, exchange):
-                return self._judged(now, self.gossip.on_frame(now, peer, frame, exchange))
+                return self._block_graylisted(now, self.gossip.on_frame(now, peer, frame, exchange))
             case PeerUp(peer, dialled):
                 if self._blocklist.refuses(now, peer):
                     return [Drop(peer, "it was shut out")]
@@ -181,11 +181,11 @@ class Router:
                 self._call += 1
                 return [*self.gossip.on_command(now, self._call, Publish(TOPIC, data)), self.timetable.again(now)]
             case TimerFired(key):
-                return self._judged(now, self.gossip.on_timer(now, key))
+                return self._block_graylisted(now, self.gossip.on_timer(now, key))
             case _:
                 return []
 
-    def _judged(self, now: Millis, actions: list[Action]) -> list[Action]:
+    def _block_graylisted(self, now: Millis, actions: list[Action]) -> list[Action]:
         """Return the actions, and also block and drop graylisted peers as a full peer does."""
         out = []
         for action in actions:

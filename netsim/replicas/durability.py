@@ -59,13 +59,13 @@ class Mended(Check):
 
     def watch(self, world: World, report: Report) -> None:
         """Check four times a day."""
-        world.every(6 * HOUR_MS, lambda: self._look(world, report))
+        world.every(6 * HOUR_MS, lambda: self._check(world, report))
 
     def end(self, world: World, report: Report) -> None:
         """Check once more at the end."""
-        self._look(world, report)
+        self._check(world, report)
 
-    def _look(self, world: World, report: Report) -> None:
+    def _check(self, world: World, report: Report) -> None:
         census = self.census
         population = self.population
         due = world.now - self.bound_ms
@@ -95,9 +95,9 @@ class AllPlaced(Check):
 
     def watch(self, world: World, report: Report) -> None:
         """Check at the end of the placement day."""
-        world.at(self.census.begun + PLACING_MS, lambda: self._look(report))
+        world.at(self.census.begun + PLACING_MS, lambda: self._check(report))
 
-    def _look(self, report: Report) -> None:
+    def _check(self, report: Report) -> None:
         census = self.census
         short = sum(len(held) + len(census.claims[chunk]) < REPLICAS for chunk, held in census.holders.items())
         if short:
@@ -233,11 +233,11 @@ def stage(recipe: Recipe, recorded: Iterable[int] = (), *, keys: KeySource | Non
             f"placing chunks and detecting liars requires at least {everybody.settled_ms // HOUR_MS + 2} hours: "
             "increase --minutes"
         )
-    everybody.settle(recipe.nodes, recorded)
-    everybody.own()
+    everybody.create_world(recipe.nodes, recorded)
+    everybody.add_owners()
     census = everybody.census
     census.watch(max(HOUR_MS, recipe.duration_ms // SAMPLES))
-    everybody.suffer(recipe.plan, recipe.nodes)
+    everybody.apply_plan(recipe.plan, recipe.nodes)
     bound = limits.repair_ms + MENDING_MS + (TURN_MS if options["liars"] else 0)
     checks: list[Check] = [
         TimeForward(24 * HOUR_MS),

@@ -95,7 +95,7 @@ class Population:
         self.world: World
         self.census: Census
 
-    def settle(self, nodes: int, recorded: Iterable[int]) -> None:
+    def create_world(self, nodes: int, recorded: Iterable[int]) -> None:
         """Create the simulation and its initial storage nodes."""
         verify: Verify = unsealed if self.keys is None else CachedVerify()
 
@@ -113,12 +113,12 @@ class Population:
         for _ in range(nodes):
             self._add_holder()
         self._register()
-        world.every(self.limits.hour_ms, self._strike)
-        world.at(world.now + self.settled_ms, self._mortal)
+        world.every(self.limits.hour_ms, self._start_epoch)
+        world.at(world.now + self.settled_ms, self._start_departures)
 
     def _add_holder(self) -> int:
         """Add an honest or dishonest storage node and return its index."""
-        node = self._born()
+        node = self._create_node()
         disk = self._disk()
         self.disks[node.id] = disk
         self.holders[node.index] = None
@@ -140,7 +140,7 @@ class Population:
             return Withholder(counts)
         return Fickle(counts) if turn % 2 else Forgetful(counts)
 
-    def _born(self) -> Node:
+    def _create_node(self) -> Node:
         number = len(self.world.nodes)
         if self.keys is None:
             me = NodeId(derive(self.seed, "keeper", number).randbytes(32))
@@ -185,7 +185,7 @@ class Population:
         era = self.world.now // self.limits.hour_ms // self.limits.era_hours
         self.registries = [*self.registries[1 - ERAS_KEPT :], Enter(era, self.registry)]
 
-    def _strike(self) -> None:
+    def _start_epoch(self) -> None:
         hour = self._hour()
         change = hour.hour % self.limits.era_hours == 0
         if change:
@@ -198,13 +198,13 @@ class Population:
 
     # Departures, downtime and disk failures
 
-    def _mortal(self) -> None:
+    def _start_departures(self) -> None:
         for index in self.holders:
-            self._doom(index)
+            self._schedule_failures(index)
         if self.options["rot"]:
             self.world.every(24 * HOUR_MS, self._rot)
 
-    def _doom(self, index: int) -> None:
+    def _schedule_failures(self, index: int) -> None:
         """Schedule a storage node's departure, downtime and disk failures."""
         world = self.world
         away = self.options["away"]
@@ -218,7 +218,7 @@ class Population:
     def _replace(self, index: int) -> None:
         if index in self.holders:
             self.depart(index)
-            self._doom(self._add_holder())
+            self._schedule_failures(self._add_holder())
 
     def depart(self, index: int) -> None:
         """Remove a storage node permanently."""
@@ -279,7 +279,7 @@ class Population:
 
     # Planned faults
 
-    def suffer(self, plan: Plan, nodes: int) -> None:
+    def apply_plan(self, plan: Plan, nodes: int) -> None:
         """Schedule a fault plan for the initial storage nodes. Raise InvalidPlanError if it is invalid."""
         world = self.world
         expanded = apply(self.world, plan, nodes)
@@ -346,13 +346,13 @@ class Population:
 
     # Owners and their chunks
 
-    def own(self) -> None:
+    def add_owners(self) -> None:
         """Add the owners. They place their chunks in the first half of the placement day, and most then go offline."""
         world = self.world
         chunks = self.options["chunks"]
         count = min(OWNERS, chunks)
         staying = count * self.options["owners_online"] // 100
-        owners = [self._born() for _ in range(count)]
+        owners = [self._create_node() for _ in range(count)]
         for number in range(chunks):
             at = world.now + 60_000 + PLACING_MS * number // (2 * chunks)
             opened = at // self.limits.hour_ms * self.limits.hour_slots

@@ -49,8 +49,8 @@ class Animation:
         for kind, name in travels.names.items():
             self.world.on_fact(kind, lambda now, node, fact, name=name: self._has(now, node, name(fact)))
         for kind in (Started, Stopped, Crashed, ReachChanged):
-            self.world.on_fact(kind, lambda _now, node, _fact: self._look(node))
-        self.world.every(max(1, duration_ms // LOOKS), self._look, self.begun)
+            self.world.on_fact(kind, lambda _now, node, _fact: self._poll(node))
+        self.world.every(max(1, duration_ms // LOOKS), self._poll, self.begun)
 
     def _has(self, now: int, node: int, message: bytes) -> None:
         number = self.messages.setdefault(message, len(self.messages))
@@ -67,7 +67,7 @@ class Animation:
             self.each_message *= 2
             self.hops = [hop for hop in self.hops if not hop[1] % self.each_message]
 
-    def _look(self, index: int = -1) -> None:
+    def _poll(self, index: int = -1) -> None:
         """Record the state of one node, or of all nodes if `index` is -1."""
         nodes = self.world.nodes if index < 0 else self.world.nodes[index : index + 1]
         cuts = self.world.circuits.cuts.values()
@@ -82,7 +82,7 @@ class Animation:
             self.changes = [change for change in self.changes if not change[1] % self.each_node]
             self.hops = [hop for hop in self.hops if not hop[2] % self.each_node]
 
-    def told(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return the recording as JSON data, with delta-encoded times."""
         nodes = len(self.world.nodes)
         shown = range(0, len(self.world.nodes), self.each_node)

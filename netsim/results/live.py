@@ -40,7 +40,7 @@ class Curve:
             self.points = [(one + two) / 2 for one, two in zip(self.points[::2], self.points[1::2], strict=True)]
             self._each *= 2
 
-    def drawn(self) -> str:
+    def render(self) -> str:
         """Render the points as bars, scaled from 0 (or a negative minimum) to the maximum."""
         if not self.points:
             return ""
@@ -70,7 +70,7 @@ class Lines:
         self.to = to
         self.printed = time.monotonic() - 1
 
-    def tell(self, share: float) -> None:
+    def report(self, share: float) -> None:
         """Print the progress if a second has passed since the last line."""
         now = time.monotonic()
         if now - self.printed >= 1:
@@ -93,11 +93,11 @@ class Live:
         begun = made.measures.begun
         if as_lines:
             lines = Lines(self.to)
-            made.world.every(every, lambda: lines.tell((made.world.now - begun) / max(1, until - begun)))
+            made.world.every(every, lambda: lines.report((made.world.now - begun) / max(1, until - begun)))
         elif self.to.isatty():
-            made.world.every(every, self.look)
+            made.world.every(every, self.update)
 
-    def look(self) -> None:
+    def update(self) -> None:
         """Sample the key metric, and redraw at most five times per second."""
         value = self.watched.value(self.made)
         if value is not None:
@@ -121,7 +121,7 @@ class Live:
         first = f"{share:6.1%}  {spoken(world.now - begun)} of {spoken(whole)}"
         rate = world.events / max(elapsed, 1e-6)
         last = "not known yet" if value is None else f"{value:.3g}{unit}"
-        return f"{first}  {world.events:,} events, {rate:,.0f}/s, {left} left", f"{name}: {last}  {self.curve.drawn()}"
+        return f"{first}  {world.events:,} events, {rate:,.0f}/s, {left} left", f"{name}: {last}  {self.curve.render()}"
 
     def end(self) -> None:
         """Erase both lines."""
@@ -161,7 +161,7 @@ def play_rows(made: Any, _duration_ms: int, as_lines: bool) -> None:
 
     def tell(played: int, of: int) -> None:
         if as_lines:
-            lines.tell(played / of)
+            lines.report(played / of)
         else:
             overwrite(f"{played / of:6.1%}  {played:,} of {of:,} slots" if played < of else "")
 

@@ -39,7 +39,7 @@ def page(numbers: Mapping[str, Any], figures: Sequence[Figure], seen: Mapping[st
         _deciding(numbers, kind.decides),
         *([_player(seen)] if seen and seen["hops"] else []),
         *([f"<h2>Charts</h2>{figured(drawn(figures))}"] if figures else []),
-        *([] if many else ["<h2>Summary</h2>", *_said(kind.report.say(numbers)[1:])]),
+        *([] if many else ["<h2>Summary</h2>", *_said(kind.report.summarize(numbers)[1:])]),
         "<h2>Options</h2>" + tabled(("option", "value", "meaning"), options),
         *([listed("Planned faults", numbers["faults"])] if numbers.get("faults") else []),
         "<h2>Invariants</h2>" + _invariants(data["checks"], numbers),

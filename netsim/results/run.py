@@ -57,7 +57,7 @@ class Report(Protocol):
     def result(self, stage: Any, run: Run, /) -> dict[str, Any]:
         """Return the results as JSON data."""
 
-    def say(self, numbers: Mapping[str, Any], /) -> Sequence[Said]:
+    def summarize(self, numbers: Mapping[str, Any], /) -> Sequence[Said]:
         """Return the readable summary, starting with the outcome."""
 
     def tables(self, stage: Any, /) -> Mapping[str, Sequence[Mapping[str, Any]]]:

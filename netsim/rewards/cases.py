@@ -105,7 +105,7 @@ class Share:
         return self.bound is None or self.share_slots <= self.bound or self._by_luck(self.bound)[0] >= LUCK
 
     @property
-    def is_told(self) -> bool:
+    def is_conclusive(self) -> bool:
         """Whether there were enough slots for a significant result."""
         return self.bound is None or min(self._by_luck(self.bound)) < LUCK
 
@@ -182,7 +182,7 @@ class EconomyStage:
         """Return the BLAKE3 digest of the proposer digests of all simulations, in order."""
         return blake3("".join(dict.fromkeys(row.digest for row in self.rows)).encode()).hexdigest()
 
-    def complaints(self) -> list[str]:
+    def violations(self) -> list[str]:
         """Return one message for each row that exceeds the bound."""
         return [
             f"{row.strategy}, n = {row.n}: {row.share_slots:.3f} of the slots for {row.share_work:.3f} of the work; "

@@ -240,7 +240,7 @@ class Economy:
                 return rank
             if operator not in decided:
                 able = [one for one in drawn[rank:] if self.is_up(one)]
-                decided[operator] = strategy.chosen(able, Foresight(self, operator, able))
+                decided[operator] = strategy.choose_proposer(able, Foresight(self, operator, able))
             if decided[operator] == entity:
                 return rank
         return SERVER_RANK

@@ -17,7 +17,7 @@ MEANS: Final = ("server_share_blocks", "server_share_lucid", "gini_work", "gini_
 
 def result(stage: EconomyStage, run: Run) -> dict[str, Any]:
     """Return the results of a run as JSON data. The per-row results are under `table`."""
-    broken = stage.complaints()
+    broken = stage.violations()
     slots = stage.played * stage.slots + stage.cut
     return {
         "scenario": run.recipe.scenario,
@@ -51,7 +51,7 @@ def _shares(row: Share) -> dict[str, float]:
 def _short(row: Share) -> dict[str, Any]:
     return {name: round(value, 4) if isinstance(value, float) else value for name, value in asdict(row).items()} | {
         "within": row.is_within,
-        "told": row.is_told,
+        "told": row.is_conclusive,
     }
 
 

@@ -46,7 +46,7 @@ class Strategy:
         del fellow
         return True
 
-    def chosen(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
+    def choose_proposer(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
         """Choose which of its entities publishes, given the ranks from its first one onwards. None withholds the
         block.
         """
@@ -101,7 +101,7 @@ class Withhold(Strategy):
         self.late_header = late_header
         self.name = "withhold, header shown late" if late_header else "withhold"
 
-    def chosen(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
+    def choose_proposer(self, drawn: Sequence[bytes], look: Look) -> bytes | None:
         """Return the best option."""
         options: list[bytes | None] = []
         for entity in drawn:

@@ -60,7 +60,7 @@ class Earnings:
         self._now = now
         self._store = store
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.REWARDS, self._rewards)
         control.register(calls.HOLDINGS, self._holdings)
@@ -72,7 +72,7 @@ class Earnings:
         now = self._now()
         if first < 0:
             raise UsageError("the argument first must be a block number")
-        begins = await self._first(height, self._has)
+        begins = await self._bisect(height, self._has_block)
         known_from = self._known_from(begins)
         if first < begins != known_from:
             kept = [one async for one in self._store.scan(EARNED, ("reward",), ("reward", first), limit=KEPT_MAX)]
@@ -82,14 +82,14 @@ class Earnings:
         first = max(first, begins)
         last = min(height, first + PAGE_BLOCKS - 1)
         return {
-            "rewards": await self._minted(first, last),
+            "rewards": await self._read_rewards(first, last),
             "next": last + 1 if last < height else None,
             "height": height,
             "begins": known_from,
             "now": now,
         }
 
-    async def _minted(self, first: int, last: int) -> list[MintedReward]:
+    async def _read_rewards(self, first: int, last: int) -> list[MintedReward]:
         """Return the rewards in a range of stored blocks."""
         wanted = {
             "address": "0x" + PLACES["RewardMinter"].hex(),
@@ -97,24 +97,24 @@ class Earnings:
             "fromBlock": hex(first),
             "toBlock": hex(last),
         }
-        return [] if first > last else [*map(_told, await self._asked("eth_getLogs", wanted))]
+        return [] if first > last else [*map(_told, await self._rpc("eth_getLogs", wanted))]
 
     def _known_from(self, begins: int) -> int:
         """Return the first block from which all rewards are known."""
         row = self._store.peek(EARNED, ("begins",))
         return begins if row is None else int.from_bytes(row, "big")
 
-    async def keep(self, first: int, end: int) -> None:
+    async def archive(self, first: int, end: int) -> None:
         """Save the rewards of blocks that are about to be pruned, and the first block of each day."""
         if self._store.peek(EARNED, ("begins",)) is None:
             await self._store.commit([Put(EARNED, ("begins",), (0 if first <= 1 else first).to_bytes(8, "big"))])
         for at in range(first, end, PAGE_BLOCKS):
             last = min(at + PAGE_BLOCKS, end) - 1
-            found = await self._minted(at, last)
+            found = await self._read_rewards(at, last)
             rows = [Put(EARNED, ("reward", one["block"]), pack(_kept(one))) for one in found]
             begin, over = await self._time_ms(at), await self._time_ms(last + 1)
             for day in range(-(-begin // DAY_MS) * DAY_MS, over + 1, DAY_MS):
-                block = await self._since(day, last + 1)
+                block = await self._first_block_since(day, last + 1)
                 rows.append(Put(EARNED, ("day", day), block.to_bytes(8, "big")))
             await self._store.commit(rows)
 
@@ -124,11 +124,11 @@ class Earnings:
         height = await self._height()
         if len(times) > TIMES_MAX:
             raise UsageError(f"the argument times must be a list of at most {TIMES_MAX} times in milliseconds")
-        return {"holdings": [await self._held(at, height) for at in times]}
+        return {"holdings": [await self._holding_at(at, height) for at in times]}
 
-    async def _held(self, at: int, height: int) -> HoldingRow:
+    async def _holding_at(self, at: int, height: int) -> HoldingRow:
         known = [row async for _, row in self._store.scan(EARNED, ("day",), ("day", at), limit=1)]
-        block = max(0, (int.from_bytes(known[0], "big") if known else await self._since(at, height)) - 1)
+        block = max(0, (int.from_bytes(known[0], "big") if known else await self._first_block_since(at, height)) - 1)
         asked = [
             calldata("LucidToken", "totalSupplyAt", block),
             *(calldata("LucidToken", "balanceOfAt", one, block) for one in self._accounts),
@@ -143,7 +143,7 @@ class Earnings:
 
     # ------------------------------------------------------------------ blocks
 
-    async def _first(self, height: int, holds: Callable[[int], Awaitable[bool]]) -> int:
+    async def _bisect(self, height: int, holds: Callable[[int], Awaitable[bool]]) -> int:
         """Return the first block for which a monotonic predicate is true, or `height + 1` if there is none."""
         low = 0
         high = height + 1
@@ -152,26 +152,26 @@ class Earnings:
             low, high = (low, middle) if await holds(middle) else (middle + 1, high)
         return low
 
-    async def _since(self, at: int, height: int) -> int:
+    async def _first_block_since(self, at: int, height: int) -> int:
         """Return the first block at or after a time."""
 
         async def is_later(number: int) -> bool:
             return await self._time_ms(number) >= at
 
-        return await self._first(height, is_later)
+        return await self._bisect(height, is_later)
 
-    async def _has(self, number: int) -> bool:
-        return await self._asked("eth_getBlockByNumber", hex(number)) is not None
+    async def _has_block(self, number: int) -> bool:
+        return await self._rpc("eth_getBlockByNumber", hex(number)) is not None
 
     async def _time_ms(self, number: int) -> int:
         """Return the start time of a block's slot, or 0 for an early block that this node does not have."""
-        block = await self._asked("eth_getBlockByNumber", hex(number))
+        block = await self._rpc("eth_getBlockByNumber", hex(number))
         return 0 if block is None else 1_000 * int(block["timestamp"], 16)
 
     async def _height(self) -> int:
-        return int(await self._asked("eth_blockNumber"), 16)
+        return int(await self._rpc("eth_blockNumber"), 16)
 
-    async def _asked(self, method: str, *params: Any) -> Any:
+    async def _rpc(self, method: str, *params: Any) -> Any:
         code, found, *_ = await self._chain.rpc(method, json.dumps(params))
         if code:
             raise UnavailableError(f"cannot read the earnings from the chain: {found}")

@@ -37,47 +37,47 @@ class Collecting:
         self._now = now
         self._former = [one for one in outboxes.values() if one is not present]
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(calls.COLLECT, self._collect)
 
     async def _collect(self, request: Request[CollectArguments]) -> CollectResult:
         """Report the balances of the former accounts and sweep them. With `look`, only report them."""
-        before = [await self._left(one.address) for one in self._former]
+        before = [await self._balances(one.address) for one in self._former]
         found: CollectResult = {"to": self._present.address.hex(), "accounts": [*map(_told, before)], "block": None}
         await request.progress(found)
         if request.args.get("look") is True:
             return found
         for one in self._former:
-            found["block"] = await self._move(one) or found["block"]
-        left = [await self._left(one.address) for one in self._former]
+            found["block"] = await self._sweep(one) or found["block"]
+        left = [await self._balances(one.address) for one in self._former]
         return {**found, "left": [*map(_told, left)]}
 
-    async def _left(self, account: Address) -> tuple[Address, int, int]:
+    async def _balances(self, account: Address) -> tuple[Address, int, int]:
         """Return an account with its balances of coins and LUCID, in base units."""
         _, wei = await self._chain.account_of(account)
         return account, wei, await self._chain.executor.lucid(self._chain.head, account)
 
-    async def _move(self, former: Outbox) -> int | None:
+    async def _sweep(self, former: Outbox) -> int | None:
         """Sweep one account. Return the block of the last transfer, or None if there was nothing to transfer."""
         to = self._present.address
         block = None
-        _, wei, lucid = await self._left(former.address)
+        _, wei, lucid = await self._balances(former.address)
         if lucid:
             order = pay_lucid(to, lucid)
             if wei < order.gas * FEE_WEI:
-                await self._made(self._present, (former.address, "fee"), pay(former.address), order.gas * FEE_WEI)
-            block = await self._made(former, (former.address, "lucid"), order)
-            _, wei, _ = await self._left(former.address)
+                await self._transfer(self._present, (former.address, "fee"), pay(former.address), order.gas * FEE_WEI)
+            block = await self._transfer(former, (former.address, "lucid"), order)
+            _, wei, _ = await self._balances(former.address)
         coins = pay(to)
         if (value := wei - RESERVE_WEI - coins.gas * FEE_WEI) > 0:
-            block = await self._made(former, (former.address, "coins"), coins, value)
+            block = await self._transfer(former, (former.address, "coins"), coins, value)
         return block
 
-    async def _made(self, outbox: Outbox, what: tuple[Address, str], order: Order, value: int = 0) -> int | None:
+    async def _transfer(self, outbox: Outbox, what: tuple[Address, str], order: Order, value: int = 0) -> int | None:
         """Make a transfer once and wait for its block. If an earlier request already sent it, wait for that one."""
         key = (COLLECT, *what)
-        await outbox.let_go(key)
+        await outbox.delete_finished(key)
         await outbox.want(key, order, self._now(), value)
         status = await outbox.reach(key, IN_BLOCK)
         if status.state is CallState.FAILED:

@@ -29,7 +29,7 @@ class Paying:
         self._outbox = outbox
         self._now = now
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(calls.SEND_COINS, self._send)
 

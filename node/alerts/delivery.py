@@ -41,10 +41,10 @@ class AlertSending:
     async def run(self) -> None:
         """Poll for pending alerts until cancelled."""
         while True:
-            await trio.to_thread.run_sync(self.look, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(self.flush, abandon_on_cancel=True)
             await trio.sleep(LOOK_S)
 
-    def look(self) -> None:
+    def flush(self) -> None:
         """Send the pending alerts to each channel that is not backing off. Blocks."""
         if self._channels and all(self._next.get(name, 0) > self._now() for name in self._channels):
             return  # reading a thousand waiting alerts every few seconds would keep an idle node busy

@@ -141,7 +141,7 @@ class Versions:
         proven = (os.readlink(self.proven).rpartition("/")[2],) if self.proven.is_symlink() else ()
         return UpdateState(proven=proven, trouble=SOURCE_LOST)
 
-    def keep(self, state: UpdateState) -> None:
+    def store_state(self, state: UpdateState) -> None:
         """Store both copies of the state durably."""
         for file in (self._state, self._copy):
             durable.replace(file, pack(state), 0o644)
@@ -190,7 +190,7 @@ class Versions:
                 shutil.rmtree(folder, ignore_errors=True)
 
     @contextmanager
-    def held(self) -> Iterator[None]:
+    def lock(self) -> Iterator[None]:
         """Lock the directory, and make new files in it world-readable. Raises UnavailableError if it is already
         locked.
         """

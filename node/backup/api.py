@@ -13,7 +13,7 @@ class BackupCalls:
     def __init__(self, daily: DailyBackup) -> None:
         self._daily = daily
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(calls.BACKUPS, self._backups)
 
@@ -21,7 +21,7 @@ class BackupCalls:
         """Queue the job named by `do`, if any, and return the job that is running."""
         if wanted := request.args.get("do"):
             try:
-                self._daily.want(BackupWork(wanted))
+                self._daily.request(BackupWork(wanted))
             except ValueError:
                 raise UsageError(f"the argument do must be one of {', '.join(BackupWork)}") from None
         return {"doing": self._daily.doing}

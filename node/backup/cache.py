@@ -46,7 +46,7 @@ class KnownCopies:
         """Return the ID of the marker that was last seen at this location."""
         return self._marker_ids().get(_location(self._place.title))
 
-    def keep_marker_id(self, marker_id: str) -> None:
+    def save_marker_id(self, marker_id: str) -> None:
         """Remember the marker at this location."""
         if self.marker_id() != marker_id:
             ids = self._marker_ids() | {_location(self._place.title): marker_id}
@@ -57,7 +57,7 @@ class KnownCopies:
             return dict[str, str](json.loads(_contents(self._destinations)))
         return {}
 
-    def written(self) -> set[str]:
+    def written_snapshots(self) -> set[str]:
         """Return the names of the snapshots that this machine wrote, at any destination."""
         return set(_contents(self._written).decode(errors="replace").split())
 
@@ -66,7 +66,7 @@ class KnownCopies:
         with suppress(OSError), self._written.open("a") as file:
             file.writelines(f"\n{name}" for name in names)
 
-    def cached(self) -> set[str]:
+    def cached_snapshots(self) -> set[str]:
         """Return the names of the snapshots that were at the destination after the last run."""
         return {file.name.replace("-", "/") for file in self._folder.glob(f"[0-9a-f]{COPIES}")}
 
@@ -77,28 +77,28 @@ class KnownCopies:
         with suppress(OSError, MalformedError):
             return unpack(HomeCopy, self._file(name).read_bytes())
         found = series.read(self._place, name)
-        self.keep(name, found)
+        self.save_snapshot(name, found)
         return found
 
-    def keep(self, name: str, copy: HomeCopy) -> None:
+    def save_snapshot(self, name: str, copy: HomeCopy) -> None:
         """Cache a snapshot."""
         _write(self._file(name), pack(copy))
 
     def forget_others(self, names: Collection[str]) -> None:
         """Drop all other snapshots from the cache."""
-        for name in self.cached().difference(names):
+        for name in self.cached_snapshots().difference(names):
             with suppress(OSError):
                 self._file(name).unlink()
 
-    def note(self, kind: str) -> list[str]:
+    def read_note(self, kind: str) -> list[str]:
         """Return the names that an earlier run noted."""
         with suppress(ValueError, TypeError):
             return [str(name) for name in json.loads(_contents(self._folder / f"{kind}.json"))]
         return []
 
-    def keep_note(self, kind: str, names: Iterable[str]) -> None:
+    def save_note(self, kind: str, names: Iterable[str]) -> None:
         """Note names for the next run."""
-        if (listed := list(names)) != self.note(kind):
+        if (listed := list(names)) != self.read_note(kind):
             _write(self._folder / f"{kind}.json", json.dumps(listed).encode())
 
     def take_listing(self) -> bytes:
@@ -112,7 +112,7 @@ class KnownCopies:
             return b""
         return data
 
-    def keep_listing(self, data: bytes) -> None:
+    def save_listing(self, data: bytes) -> None:
         """Cache a listing."""
         _write(self._folder / "chunks", data)
 

@@ -135,7 +135,7 @@ def records(reader: Reader, *, chain: bool) -> Iterator[tuple[bytes, bytes]]:
         from node.overlay.consensus.agreement import READ_AT_START, READ_LATER  # slow import (0.3 s)
 
         tables |= (READ_AT_START | READ_LATER) - {"journal"}
-    for key, value in reader.moment(sorted(tables)):
+    for key, value in reader.snapshot_rows(sorted(tables)):
         yield RECORD + key, value
 
 

@@ -125,7 +125,7 @@ class _BackupRun:
         self._place, self._series = catalog.place, catalog.series[0]
         self._at = Millis(time.time_ns() // 1_000_000)
         self._faults, self._warnings = list[str](), list[str]()
-        self._retired = set(known.note("retired"))
+        self._retired = set(known.read_note("retired"))
         """The series of former master keys that have been removed completely and are no longer listed."""
 
     def run(self, reader: Reader | None, stack: ExitStack, progress: Told) -> BackupMade:
@@ -147,7 +147,7 @@ class _BackupRun:
             chunks.discard(digest_of(object_name))
             self._faults.append(f"{object_name} cannot be read back from {place.title}: run the backup again")
         still = [one for one in damaged if one not in uploader.uploaded and digest_of(one) not in chunks]
-        self._known.keep_note(DAMAGED, sorted({*still, *pruner.damaged}))
+        self._known.save_note(DAMAGED, sorted({*still, *pruner.damaged}))
         self._known.forget_others(catalog.readable)
         cache_chunks(series, place, self._known, catalog.names(), listed, chunks)
         left_out = 0 if self._wish.chunks else recordings.pending_bytes
@@ -159,11 +159,11 @@ class _BackupRun:
         them.
         """
         damaged = []
-        for name in self._known.note(DAMAGED):
+        for name in self._known.read_note(DAMAGED):
             if not name.startswith(f"{self._series.name}/"):
                 continue
             with suppress(ObjectNotFoundError, ObjectChangedError):
-                if self._wish.chunks or not name.startswith(self._series.folder("chunks")):
+                if self._wish.chunks or not name.startswith(self._series.prefix("chunks")):
                     self._series.get(self._place, name)
                     continue
             if name in self._catalog.readable:  # from the cache
@@ -171,7 +171,7 @@ class _BackupRun:
             elif name in pieces:
                 damaged.append(name)
                 del pieces[name]
-            elif name.startswith(self._series.folder("chunks")) and digest_of(name) in chunks:
+            elif name.startswith(self._series.prefix("chunks")) and digest_of(name) in chunks:
                 damaged.append(name)
                 chunks.discard(digest_of(name))
         return damaged
@@ -195,7 +195,7 @@ class _BackupRun:
             pieces.end()
         recordings = RecordingBackup(home, reader, self._place, stored)
         recordings.survey(inventory.sessions, wanted=wish.chunks)
-        recordings.write_dossiers(pieces)
+        recordings.write_metadata_archives(pieces)
         if wish.chunks:
             self._faults += recordings.storage_faults()
         if recordings.only_there:
@@ -219,7 +219,7 @@ class _BackupRun:
 
     def _write_snapshot(self, copy: HomeCopy, formers: list[CopySeries]) -> str:
         series, place, catalog = self._series, self._place, self._catalog
-        previous = self._known.note("covered")[:1]
+        previous = self._known.read_note("covered")[:1]
         if previous and previous[0] not in catalog.names():
             self._warnings.append(f"the last snapshot that this node wrote is gone from {place.title}")
         for former in formers:
@@ -228,7 +228,7 @@ class _BackupRun:
         self._locks.confirm()
         name = series.write(place, copy, "".join(catalog.names()[-1:]))
         self._known.claim([name])
-        self._known.keep(name, copy)
+        self._known.save_snapshot(name, copy)
         catalog.readable[name] = StoredSnapshot(series, name, copy)
         return name
 
@@ -236,8 +236,8 @@ class _BackupRun:
         self, pruner: Pruner, newest: str, pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
     ) -> None:
         """Compare the older snapshots with the new one, and remove what is provably not needed."""
-        covered, faults, warnings = compare_all(self._catalog, pruner.coverage, self._known.note("covered"))
-        self._known.keep_note("covered", [newest, *sorted(covered - {newest})])
+        covered, faults, warnings = compare_all(self._catalog, pruner.coverage, self._known.read_note("covered"))
+        self._known.save_note("covered", [newest, *sorted(covered - {newest})])
         self._faults += faults
         self._warnings += warnings
         try:
@@ -260,7 +260,7 @@ class _BackupRun:
     def _remove(
         self, pruner: Pruner, covered: set[str], pieces: dict[str, int], recordings: RecordingBackup, *, has_vault: bool
     ) -> None:
-        catalog, series, wish, written = self._catalog, self._series, self._wish, self._known.written()
+        catalog, series, wish, written = self._catalog, self._series, self._wish, self._known.written_snapshots()
         ours = {name: one.copy for name, one in catalog.readable.items() if name in written and one.series == series}
         pruner.remove_deleted(recordings)
         expired = ours.keys() - staying(ours, wish.days, wish.weeks, wish.months)
@@ -279,7 +279,7 @@ class _BackupRun:
                     "snapshots: "
                     "if that machine is gone, run `lucid-node backup forget --before now`"
                 )
-        self._known.keep_note("retired", sorted(self._retired))
+        self._known.save_note("retired", sorted(self._retired))
 
 
 def wish_of(config: Config, *, chunks: bool = False, chain: bool = False) -> BackupWish:

@@ -61,14 +61,14 @@ def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopie
     set.
     """
     key = DestinationKey.of(secrets)
-    found, expected, cached = key.marker_id(place), known.marker_id(), known.cached()
+    found, expected, cached = key.marker_id(place), known.marker_id(), known.cached_snapshots()
     is_replaced = None not in (found, expected) and found != expected
     if found is None:
         account = account_of(home)
         expects_backups = bool(cached) or expected is not None or (account.made > 0 and account.place == place.title)
     else:
         expects_backups = bool(cached) and not is_replaced
-    if expects_backups and not any(series.copies(place) for series in CopySeries.all_of(secrets)):
+    if expects_backups and not any(series.list_snapshots(place) for series in CopySeries.all_of(secrets)):
         if not init:
             raise UnavailableError(
                 f"{place.title} has none of the snapshots that this node stored there, so nothing was written: mount "
@@ -85,5 +85,5 @@ def identify(home: Home, secrets: Secrets, place: BackupPlace, known: KnownCopie
     if is_replaced:
         known.clear()
         warnings.append(f"{place.title} holds a different backup of this node than last time, such as a second disk")
-    known.keep_marker_id(found)
+    known.save_marker_id(found)
     return warnings

@@ -44,12 +44,12 @@ def forget(
     known, series = KnownCopies(home, place), CopySeries.all_of(secrets)
     locks = DestinationLocks(place, DestinationKey.of(secrets), known)
     with alone(home):
-        if not any(one.copies(place) for one in series):
+        if not any(one.list_snapshots(place) for one in series):
             raise no_snapshot(SnapshotCatalog(place, series))
         identify(home, secrets, place, known)
         with locks.writing():
             catalog = SnapshotCatalog(place, series)  # not from the cache: the snapshot that stays must be readable
-            named = {name for wanted in ids for name in catalog.named(wanted)}
+            named = {name for wanted in ids for name in catalog.find_by_id(wanted)}
             remaining = [snapshot for name, snapshot in catalog.readable.items() if name not in named]
             if not remaining:
                 raise UsageError(f"no intact snapshot would remain at {place.title}: run `lucid-node backup` first")
@@ -62,7 +62,7 @@ def forget(
             going, kept, before_count = set(named), list[str](), len(catalog.names())
             for snapshot in (one for one in older if before is not None and one.copy.at < before):
                 # Earlier releases name a snapshot by the full second that follows it.
-                is_named = before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written()
+                is_named = before == (snapshot.copy.at // 1000 + 1) * 1000 and snapshot.name in known.written_snapshots()
                 if force or is_named or pruner.coverage.compare(snapshot.series, snapshot.copy).is_covered:
                     going.add(snapshot.name)
                 else:

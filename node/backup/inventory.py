@@ -47,7 +47,7 @@ class SessionInventory:
         pieces.add(END, WITH_RECORDINGS if with_recordings else b"\0")
         pieces.end()
 
-    def lacks(self, piece: bytes) -> Iterator[bytes]:
+    def missing_sessions(self, piece: bytes) -> Iterator[bytes]:
         """Yield the sessions of a piece that this inventory does not have, or has in an earlier or different state."""
         for key, value in rows_in(piece):
             if (entry := _entry(key, value)) is not None:
@@ -138,7 +138,7 @@ class Coverage:
     def _result(self, series: CopySeries, name: str) -> _PieceResult:
         if name not in self._results:
             piece = fetch_piece(series, self._place, name)
-            lacking = set(self._inventory.lacks(piece))
+            lacking = set(self._inventory.missing_sessions(piece))
             self._lacking |= lacking
             self._results[name] = _PieceResult(not lacking, _ends_inventory(piece))
         return self._results[name]

@@ -81,7 +81,7 @@ def cache_chunks(
         return
     if len(table) > SMALL_OBJECTS or sum(size for _, size in table.entries()) > SMALL_BYTES:
         body = listed.to_bytes(8, "big") + table.dump()
-        known.keep_listing(_check(series, snapshots, body) + body)
+        known.save_listing(_check(series, snapshots, body) + body)
 
 
 def _check(series: CopySeries, snapshots: Collection[str], body: bytes | memoryview) -> bytes:

@@ -148,7 +148,7 @@ class DestinationLocks:
 
     def _describe_live(self, lock: StoredLock) -> str | None:
         """Return a description of a lock's holder, or None if the lock is stale."""
-        if self._known is not None and lock.lock_id in self._known.note("lock"):
+        if self._known is not None and lock.lock_id in self._known.read_note("lock"):
             return None  # left by an earlier run in this data directory, whose backup lock we hold now
         try:
             holder = LockHolder(**json.loads(self._key.get(self._place, lock.objects[-1])))
@@ -166,18 +166,18 @@ class DestinationLocks:
         """Return whether this node saw the same renewal long ago. That works whatever the holder's clock says."""
         if self._known is None:
             return False
-        seen = self._known.note("seen-locks")
+        seen = self._known.read_note("seen-locks")
         for name, _, at in (entry.partition(" ") for entry in seen):
             if name == lock.objects[-1] and at.isdecimal():
                 return abs(_now() - int(at)) > STALE_MS
-        self._known.keep_note("seen-locks", [*seen[-99:], f"{lock.objects[-1]} {_now()}"])
+        self._known.save_note("seen-locks", [*seen[-99:], f"{lock.objects[-1]} {_now()}"])
         return False
 
     @contextmanager
     def _held(self, mode: str) -> Iterator[None]:
         self._id, self._mode, self._number = os.urandom(8).hex(), mode, 0
         if self._known is not None and mode == "write":
-            self._known.keep_note("lock", [self._id])
+            self._known.save_note("lock", [self._id])
         stop = threading.Event()
         renewer = threading.Thread(target=self._renew_until, args=(stop,), daemon=True)
         try:

@@ -129,7 +129,7 @@ class Pruner:
         )
         if unknown:
             self.warnings.append(
-                f"{counted(unknown, 'chunk')} without a record on this node stayed in {former.folder('chunks')} at "
+                f"{counted(unknown, 'chunk')} without a record on this node stayed in {former.prefix('chunks')} at "
                 f"{self._place.title}: delete that directory if you do not want those recordings"
             )
         return not unknown

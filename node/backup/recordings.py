@@ -114,7 +114,7 @@ class RecordingBackup:
                 if self._pending[-1:] != [session]:
                     self._pending.append(session)
             elif wanted and not is_there:
-                self._lost(
+                self._report_lost(
                     session,
                     chunk,
                     "is missing from this node: `lucid-node restore --all` fetches it from storage nodes",
@@ -123,12 +123,12 @@ class RecordingBackup:
     def _is_stored(self, series: CopySeries, chunk: Chunk) -> bool:
         return self.stored[series].get(series.chunk_id(chunk.file)) == chunk.size + OVERHEAD
 
-    def _lost(self, session: bytes, chunk: Chunk, why: str) -> None:
+    def _report_lost(self, session: bytes, chunk: Chunk, why: str) -> None:
         assert self._reader is not None
         if self._reader.get(DELETIONS, (session,)) is None:  # else it was deleted during this run
             self.faults.add(f"{chunk.name} of session {session.hex()} {why}")
 
-    def write_dossiers(self, pieces: Pieces) -> None:
+    def write_metadata_archives(self, pieces: Pieces) -> None:
         """Add the sealed files that are not chunks, so that a restored node can repair its metadata archives'
         replicas.
         """
@@ -151,7 +151,7 @@ class RecordingBackup:
         )
         for session, chunk, is_new, failure in as_finished(self._upload, todo):
             if failure:
-                self._lost(session, chunk, failure)
+                self._report_lost(session, chunk, failure)
             elif failure is not None:
                 self.stored[self._series].put(self._series.chunk_id(chunk.file), chunk.size + OVERHEAD)
                 self.present += is_new

@@ -85,8 +85,8 @@ class CopySeries:
         """The name of the object that holds the vault."""
         return f"keys/{self.name}"
 
-    def folder(self, kind: str) -> str:
-        """Return the name prefix of the series' `copies`, `pieces` or `chunks`."""
+    def prefix(self, kind: str) -> str:
+        """Return the name prefix of the series' `list_snapshots`, `pieces` or `chunks`."""
         return f"{self.name}/{kind}/"
 
     def piece(self, content: bytes) -> Digest:
@@ -95,7 +95,7 @@ class CopySeries:
 
     def object_of(self, piece: Digest) -> str:
         """Return the object name of a piece."""
-        return f"{self.folder('pieces')}{piece.hex()[:2]}/{piece.hex()}"
+        return f"{self.prefix('pieces')}{piece.hex()[:2]}/{piece.hex()}"
 
     def chunk_id(self, file: Digest) -> bytes:
         """Return the digest that names the object of a sealed chunk."""
@@ -104,13 +104,13 @@ class CopySeries:
     def chunk(self, file: Digest) -> str:
         """Return the object name of a sealed chunk, given the BLAKE3 of its file."""
         name = self.chunk_id(file).hex()
-        return f"{self.folder('chunks')}{name[:2]}/{name}"
+        return f"{self.prefix('chunks')}{name[:2]}/{name}"
 
     def objects(self, place: BackupPlace, kind: str, shard: str = "") -> dict[str, int]:
-        """List the `copies`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes
+        """List the `list_snapshots`, `pieces` or `chunks` with their sizes. Foreign files are left out, so nothing deletes
         them.
         """
-        found = place.names(self.folder(kind) + (f"{shard}/" if shard else ""))
+        found = place.names(self.prefix(kind) + (f"{shard}/" if shard else ""))
         return {name: size for name, size in found.items() if _OBJECT.fullmatch(name)}
 
     def put(self, place: BackupPlace, name: str, plain: bytes) -> int:
@@ -133,7 +133,7 @@ class CopySeries:
 
         return read_sealed(place, name, decrypt)
 
-    def copies(self, place: BackupPlace) -> list[str]:
+    def list_snapshots(self, place: BackupPlace) -> list[str]:
         """Return the names of the snapshots, oldest first."""
         return sorted(self.objects(place, "copies"))
 
@@ -153,7 +153,7 @@ class CopySeries:
 
         The name sorts after `last` even if the clock has gone backwards.
         """
-        name = f"{self.folder('copies')}{max(copy.at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
+        name = f"{self.prefix('copies')}{max(copy.at, int(last.rpartition('/')[2] or '0', 16) + 1):016x}"
         self.put(place, name, pack(copy))
         if self.read(place, name) != copy:  # older snapshots are deleted on the strength of this one
             raise ObjectChangedError(name, place.title)

@@ -83,7 +83,7 @@ class ChunkLocator:
         self._series = CopySeries.all_of(secrets)
         self._table = cache(partial(list_chunks, place=place))
 
-    def holders(self, file: Digest) -> Iterator[tuple[CopySeries, int]]:
+    def locate(self, file: Digest) -> Iterator[tuple[CopySeries, int]]:
         """Yield each series that has a chunk, the newest first, with the size of the object."""
         for series in self._series:
             if (size := self._table(series).get(series.chunk_id(file))) is not None:
@@ -91,7 +91,7 @@ class ChunkLocator:
 
     def size(self, file: Digest) -> int | None:
         """Return the size of a chunk's object, or None if no series has one."""
-        return next((size for _, size in self.holders(file)), None)
+        return next((size for _, size in self.locate(file)), None)
 
 
 def restore(
@@ -118,7 +118,7 @@ def restore(
                     result = _fetch_chunks(home, reader, found.secrets, place, records, progress, all_here=all_here)
                 result = replace(result, sessions=reader.count("sessions"))
         # The settings may name this destination, and its first daily backup must not fill an empty mount point.
-        KnownCopies(home, place).keep_marker_id(
+        KnownCopies(home, place).save_marker_id(
             DestinationKey.of(found.secrets).marker_id(place) or os.urandom(16).hex()
         )
         _sync_small_files(home)
@@ -242,7 +242,7 @@ def _fetch_chunks(
         (file, title), fault = chunk, ""
         room = idle.pop() if idle else mmap(-1, SEALED_BYTES_MAX)
         try:
-            for series, size in locator.holders(file):
+            for series, size in locator.locate(file):
                 try:
                     with memoryview(room) as whole, series.get_into(place, series.chunk(file), whole) as data:
                         files.put(file, data)

@@ -71,7 +71,7 @@ class BackupTrial:
         known, made = KnownCopies(self._home, self._place), BackupDrill(Millis(0), 0, 0, 0, 0, ())
         with alone(self._home), self._locks.reading():
             known.take_listing()
-            catalog, written = SnapshotCatalog(self._place, CopySeries.all_of(self._found.secrets)), known.written()
+            catalog, written = SnapshotCatalog(self._place, CopySeries.all_of(self._found.secrets)), known.written_snapshots()
             if not (names := [name for name in catalog.names() if name in written] or catalog.names()):
                 raise UnavailableError(f"{no_snapshot(catalog)}; `lucid-node backup` creates one")
             self._check_keys()
@@ -84,14 +84,14 @@ class BackupTrial:
                 scratch.config()
                 if has_store(scratch.store):
                     with read_only(scratch.store) as copied:
-                        made = self._compared(copied, records, whole=whole, tell=tell)
+                        made = self._compare(copied, records, whole=whole, tell=tell)
             except ObjectChangedError as error:
                 self._report(error, "the records")
             except NoSpaceError as error:
                 raise UnavailableError(str(error)) from error
             finally:
                 shutil.rmtree(scratch.path, ignore_errors=True)
-                known.keep_note(DAMAGED, sorted({*known.note(DAMAGED), *self._damaged}))
+                known.save_note(DAMAGED, sorted({*known.read_note(DAMAGED), *self._damaged}))
             if not self._faults.count:
                 keep_account(self._home, replace(account_of(self._home), drilled=made.at))
         return replace(made, faults=tuple(self._faults.messages()))
@@ -110,7 +110,7 @@ class BackupTrial:
                 for fault in choose(catalog).faults:
                     self._faults.add(fault)
 
-    def _compared(self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: Told) -> BackupDrill:
+    def _compare(self, copied: Reader, records: RestoredRecords, *, whole: bool, tell: Told) -> BackupDrill:
         at, locator, count = records.copy.at, self._locator, copied.count("sessions")
         stored = absent = done = total = 0
         for file, _ in chunks_in(copied):
@@ -141,7 +141,7 @@ class BackupTrial:
 
     def _read(self, file: Digest, title: str, *, is_reported: bool = True) -> bytes | None:
         """Fetch a sealed chunk; return None if it is absent or damaged."""
-        for series, _ in self._locator.holders(file):
+        for series, _ in self._locator.locate(file):
             name = series.chunk(file)
             try:
                 return series.get(self._place, name)

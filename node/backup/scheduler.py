@@ -55,7 +55,7 @@ class DailyBackup:
         self._wanted, self._woken = list[BackupWork](), trio.Event()
         self.doing: BackupWork | None = None
 
-    def want(self, work: BackupWork) -> None:
+    def request(self, work: BackupWork) -> None:
         """Queue a job, unless it is queued or running already."""
         if work not in {self.doing, *self._wanted}:
             self._wanted.append(work)
@@ -68,18 +68,18 @@ class DailyBackup:
             # Use the absolute difference: a clock that was years ahead during one backup must not delay the next by
             # years.
             if abs(now - account.made) >= DAY_MS and (not account.trouble or abs(now - account.tried) >= AGAIN_MS):
-                self.want(BackupWork.BACKUP)
+                self.request(BackupWork.BACKUP)
             while self._wanted:
                 self.doing = self._wanted.pop(0)
                 try:
-                    await self._do(self.doing)
+                    await self._run_job(self.doing)
                 finally:
                     self.doing = None
             self._woken = trio.Event()
             with trio.move_on_after(LOOK_S):
                 await self._woken.wait()
 
-    async def _do(self, work: BackupWork) -> None:
+    async def _run_job(self, work: BackupWork) -> None:
         readable, writable = os.pipe()
         try:
             with open(writable, "wb") as pipe:

@@ -72,7 +72,7 @@ class SnapshotCatalog:
         every = sorted([*self.readable, *self.damaged], key=lambda name: name.rpartition("/")[2])
         return [name for name in every if series is None or name.startswith(f"{series.name}/")]
 
-    def named(self, wanted: str) -> list[str]:
+    def find_by_id(self, wanted: str) -> list[str]:
         """Return the names of the snapshots with an ID. Raises UsageError if there is none."""
         found = [name for name in self.names() if snapshot_id(name).lstrip("0") == wanted.strip().lower().lstrip("0")]
         if not found:

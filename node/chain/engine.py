@@ -85,7 +85,7 @@ class Engine:
         self._ethereum = Ethereum(evm, law.chain_id, f"lucid-node/{version('lucid-node')}")
         self.verbs: dict[str, Callable[..., Any]] = {
             "build": self._build,
-            "judge": self._judge,
+            "judge": self._validate,
             "replay": self._replay,
             "known": lambda name: self._name(name) in evm,
             "follow": self._follow,
@@ -94,7 +94,7 @@ class Engine:
             "calls": self._calls,
             "places": lambda transactions: [*map(self._place, transactions)],
             "receipts": lambda name: index.receipts_row(evm.receipts(self._name(name))),
-            "anchored": self._anchored,
+            "anchored": self._list_anchored,
             "session_state": partial(session_state, evm),
             "session_calls": partial(session_calls, evm),
             "rpc": self._rpc,
@@ -112,7 +112,7 @@ class Engine:
         asked, parent = terms_from(terms), self._name(terms[0])
         while True:
             name, block = self._evm.build(parent, attributes_of(asked, self._law), transactions)
-            events = events_of(self._evm.built(name))
+            events = events_of(self._evm.get_built(name))
             payload = told(events, block) if events else self._kind(asked, calls_of(block), self._mint(asked)) + block
             if len(payload) <= PAYLOAD_BYTES_MAX:
                 return [name, payload]
@@ -134,7 +134,7 @@ class Engine:
         coins = self._evm.at(parent).balance(terms.recipient)
         return coins >= wanted.gas * int(price)
 
-    def _judge(self, terms: Sequence[Any], name: bytes, payload: bytes) -> None:
+    def _validate(self, terms: Sequence[Any], name: bytes, payload: bytes) -> None:
         asked, (events, block) = terms_from(terms), _split(payload)
         calls, wanted = calls_of(block), self._mint(asked)
         if not events and payload[:1] != self._kind(asked, calls, wanted):
@@ -192,7 +192,7 @@ class Engine:
         ok = self._evm.receipts(found.name)[found.at].ok
         return [found.name, header.block_number, header.timestamp, ok]
 
-    def _anchored(self, first: int, last: int) -> list[Any]:
+    def _list_anchored(self, first: int, last: int) -> list[Any]:
         """List the sessions opened in canonical blocks `first` to `last`, with their progress in that range.
 
         Each entry is [session, owner, opening, latest head or opening, close or None]. The last three are [block
@@ -200,7 +200,7 @@ class Engine:
         """
         found: dict[bytes, list[Any]] = {}
         for number in range(first, last + 1):
-            name = self._evm.numbered(number)
+            name = self._evm.canonical_hash(number)
             if name is None:
                 break
             if not self._evm.has_anchors(name):

@@ -96,7 +96,7 @@ class Executor(Questions):
         said = False
         while True:
             try:
-                return await self._asked(verb, *arguments)
+                return await self._request_once(verb, *arguments)
             except OSError as error:
                 if self.on_full is None:
                     raise
@@ -105,7 +105,7 @@ class Executor(Questions):
                     said = True
             await trio.sleep(FULL_S)
 
-    async def _asked(self, verb: str, *arguments: Any) -> Any:
+    async def _request_once(self, verb: str, *arguments: Any) -> Any:
         fault, result = await self.put(verb, *arguments)
         match fault:
             case VerbFault.NONE:
@@ -124,7 +124,7 @@ class Executor(Questions):
         name, payload = await self.ask("build", of_terms(terms), list(transactions))
         return Digest(name), payload
 
-    async def judge(self, terms: PayloadTerms, name: Digest, payload: bytes) -> None:
+    async def validate(self, terms: PayloadTerms, name: Digest, payload: bytes) -> None:
         """Validate and execute a payload. Raises PayloadRefusedError, or KeyError for an unknown parent."""
         await self.ask("judge", of_terms(terms), name, payload)
 
@@ -150,13 +150,13 @@ class Executor(Questions):
         (found,) = await self.accounts(name, [address])
         return found
 
-    async def tried(self, name: Digest, to: Address, data: bytes, sender: Address) -> Called:
+    async def simulate(self, name: Digest, to: Address, data: bytes, sender: Address) -> Called:
         """Simulate a call on the state after a payload and return the full result."""
         return Called(*await self.ask("call", name, sender, to, data))
 
     async def call(self, name: Digest, to: Address, data: bytes, sender: Address = Address(bytes(20))) -> bytes | None:  # noqa: B008
         """Simulate a call on the state after a payload. Return its output, or None if it reverts."""
-        made = await self.tried(name, to, data, sender)
+        made = await self.simulate(name, to, data, sender)
         return made.output if made.ok else None
 
     async def calls(self, name: Digest, to: Address, datas: Sequence[bytes]) -> list[bytes | None]:
@@ -174,7 +174,7 @@ class Executor(Questions):
         found = await self.ask("places", list(transactions))
         return [None if one is None else TransactionAt(Digest(one[0]), *one[1:]) for one in found]
 
-    async def anchored(self, first: int, last: int) -> list[AnchoredSession]:
+    async def list_anchored(self, first: int, last: int) -> list[AnchoredSession]:
         """Return the sessions opened in canonical blocks `first` to `last`."""
         return [
             AnchoredSession(

@@ -90,24 +90,24 @@ class Chain:
         host.on_fact(ExecutePayload, self._asked.send_nowait)
         host.on_fact(BuildPayload, self._asked.send_nowait)
         host.on_fact(NewBlock, lambda _fact: self._stirred.set())
-        host.on_fact(Delivered, self._delivered)
-        host.on_fact(BeginsLater, self._tell_of_window)
+        host.on_fact(Delivered, self._on_delivered)
+        host.on_fact(BeginsLater, self._log_missing_history)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, reporting startup once the executor has caught up. The host must already be running."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self.executor.run)
-            self._host.tell(Subscribe(TOPIC))
+            self._host.submit(Subscribe(TOPIC))
             self._began = self.participant.head().height
             await self._catch_up(self.participant.head().id)
             await self._settle()
             task_status.started()
             nursery.start_soon(self._answer)
             nursery.start_soon(self._follow)
-            nursery.start_soon(self._learn)
-            nursery.start_soon(self._spread_again)
+            nursery.start_soon(self._load_senders)
+            nursery.start_soon(self._rebroadcast)
 
-    def _tell_of_window(self, fact: BeginsLater) -> None:
+    def _log_missing_history(self, fact: BeginsLater) -> None:
         """Log that no peer still has the blocks that this node needs."""
         mend = (
             "run `lucid-node checkpoint load FILE` with a checkpoint from another node, "
@@ -125,18 +125,18 @@ class Chain:
         """Handle the participant's requests one at a time, because the executor is single-threaded."""
         async for asked in self._asks:
             if isinstance(asked, ExecutePayload):
-                await self._judge(asked)
+                await self._validate_payload(asked)
             else:
                 await self._build(asked)
 
-    async def _judge(self, asked: ExecutePayload) -> None:
+    async def _validate_payload(self, asked: ExecutePayload) -> None:
         header, payload = asked.block.header, asked.block.body.payload
         try:
             try:
-                await self.executor.judge(asked.terms, header.payload, payload)
+                await self.executor.validate(asked.terms, header.payload, payload)
             except KeyError:
                 await self._catch_up(header.parent)
-                await self.executor.judge(asked.terms, header.payload, payload)
+                await self.executor.validate(asked.terms, header.payload, payload)
         except KeyError:
             # An ancestor was not stored here. That is not the proposer's fault, and a restart fetches it again.
             mend = "restart the node to fetch the missing blocks from its peers"
@@ -144,9 +144,9 @@ class Chain:
             return
         except PayloadRefusedError as error:
             self._log.warning("payload.refused", slot=header.slot, proposer=header.entity, reason=str(error))
-            self._host.tell(PayloadJudged(asked.call, False))
+            self._host.submit(PayloadJudged(asked.call, False))
             return
-        self._host.tell(PayloadJudged(asked.call, True))
+        self._host.submit(PayloadJudged(asked.call, True))
 
     async def _build(self, asked: BuildPayload) -> None:
         terms = asked.terms
@@ -155,7 +155,7 @@ class Chain:
         )
         own += await oracle_updates.orders(self.executor, terms, asked.state)
         account = terms.recipient if terms.recipient in self._keys else self._account
-        signed = await self._signed(terms.parent, own, account)
+        signed = await self._sign_calls(terms.parent, own, account)
         # These calls use the account's next nonces, so its other pending transactions go into a later block.
         waiting = self.mempool.best(BASE_FEE, [account] if signed else [])
         try:
@@ -165,11 +165,11 @@ class Chain:
                 "payload.unbuilt", slot=terms.slot, reason=str(error), mend="the pending transactions have been dropped"
             )
             self.mempool = Mempool()
-            self._tell_of_mempool()
+            self._notify_mempool_state()
             return
-        self._host.tell(PayloadBuilt(asked.call, name, payload))
+        self._host.submit(PayloadBuilt(asked.call, name, payload))
 
-    async def _signed(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:
+    async def _sign_calls(self, parent: Digest, own: Sequence[Order], payer: Address) -> list[bytes]:
         """Sign the calls that start this node's payload. The first one mints the previous block's reward."""
         law, account = self.executor.law, await self.executor.account(parent, payer)
         fee = min(MINT_FEE_WEI, account.wei // max(1, sum(one.gas for one in own)))
@@ -228,7 +228,7 @@ class Chain:
         self.mempool.settle(found)
         lucid = await self.executor.lucid(name, self._account)
         self.balance = AccountBalance(self._account, found[self._account].wei, lucid)
-        self._tell_of_mempool()
+        self._notify_mempool_state()
         self.head, self.head_slot = name, head.slot
         self.final_number, self._final = final
         moved, self._moved = self._moved, trio.Event()
@@ -239,7 +239,7 @@ class Chain:
 
     # ------------------------------------------------------------------ transactions
 
-    def judge(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
+    def validate_gossip(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
         """Validate a gossiped transaction."""
         del topic, author
         try:
@@ -248,24 +248,24 @@ class Chain:
             return Acceptance.REJECT
         return Acceptance.ACCEPT
 
-    def _delivered(self, fact: Delivered) -> None:
+    def _on_delivered(self, fact: Delivered) -> None:
         if fact.topic != TOPIC:
             return
         try:
-            self.mempool.take(read(fact.data, self.executor.law.chain_id), fact.data)
+            self.mempool.add(read(fact.data, self.executor.law.chain_id), fact.data)
         except (DuplicateTransactionError, MalformedError) as error:
             self._log.debug("transaction.left", reason=str(error) or "known")
         self._arrived.set()
-        self._tell_of_mempool()
+        self._notify_mempool_state()
 
-    def _tell_of_mempool(self) -> None:
+    def _notify_mempool_state(self) -> None:
         """Notify the consensus when the mempool becomes empty or non-empty, so that a proposer publishes if needed."""
         is_empty = not len(self.mempool)
         if is_empty != self._told_empty:
             self._told_empty = is_empty
-            self._host.tell(MempoolChanged(is_empty))
+            self._host.submit(MempoolChanged(is_empty))
 
-    async def _learn(self) -> None:
+    async def _load_senders(self) -> None:
         """Look up the accounts of senders that are new since the last head."""
         while True:
             await self._arrived.wait()
@@ -274,7 +274,7 @@ class Chain:
             for sender, known in zip(whose, await self.executor.accounts(self.head, whose), strict=True):
                 self.mempool.learn(sender, *known)
 
-    async def _spread_again(self) -> None:
+    async def _rebroadcast(self) -> None:
         """Rebroadcast pending local transactions.
 
         Gossip sends a message once. No peer may have received it, or all may have dropped it for a block that was later
@@ -291,7 +291,7 @@ class Chain:
             if not due:
                 continue
             for data in [one for one in self.mempool.best(BASE_FEE) if one in due][:AGAIN_MOST]:
-                self._host.tell(Publish(TOPIC, data))
+                self._host.submit(Publish(TOPIC, data))
 
     @property
     def tags(self) -> dict[str, Digest]:
@@ -341,8 +341,8 @@ class Chain:
         one = read(data, self.executor.law.chain_id)
         if not self.mempool.knows(one.sender):
             self.mempool.learn(one.sender, *await self.account_of(one.sender))
-        self.mempool.take(one, data)
+        self.mempool.add(one, data)
         self._submitted[one.hash] = 0
-        self._tell_of_mempool()
-        self._host.tell(Publish(TOPIC, data))
+        self._notify_mempool_state()
+        self._host.submit(Publish(TOPIC, data))
         return one

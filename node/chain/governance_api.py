@@ -69,12 +69,12 @@ class Governing:
         self._outbox = outbox
         self._now = now
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
-        control.register(governance_calls.GOVERNANCE, self._standing)
+        control.register(governance_calls.GOVERNANCE, self._overview)
         control.register(governance_calls.GOVERN, self._govern)
 
-    async def _standing(self, _request: Request[NoFields]) -> GovernanceOverview:
+    async def _overview(self, _request: Request[NoFields]) -> GovernanceOverview:
         """Return the parameters, the payout signers and the proposals."""
         executor = self._chain.executor
         head = self._chain.head
@@ -91,7 +91,7 @@ class Governing:
             "parameters": cast(list[GovernedParameter], await parameters(executor, head)),
             "signers": [signer.hex() for signer in await signers_of(executor, head)],
             "proposals": [
-                self._told(one, count, height, *await voters(executor, head, one.snapshot, account))
+                self._format_proposal(one, count, height, *await voters(executor, head, one.snapshot, account))
                 for one, count in zip(listed, counts, strict=True)
             ],
         }
@@ -100,7 +100,7 @@ class Governing:
         _, said, *_ = await self._chain.rpc("eth_blockNumber", "[]")
         return int(said.strip('"'), 16)
 
-    def _told(self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool) -> ProposalRow:
+    def _format_proposal(self, one: Proposal, count: BallotCount, height: int, eligible: int, may_vote: bool) -> ProposalRow:
         """Describe a proposal. `until` is the earliest time its state can end, since a slot has at most one block."""
         last = one.snapshot + _ENDS[count.state] if count.state in _ENDS else None
         ahead_ms = 0 if last is None else 1_000 * self._chain.executor.law.slot_s * max(0, last - height)
@@ -125,12 +125,12 @@ class Governing:
 
     async def _govern(self, request: Request[GovernArguments]) -> GovernResult:
         """Propose, vote or execute, and wait for finality. With `look`, only report the cost."""
-        name, data = await self._asked(request)
+        name, data = await self._build_call(request)
         account = self._outbox.address
         key = (GOVERNANCE, keccak256(data))
         status = self._outbox.status(key)
         if status is not None and status.state in (CallState.FINAL, CallState.FAILED):
-            await self._outbox.let_go(key)  # check the request against the contracts' current state
+            await self._outbox.delete_finished(key)  # check the request against the contracts' current state
             status = None
         facts: GovernResult = {
             "proposal": name.hex(),
@@ -140,7 +140,7 @@ class Governing:
             "final": False,
         }
         if status is None:
-            order = await self._tried(data)
+            order = await self._dry_run(data)
             facts["takes"] = str(order.gas * FEE_WEI)
             await request.progress(facts)
             if request.args.get("look") is True:
@@ -159,7 +159,7 @@ class Governing:
                 break
         return facts
 
-    async def _asked(self, request: Request[GovernArguments]) -> tuple[Digest, bytes]:
+    async def _build_call(self, request: Request[GovernArguments]) -> tuple[Digest, bytes]:
         """Return the proposal ID and the contract call data for a request. Raises UsageError."""
         match request.args["do"]:
             case "propose":
@@ -171,10 +171,10 @@ class Governing:
                 support = Support.__members__.get(request.text("support").upper())
                 if support is None:
                     raise UsageError("a vote must be for, against or abstain")
-                name = (await self._found(request)).name
+                name = (await self._find_proposal(request)).name
                 return name, calldata("Governance", "vote", name, support)
             case "execute":
-                found = await self._found(request)
+                found = await self._find_proposal(request)
                 return found.name, execution_of(found)
             case _:
                 raise UsageError("the argument do must be propose, vote or execute")
@@ -189,7 +189,7 @@ class Governing:
             change = set_parameter(await self._parameter(request.text("parameter")), value)
         else:
             raise UsageError("a proposal requires either a parameter and its value, or three signers")
-        made = await self._chain.executor.tried(self._chain.head, *change, PLACES["Governance"])
+        made = await self._chain.executor.simulate(self._chain.head, *change, PLACES["Governance"])
         if not made.ok:
             raise UsageError(_why(*refusal(made)))
         return change
@@ -203,7 +203,7 @@ class Governing:
                 return name
         raise UsageError(f"there is no parameter {said!r}: choose one of {', '.join(names)}")
 
-    async def _found(self, request: Request[GovernArguments]) -> Proposal:
+    async def _find_proposal(self, request: Request[GovernArguments]) -> Proposal:
         """Find a proposal by ID prefix. Raises UsageError."""
         begins = request.text("proposal").lower()
         listed = await proposals(self._chain, await self._height())
@@ -213,10 +213,10 @@ class Governing:
             raise UsageError(f"{many} with {begins!r}: run `lucid-node governance list` to list them")
         return found[0]
 
-    async def _tried(self, data: bytes) -> Order:
+    async def _dry_run(self, data: bytes) -> Order:
         """Dry-run a contract call and return it with its gas limit. Raises CheckFailedError or UnavailableError."""
         account = self._outbox.address
-        made = await self._chain.executor.tried(self._chain.head, PLACES["Governance"], data, account)
+        made = await self._chain.executor.simulate(self._chain.head, PLACES["Governance"], data, account)
         if not made.ok:
             raise CheckFailedError(_why(*refusal(made)))
         order = Order(PLACES["Governance"], data, intrinsic_gas(data) + made.gas_used * 3 // 2)

@@ -77,7 +77,7 @@ class Mempool:
         """The senders whose accounts have not been looked up yet."""
         return tuple(sender for sender in self._waiting if sender not in self._accounts)
 
-    def take(self, one: Transaction, data: bytes) -> None:
+    def add(self, one: Transaction, data: bytes) -> None:
         """Add a transaction. Raises DuplicateTransactionError, or MalformedError with the reason for rejecting it."""
         if one.hash in self._hashes:
             raise DuplicateTransactionError
@@ -129,9 +129,9 @@ class Mempool:
         """Set each account's nonce and balance at a new head, and drop included or unaffordable transactions."""
         self._accounts = dict(accounts)
         for sender in self.senders:
-            self._let_go(sender)
+            self._drop_stale(sender)
 
-    def _let_go(self, sender: Address) -> None:
+    def _drop_stale(self, sender: Address) -> None:
         """Drop a known account's transactions that have a used nonce or that it cannot afford."""
         if sender in self._accounts:
             nonce, wei = self._accounts[sender]
@@ -142,7 +142,7 @@ class Mempool:
     def learn(self, sender: Address, nonce: int, wei: int) -> None:
         """Record a new sender's account at the current head."""
         self._accounts[sender] = nonce, wei
-        self._let_go(sender)
+        self._drop_stale(sender)
 
     def split(self) -> tuple[list[bytes], list[bytes]]:
         """Return the executable transactions, and those queued behind a nonce gap."""

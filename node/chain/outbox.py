@@ -160,7 +160,7 @@ class Outbox:
         """Return `subjects` together with every session that was ever anchored."""
         return tuple(dict.fromkeys([*self._final.sessions(), *self._statuses]))
 
-    def beginning(self, prefix: Key) -> list[CallStatus]:
+    def statuses_with_prefix(self, prefix: Key) -> list[CallStatus]:
         """Return the status of every call whose key starts with `prefix`."""
         known, rest = self._statuses.get(prefix[0], {}), prefix[1:]
         final = [
@@ -170,7 +170,7 @@ class Outbox:
         ]
         return final + [one for key, one in known.items() if key[: len(prefix)] == prefix]
 
-    async def let_go(self, prefix: Key) -> None:
+    async def delete_finished(self, prefix: Key) -> None:
         """Delete the finished calls whose keys start with `prefix`, once they are no longer needed.
 
         The calls that anchor a session are kept, because its evidence is built from them.
@@ -240,7 +240,7 @@ class Outbox:
         """Update the status of every call, and sign and send those that are neither included nor pending."""
         # Read finality first, so that the branch searched afterwards contains all final blocks.
         head, final = self._chain.head, self._chain.final_number
-        passed = await self._passed()
+        passed = await self._find_superseded_transfers()
         nonce, wei = await self._chain.account_of(self.address)
         asked = [one for call in self._calls.values() for one in call.hashes] + [*self._adopted.values()]
         found = dict(zip(asked, await self._chain.places_of(asked), strict=True))
@@ -250,7 +250,7 @@ class Outbox:
                 # A pending call keeps its nonce until it is included. Otherwise later calls would be sent twice.
                 if key in self._adopted and not (call.signed and self._chain.waits(hash_of(call.signed))):
                     earlier = (self._adopted.pop(key), *call.hashes)[:EARLIER_MAX]
-                    await self._keep(key, replace(call, signed=b"", earlier=earlier))
+                    await self._save(key, replace(call, signed=b"", earlier=earlier))
                 if await self._is_in(key, self._calls[key], found, final):
                     continue
                 if call.signed in passed:
@@ -263,10 +263,10 @@ class Outbox:
                         )
                         await self._end(key, replace(call, name=head, block=final))
                         continue
-                    await self._keep(key, _unsigned(call))
+                    await self._save(key, _unsigned(call))
                 await self._send_next(key)
 
-    async def _passed(self) -> dict[bytes, bool]:
+    async def _find_superseded_transfers(self) -> dict[bytes, bool]:
         """Map each transfer whose nonce is used in a final block to whether all blocks that could hold it are
         stored.
         """
@@ -308,7 +308,7 @@ class Outbox:
         if not ok and len(places) < TRIES and not _is_transfer(call):
             if call.signed and found.get(hash_of(call.signed)) is not None:
                 self._log.warning("call.refused", key="/".join(map(_word, key)), block=number)
-                await self._keep(key, _unsigned(call))
+                await self._save(key, _unsigned(call))
                 self.on_refused(key)
             return False
         if number <= final:
@@ -330,7 +330,7 @@ class Outbox:
             what = nonce, call.to, call.data, call.gas
             data = sign(self._secret, self._chain_id, *what, value=call.value, tip=tip, fee=fee)
             call = replace(_unsigned(call), signed=data)
-            await self._keep(key, call)
+            await self._save(key, call)
         self._set(key, CallStatus(CallState.SENT))
         return await self._spread(key, call.signed)
 
@@ -345,7 +345,7 @@ class Outbox:
                 return False
         return True
 
-    async def _keep(self, key: Key, call: WantedCall) -> None:
+    async def _save(self, key: Key, call: WantedCall) -> None:
         await self._store.commit([Put(OUTBOX, key, pack(call))])
         self._note(key, call)
 
@@ -356,7 +356,7 @@ class Outbox:
             self._transfers[key] = read(call.signed, self._chain_id).nonce
 
     async def _end(self, key: Key, call: WantedCall, time: int | None = None) -> None:
-        await self._keep(key, call)
+        await self._save(key, call)
         del self._calls[key]
         self._set_final(key, call, time)
 

@@ -61,7 +61,7 @@ class Pruning:
         """How long to wait for a request before the next slice, or None if no pruning is in progress."""
         return None if self._left is None else self._pause_s
 
-    def wanted(self, first: int, accounts: int) -> int:
+    def request(self, first: int, accounts: int) -> int:
         """Start pruning payloads before `first` and state before `accounts`, if worthwhile. Return the database
         size.
         """
@@ -73,7 +73,7 @@ class Pruning:
             and self._rows.begin_successor(expected)
         ):
             self._window = _StaysFrom(first, min(accounts, self._height))
-            self._left, self._pause_s = self._staying(), SLICE_S
+            self._left, self._pause_s = self._retained_rows(), SLICE_S
         return size
 
     def work(self) -> None:
@@ -85,9 +85,9 @@ class Pruning:
             for key, value in self._left:
                 slice_[key] = value
                 if len(slice_) >= SLICE_ROWS or time.monotonic() >= ends:
-                    self._rows.succeed_with(slice_.items())
+                    self._rows.add_to_successor(slice_.items())
                     return
-            self._rows.succeed_with(slice_.items())
+            self._rows.add_to_successor(slice_.items())
             self._finish()
         except (
             OSError,
@@ -102,14 +102,14 @@ class Pruning:
         return int(self._evm.header(self._evm.head).block_number)
 
     def _is_copied(self, key: bytes) -> bool:
-        return key in self._slice or self._rows.has_succeeded(key)
+        return key in self._slice or self._rows.is_in_successor(key)
 
-    def _staying(self) -> Iterator[tuple[bytes, bytes]]:
+    def _retained_rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield the retained rows of the canonical branch. Other branches are re-executed if they are needed."""
         if (head := self._rows.get(index.HEAD)) is not None:
             yield index.HEAD, head
         yield index.ACCOUNTS, self._window.accounts.to_bytes(8, "big")
-        yield from self._given()
+        yield from self._recipient_rows()
         for number in (0, *range(self._window.first, self._height + 1)):
             yield from self._payload(number)
         for number in (0, *range(self._window.accounts, self._height + 1)):
@@ -119,17 +119,17 @@ class Pruning:
         """Copy the rows added in the meantime, including any branch that has become canonical, and switch over."""
         self._rows.catch_up()
         for number in range(self._window.accounts, self._height + 1):
-            name = self._evm.numbered(number)
-            if name is not None and not self._rows.has_succeeded(index.payload_key(name)):
+            name = self._evm.canonical_hash(number)
+            if name is not None and not self._rows.is_in_successor(index.payload_key(name)):
                 for key, value in (*self._payload(number), *self._accounts(number)):
-                    self._rows.succeed_with([(key, value)])
+                    self._rows.add_to_successor([(key, value)])
         if self._rows.end_successor():
             self._rows.commit([(SIZE, self._rows.size().to_bytes(8, "big"))])
             self._left = None
         else:
             self._left, self._pause_s = iter(()), READERS_S
 
-    def _given(self) -> Iterator[tuple[bytes, bytes]]:
+    def _recipient_rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield the row of accounts that received LUCID before the window and may still hold some. The last one
         wins.
         """
@@ -141,7 +141,7 @@ class Pruning:
 
     def _payload(self, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows of a canonical payload, its receipts and its transactions' positions."""
-        name = self._evm.numbered(number)
+        name = self._evm.canonical_hash(number)
         if name is None:
             return
         payload = self._rows.get(index.payload_key(name))
@@ -155,6 +155,6 @@ class Pruning:
                 yield key, value
 
     def _accounts(self, number: int) -> Iterator[tuple[bytes, bytes]]:
-        name = self._evm.numbered(number)
+        name = self._evm.canonical_hash(number)
         if name is not None and (header := self._rows.get(name)) is not None:
             yield from rows_below(header_fields(header, Digest(name))[STATE_ROOT], self._rows.get, self._is_copied)

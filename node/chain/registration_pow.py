@@ -49,14 +49,14 @@ class Admitting:
                     continue
                 self._log.info("chain.registering", difficulty=wanted.difficulty)
                 start = trio.current_time()
-                nonce = await self._searched(wanted)
+                nonce = await self._search(wanted)
                 if nonce is not None:
                     self._log.info("chain.proof", seconds=round(trio.current_time() - start, 1))
-                    self._host.tell(ProofFound(wanted.call, nonce))
+                    self._host.submit(ProofFound(wanted.call, nonce))
         finally:
             self._wanted = None  # the thread stops after its current attempt
 
-    async def _searched(self, wanted: Prove) -> bytes | None:
+    async def _search(self, wanted: Prove) -> bytes | None:
         """Find a nonce with enough work. Return None if the request is superseded.
 
         This uses a dedicated thread, because restoring a pool thread's priority would require root.

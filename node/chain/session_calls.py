@@ -38,7 +38,7 @@ def session_state(evm: Evm, session: bytes) -> list[Any] | None:
 def session_calls(evm: Evm, session: bytes, first: int) -> list[Any]:
     """Return the session's calls in the next canonical block that has any, and the number to resume at, or None."""
     for number in range(first, first + PAGE_BLOCKS):
-        name = evm.numbered(number)
+        name = evm.canonical_hash(number)
         if name is None:
             return [[], None]
         if calls := [*_calls_in(evm, name, session)]:

@@ -53,7 +53,7 @@ def between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
         low, high = 0, height + 1
         while low < high:
             middle = (low + high) // 2
-            name = evm.numbered(middle)
+            name = evm.canonical_hash(middle)
             low, high = (low, middle) if name is not None and holds(name) else (middle + 1, high)
         return low
 
@@ -62,18 +62,18 @@ def between(evm: Evm, begins_s: int, ends_s: int) -> list[Any]:
 
     end = since(ends_s)
     whole = first(lambda name: evm.payload(name) is not None)
-    return [since(begins_s), end - 1, evm.numbered(end - 1) if end else None, whole]
+    return [since(begins_s), end - 1, evm.canonical_hash(end - 1) if end else None, whole]
 
 
 def named_in(evm: Evm, first: int, last: int) -> list[list[bytes]]:
     """Return the accounts that received LUCID in blocks `first` to `last`, and those given registration grants."""
     token, transfer = PLACES["LucidToken"], topic("LucidToken", "Transfer")
     given, registered = set[bytes](), set[bytes]()
-    if first <= 1 or evm.numbered(first - 1) is None:
+    if first <= 1 or evm.canonical_hash(first - 1) is None:
         before = evm.node(GIVEN) or b""
         given |= {before[at : at + _ACCOUNT] for at in range(0, len(before), _ACCOUNT)}
     for number in range(first, last + 1):
-        name = evm.numbered(number)
+        name = evm.canonical_hash(number)
         row, payload = (None, None) if name is None else (evm.node(receipts_key(name)), evm.payload(name))
         if row is not None and transfer in row:
             logs = [log for one in read_receipts(row) for log in one.logs]

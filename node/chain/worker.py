@@ -63,7 +63,7 @@ def main(fd: str, folder: str, chain_id: str, began_s: str, slot_s: str) -> None
         evm = Evm(rows, law)
         pruning = Pruning(evm, rows)
         engine = Engine(evm, law)
-        engine.verbs["prune"] = pruning.wanted
+        engine.verbs["prune"] = pruning.request
         serve(connection, engine, pruning)
 
 

@@ -50,7 +50,7 @@ def again(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 def _listed(home: Home) -> list[SignedAgreement]:
     """Return the valid grants, starting with those that let this node connect to others."""
-    return sorted(Agreements(home.agreements).kept(now()), key=lambda one: not one.key)
+    return sorted(Agreements(home.agreements).list_valid(now()), key=lambda one: not one.key)
 
 
 def _line(one: SignedAgreement) -> str:
@@ -99,7 +99,7 @@ def agreeing(home: Home, ask: Asked, invitation: Invitation) -> Agree:
         both = await trio.to_thread.run_sync(pair, key, phrase)
         async with passage(ask, where(invitation) | {"again": True}) as door:
             signed = await agree(door, invitation.host, both.public, key, partial(_signed, ask))
-        Agreements(home.agreements).keep(signed, now())
+        Agreements(home.agreements).save(signed, now())
         until = moment(signed.agreement.until)
         return (
             f"You may reconnect until {until} with `lucid-node connect --grant` and this phrase; write it down: "

@@ -60,7 +60,7 @@ def _socks(home: Home, config: Config, console: Console, until: ExitStack) -> En
 
     line = console.progress("tor")
     try:
-        return until.enter_context(outside_meanwhile(home, config, line.tell))
+        return until.enter_context(outside_meanwhile(home, config, line.show))
     finally:
         line.end()
 
@@ -171,7 +171,7 @@ def _choice(args: argparse.Namespace, catalog: SnapshotCatalog, target: Home) ->
     """Return the snapshot that the options name, the one that an interrupted restore started with, or the best."""
     title = catalog.place.title
     if args.snapshot is not None:
-        if (name := catalog.named(args.snapshot)[-1]) in catalog.damaged:
+        if (name := catalog.find_by_id(args.snapshot)[-1]) in catalog.damaged:
             raise ObjectChangedError(name, title)
         return RestoreChoice(catalog.readable[name])
     if args.at is not None:

@@ -21,7 +21,7 @@ def delete(args: argparse.Namespace, home: Home, console: Console) -> int:
     new = [plan for plan in plans if plan["deletion"] is None]
     for line in _planned(plans):
         console.say(line)
-    if new and not console.agrees("Delete?", "nothing was deleted", yes=args.yes):
+    if new and not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
         return NO
     done = [
         ask_or_do(home, "delete", {"session": plan["session"], "reason": args.reason}, args.passphrase_file)
@@ -60,7 +60,7 @@ def _delete_unknown(args: argparse.Namespace, home: Home, console: Console) -> i
             f"{counted(len(found['sessions']), 'session')}. They could be played again if their records were restored "
             "from a store or from the network."
         )
-        if not console.agrees("Delete?", "nothing was deleted", yes=args.yes):
+        if not console.confirm("Delete?", "nothing was deleted", yes=args.yes):
             return NO
         confirmed = {name: found[name] for name in ("files", "bytes", "sessions")}
         found = ask_or_do(home, "delete_unknown", {"confirmed": confirmed}, args.passphrase_file)

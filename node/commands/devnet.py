@@ -65,7 +65,7 @@ async def _watch(net: Devnet, console: Console, *, once: bool) -> None:
     drawn = 0
     reported = False
     while True:
-        await net.look()
+        await net.refresh()
         if console.is_live:
             drawn = console.redraw(net.screen(), drawn)
         if net.connected_s is not None and not reported:

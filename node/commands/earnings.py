@@ -31,7 +31,7 @@ def earnings(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Print the rewards and payouts, and optionally write them to a CSV file."""
     home.check()
     progress = console.progress("Scanning blocks")
-    rewards, last = rewards_of(home, lambda said: progress.tell(f"Scanning blocks: {said}"))
+    rewards, last = rewards_of(home, lambda said: progress.show(f"Scanning blocks: {said}"))
     progress.end()
     rewards = [one for one in rewards if one["time"] >= (args.since or 0)]
     rows = months(home, rewards, last["now"])
@@ -50,7 +50,7 @@ def _payouts(home: Home, console: Console, since: int) -> tuple[list[Mapping[str
     """Return the payouts of periods that ended since a time, or the reason why they are unavailable."""
     progress = console.progress("Payouts")
     try:
-        found = ask(home.path, "payouts", progress=lambda said: progress.tell(said["doing"]))
+        found = ask(home.path, "payouts", progress=lambda said: progress.show(said["doing"]))
     except CommandError as error:
         return [], str(error)
     finally:

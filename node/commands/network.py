@@ -144,8 +144,8 @@ def join(args: argparse.Namespace, home: Home, console: Console) -> int:
     home.check()
     signed, terms = load(Path(args.file))
     carrier_of(home, terms)
-    if not home.network.exists() and (args.replicas_gb is not None or home.leaves_open("replicas_gb")):
-        home.choose({"replicas_gb": room_to_offer(args.replicas_gb, home, console)})
+    if not home.network.exists() and (args.replicas_gb is not None or home.is_unset("replicas_gb")):
+        home.write_settings({"replicas_gb": room_to_offer(args.replicas_gb, home, console)})
     keep(home, write_file(signed, _comments(terms)), first=True)
     offered = home.config().replicas_gb
     console.say(f"{home.path} has joined {terms.genesis.name}. Sessions recorded from now on belong to it.")

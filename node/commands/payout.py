@@ -73,7 +73,7 @@ def found(args: argparse.Namespace, home: Home, console: Console) -> int:
         "first_month": args.first_month,
     }
     progress = console.progress("Setting up")
-    made = ask(home.path, "found_payouts", asked, progress=lambda said: progress.tell(said["doing"]))
+    made = ask(home.path, "found_payouts", asked, progress=lambda said: progress.show(said["doing"]))
     progress.end()
     payouts = unpack(Payouts, bytes.fromhex(made["payouts"]))
     now = Millis(time.time_ns() // 1_000_000)
@@ -164,7 +164,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
         console.say("The Ledger shows only each transaction's ID. Compare them:")
         for one in orders:
             console.say(f"  {txid(one.raw).hex().upper()}  {written(one.to)}{one.amount / USDT:>16,.6f} USDT")
-    if not console.agrees("Sign this?", "nothing was signed", yes=args.yes):
+    if not console.confirm("Sign this?", "nothing was signed", yes=args.yes):
         return NO
     signing = [Address(bytes.fromhex(one)) for one in found["signers"]]
     with signer(home, args.by, args.passphrase_file, signing) as key:
@@ -206,7 +206,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(str(error)) from error
     progress = console.progress("Sending", "")
     with in_memory(pack(whole)) as fd:
-        show_progress = lambda said: progress.tell(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
+        show_progress = lambda said: progress.show(f"{said['done']} of {said['of']} transactions finished")  # noqa: E731
         found = ask(home.path, "send_batch", fd=fd, progress=show_progress)
     progress.end()
     payments = [one for one in found["transactions"] if one["account"] is not None]
@@ -302,7 +302,7 @@ def _passed(file: BatchFile, home: Home, console: Console) -> dict[str, Any]:
     """Distribute a batch to the signers' nodes through the daemon, and print which of them received it."""
     progress = console.progress("Distributing")
     with in_memory(pack(file)) as fd:
-        show_progress = lambda said: progress.tell(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
+        show_progress = lambda said: progress.show(f"Sent to {said['done']} of {said['of']} nodes")  # noqa: E731
         found = ask(home.path, "pass_batch", fd=fd, progress=show_progress)
     progress.end()
     problems = [one for one in found["nodes"] if one["problem"] is not None]

@@ -62,7 +62,7 @@ def check(args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UsageError(f"{args.file} is not a payroll ({error}): `lucid-node payroll export` writes one") from error
     progress = console.progress("Payroll")
     with in_memory(data) as fd:
-        found = ask(home.path, "check_payroll", fd=fd, progress=lambda said: progress.tell(said["doing"]))
+        found = ask(home.path, "check_payroll", fd=fd, progress=lambda said: progress.show(said["doing"]))
     progress.end()
     if found["difference"] is None:
         console.say(
@@ -81,7 +81,7 @@ def _closed(args: argparse.Namespace, home: Home, console: Console) -> tuple[Map
     """Ask the daemon to close a payout period, and return its summary and the stored payroll."""
     home.check()
     progress = console.progress("Payroll")
-    facts = ask(home.path, "payroll", {"month": args.month}, progress=lambda said: progress.tell(said["doing"]))
+    facts = ask(home.path, "payroll", {"month": args.month}, progress=lambda said: progress.show(said["doing"]))
     progress.end()
     return facts, read_payroll(contents(facts["file"], PAYROLL_BYTES_MAX, "payroll"))
 

@@ -186,7 +186,7 @@ async def _show(subject: Subject, console: Console, recorder: Recorder, _opening
     try:
         while True:
             if subject.total is None:
-                progress.tell(line_of(recorder, has_pictures=subject.can_pause))
+                progress.show(line_of(recorder, has_pictures=subject.can_pause))
             else:
                 progress.update(recorder.figures.sealed, f"({counted(recorder.figures.chunks, 'chunk')})")
             await trio.sleep(0.5)
@@ -242,7 +242,7 @@ async def _suspended(recorder: Recorder) -> None:
         async for _ in signals:
             was_paused = recorder.paused
             recorder.pause("paused at the terminal")
-            await recorder.settled()
+            await recorder.wait_settled()
             await trio.sleep(0.5)  # let the journals write everything
             os.kill(os.getpid(), signal.SIGSTOP)
             if not was_paused:

@@ -35,7 +35,7 @@ def begin(args: argparse.Namespace, _home: Home, console: Console) -> int:
     phrase = new_passphrase(args.passphrase_file, "the release keys")
     names = [*(f"{role}-{number + 1}" for role, (count, _) in KEYS.items() for number in range(count)), ONLINE]
     made = {name: Secrets.generate() for name in names}
-    folder.begin(
+    folder.create(
         {role: [public(made[name].identity.public) for name in names if name.startswith(role)] for role in KEYS},
         public(made[ONLINE].identity.public),
     )
@@ -74,7 +74,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
     folder = ReleaseFolder(Path(args.folder))
     version = build.version_of(checkout)
     before = folder.releases()
-    if any(one.version == version for one in before) or folder.had(version):
+    if any(one.version == version for one in before) or folder.was_released(version):
         raise UsageError(
             f"version {version} was already published in {folder.path}, and nodes may be running it: "
             "raise the version in pyproject.toml"
@@ -96,7 +96,7 @@ def publish(args: argparse.Namespace, _home: Home, console: Console) -> int:
                     python,
                     machine,
                     kept / where,
-                    lambda done, most: progress.tell(f"wheels: {done} of {most}"),  # noqa: B023 - it is called at once
+                    lambda done, most: progress.show(f"wheels: {done} of {most}"),  # noqa: B023 - it is called at once
                 )
             finally:
                 progress.end()
@@ -170,7 +170,7 @@ def _signers(args: argparse.Namespace) -> list[Any]:
 def _tell(folder: ReleaseFolder, console: Console, **more: Sequence[str]) -> int:
     """Print the repository's releases, keys and missing signatures."""
     releases = folder.releases()
-    lacks = folder.lacks()
+    lacks = folder.missing_signatures()
     until = folder.expires()
     root = folder.root
     for one in releases:

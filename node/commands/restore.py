@@ -50,7 +50,7 @@ def bring(wanted: str, home: Home, console: Console) -> None:
 def _ask(home: Home, console: Console, arguments: Mapping[str, Any]) -> dict[str, Any]:
     line = console.progress("restoring")
     try:
-        return ask(home.path, "restore", arguments, progress=lambda facts: line.tell(_progress(facts)))
+        return ask(home.path, "restore", arguments, progress=lambda facts: line.show(_progress(facts)))
     finally:
         line.end()
 

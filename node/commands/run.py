@@ -80,7 +80,7 @@ async def _run(args: argparse.Namespace, home: Home, console: Console) -> int:
         )
     secrets = await trio.to_thread.run_sync(unlock, home, args.passphrase_file)
     log = EventLog(args.log_level, as_json=args.log_json)
-    ListenerLog(log).heed()
+    ListenerLog(log).install()
     if terms is None and (terms := await joining(home, config, console, log)) is None:
         return DONE
     await run_node(home, config, terms, secrets, log, partial(_say, console=console))

@@ -101,7 +101,7 @@ def _said(
         return annotations_of(home, sessions)
     except (NoDaemonError, DaemonUnresponsiveError):
         said = _read_index(args, home, reader, sessions)
-    if said is None and wanted.reads_words:
+    if said is None and wanted.needs_annotations:
         raise UnavailableError(
             "labels and notes are encrypted: use --passphrase-file FILE or start the node to search them"
         )

@@ -62,7 +62,7 @@ def share(args: argparse.Namespace, home: Home, console: Console) -> int:
     """Record and share a desktop until the session ends."""
     home.check()
     config = home.config()
-    args.fps = args.fps or (FPS if home.leaves_open("fps") else config.fps)
+    args.fps = args.fps or (FPS if home.is_unset("fps") else config.fps)
     args.audit = config.audit
     args.policy = chosen(args, console)
     _check_options(args)
@@ -128,17 +128,17 @@ def _shared(
     )
     recorder.show = desk.show
     recorder.hear = desk.sound
-    recorder.notice = desk.notice
-    recorder.on_state = lambda: desk.recording(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
+    recorder.notice = desk.process_audit
+    recorder.on_state = lambda: desk.set_recording_state(is_paused=bool(recorder.paused), missing=recorder.figures.missing)
     recorder.on_state()
 
     def crossed(kind: str, **fields: object) -> None:
         report_event(kind, **fields)
-        desk.used(kind)
+        desk.note_use(kind)
 
     kept = Path(args.files) if args.files else downloads() / f"lucid-{opening.session.hex()[:12]}"
     files = SharedFiles(
-        kept.absolute(), Permission(desk.refusal, desk.refused, partial(refused_file, policy)), crossed, clipboard.offer
+        kept.absolute(), Permission(desk.refusal, desk.wait_until_refused, partial(refused_file, policy)), crossed, clipboard.offer
     )
     desk.streams |= {Said.OFFER: files.receive, Said.FETCH: files.send}
     for right in args.allow or ():
@@ -161,7 +161,7 @@ async def _host(
     report_event = partial(_told, recorder, console)
     desk, files = _shared(args, args.fps, recorder, opening, hands, clipboard, report_event)
     if rdp:
-        desk.by_rdp, rdp.hear = rdp.admit, desk.hear
+        desk.by_rdp, rdp.hear = rdp.admit, desk.handle_message
     desk.keep_participants = partial(keep, folder)
     facts = await trio.to_thread.run_sync(ask, home.path, "status")
 
@@ -193,17 +193,17 @@ async def _host(
             await nursery.start(_answer, args, home, orders, folder / OWNER)
             nursery.start_soon(_be_found, home, opening)
             nursery.start_soon(door.watch, desk.end)
-            nursery.start_soon(desk.steer)
-            nursery.start_soon(desk.share_clipboard, files.copied)
+            nursery.start_soon(desk.monitor_guests)
+            nursery.start_soon(desk.share_clipboard, files.set_copied_image)
             nursery.start_soon(files.announce, desk.guests)
-            nursery.start_soon(desk.keep_time)
+            nursery.start_soon(desk.enforce_time_limits)
             nursery.start_soon(_close, desk, recorder)
             for older in stay(home, folder, args.display, alone=args.alone):
                 console.say(f"Ending session {older.hex()[:12]}, which you shared earlier. Its recording is kept.")
             if owners_display := display() if args.fresh is not None or rdp else args.display:
                 await nursery.start(OwnerView(orders, owners_display, console.say, console.warn).run)
             invite()
-            orders.tell_more()
+            orders.print_hints()
             nursery.start_soon(_attend, orders, recorder, console, (facts.get("web") or {}).get("address") or "")
     finally:
         recorder.show = recorder.hear = lambda _piece: None
@@ -216,7 +216,7 @@ async def _host(
 async def _attend(orders: DeskOrders, recorder: Recorder, console: Console, web_address: str) -> None:
     """Print the guests' permissions, and serve the owner's terminal until cancelled."""
     grants = orders.desk.grants
-    rights = f"may use: {grants.in_words()}" if grants.allowed else "may do nothing until you `allow` it here"
+    rights = f"may use: {grants.describe()}" if grants.allowed else "may do nothing until you `allow` it here"
     console.say(f"Guests see this desktop and {rights}; `help` lists the commands.")
     if web_address.startswith("http"):
         console.say(f"You can also manage guests in the web UI: {web_address}remote")
@@ -228,7 +228,7 @@ async def _attend(orders: DeskOrders, recorder: Recorder, console: Console, web_
 
 
 def _told(recorder: Recorder, console: Console, kind: str, **fields: Any) -> None:
-    recorder.tell(kind, **fields)
+    recorder.log_event(kind, **fields)
     if sentence := event_sentence(kind, fields):
         console.say(sentence)
 
@@ -285,13 +285,13 @@ async def _answer(
     """Serve the control socket through which the daemon relays the owner's commands from the web UI."""
 
     async def describe(_request: Request) -> Mapping[str, Any]:
-        return orders.facts() | {"display": args.display}
+        return orders.to_json() | {"display": args.display}
 
     async def obey(request: Request) -> Mapping[str, Any]:
-        return await orders.obey(sent(request.args))
+        return await orders.execute(sent(request.args))
 
     async def film(request: Request) -> Mapping[str, Any]:
-        await orders.desk.look_on(lambda data: request.progress({"data": b64encode(data).decode()}))
+        await orders.desk.serve_owner(lambda data: request.progress({"data": b64encode(data).decode()}))
         return {}
 
     control = Control(home.path, place=place)

@@ -30,7 +30,7 @@ def status(args: argparse.Namespace, home: Home, console: Console) -> int:
     move = store_location.begun(home)
     rows = 0
     is_outdated = False
-    elsewhere = sum(1 for _ in chunks_of(home).noted())
+    elsewhere = sum(1 for _ in chunks_of(home).offloaded_digests())
     if has_store(home.store) or home.redo.exists():
         with reading(home) as reader:
             rows = reader.rows()
@@ -118,7 +118,7 @@ def move(args: argparse.Namespace, home: Home, console: Console) -> int:
 
 
 def _show(progress: Progress, rows: int) -> None:
-    progress.tell(f"{counted(rows, 'record')} compared")
+    progress.show(f"{counted(rows, 'record')} compared")
 
 
 def adopting(args: argparse.Namespace, home: Home, console: Console) -> int:

@@ -50,8 +50,8 @@ def check(_args: argparse.Namespace, home: Home, console: Console) -> int:
         raise UnavailableError(
             "only root can check for releases: run the command with sudo, or use `lucid-node update status`"
         )
-    with versions.held():
-        _updating(home, versions).look(_now())
+    with versions.lock():
+        _updating(home, versions).check(_now())
     _tell(told(home, versions), console)
     return DONE
 
@@ -103,15 +103,15 @@ def follow(args: argparse.Namespace, home: Home, console: Console) -> int:
     root = contents(args.root, ROOT_BYTES_MAX, "root.json")
     versions = Versions(Path(args.into).absolute()) if args.into else Versions.ours()
     before = versions.running
-    with versions.held():
+    with versions.lock():
         durable.replace(versions.root, root, 0o644)
         # the installed version's Python may have been removed
         known = versions.state() if versions.has(versions.running) else UpdateState()
-        versions.keep(replace(known, source=source))
+        versions.store_state(replace(known, source=source))
         node = Updating(home, versions, ProgramAlone(versions), _socks(home, source), lambda: _node(home))
         progress = console.progress("wheels")
         try:
-            node.run(_now(), lambda done, all_of_it: progress.tell(f"wheels: {done} of {all_of_it}"))
+            node.run(_now(), lambda done, all_of_it: progress.show(f"wheels: {done} of {all_of_it}"))
         finally:
             progress.end()
     program = versions.current / "bin" / "lucid-node"
@@ -153,9 +153,9 @@ def _wanted(home: Home, console: Console, wanted: UpdateWish) -> int:
 
 def _run(home: Home, versions: Versions, console: Console, well_s: float = WELL_S) -> int:
     progress = console.progress("wheels")
-    with versions.held():
+    with versions.lock():
         try:
-            _updating(home, versions, well_s).run(_now(), lambda done, most: progress.tell(f"wheels: {done} of {most}"))
+            _updating(home, versions, well_s).run(_now(), lambda done, most: progress.show(f"wheels: {done} of {most}"))
         finally:
             progress.end()
     return _told(home, versions, console)

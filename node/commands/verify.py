@@ -59,7 +59,7 @@ def run_verify(args: argparse.Namespace, home: Home, console: Console) -> int:
     if found.verdict.valid and not found.is_met:
         console.say(_unmet(found))
     policy = found.verdict.policy
-    facts = {**found.facts(), "policy": None if policy is None else [*in_words(policy)]}
+    facts = {**found.to_json(), "policy": None if policy is None else [*in_words(policy)]}
     if not args.seen or not found.verdict.valid:
         console.result(facts)
         return DONE if found.is_good else NO

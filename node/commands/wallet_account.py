@@ -117,13 +117,13 @@ def _ordered(args: argparse.Namespace, home: Home, console: Console, does: str, 
         console.say(line)
     for name in quote["waiting"]:
         console.say(f"Warning: your earlier transaction {name} is still pending.")
-    if not console.agrees("Continue?", "nothing was sent", yes=args.yes):
+    if not console.confirm("Continue?", "nothing was sent", yes=args.yes):
         return NO
     progress = console.progress("waiting for TRON")
 
     def show_progress(facts: Mapping[str, Any]) -> None:
         refused = f"; TRON has not accepted it yet ({facts['refused']})" if facts["refused"] else ""
-        progress.tell(f"Waiting until transaction {facts['txid'][:12]}… is final{refused}")
+        progress.show(f"Waiting until transaction {facts['txid'][:12]}… is final{refused}")
 
     agreed = {
         **order,

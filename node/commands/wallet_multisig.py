@@ -45,7 +45,7 @@ def sign(args: argparse.Namespace, home: Home, console: Console) -> int:
     _tell(home, signed, console)
     if (until := read(signed.raw).expires_ms) < time.time() * 1000:
         raise UsageError(f"the transaction expired at {moment(until)}: ask for a new one")
-    if not console.agrees("Sign it?", "nothing was signed", yes=args.yes):
+    if not console.confirm("Sign it?", "nothing was signed", yes=args.yes):
         return NO
     with signer(home, args.by, args.passphrase_file) as key:
         if key.address in {signer_of(signed.raw, one) for one in signed.signatures}:
@@ -72,7 +72,7 @@ def send(args: argparse.Namespace, home: Home, console: Console) -> int:
     progress = console.progress("Sending", "")
     asked = {"raw": signed.raw.hex(), "signatures": [one.hex() for one in signed.signatures]}
     found = ask(
-        home.path, "send_signed", asked, progress=lambda _: progress.tell("Accepted by TRON; final in about a minute")
+        home.path, "send_signed", asked, progress=lambda _: progress.show("Accepted by TRON; final in about a minute")
     )
     progress.end()
     console.say(f"The transaction is final in block {found['block']}, for a fee of {found['fee'] / 10**6:g} TRX.")

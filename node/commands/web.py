@@ -41,7 +41,7 @@ def invite(home: Home, address: str, console: Console, role: str = "operator") -
     """Print a link that signs in one browser, for the local address and for the onion service if there is one."""
     from node.web.process import places
 
-    secret = Accounts(home.web).link(role)
+    secret = Accounts(home.web).create_link(role)
     urls = [f"{place}link/{secret}" for place in places(home, address)]
     console.say(f"Open this link within {LINK_S // 60} minutes to sign in one browser as {role}:")
     for url in urls:

@@ -138,16 +138,16 @@ class Control:
                     os.umask(before)
             listener.listen(CONNECTIONS_MAX)
             try:
-                await self.serving.run(trio.SocketListener(listener), self._answer, task_status=task_status)
+                await self.serving.run(trio.SocketListener(listener), self._serve_connection, task_status=task_status)
             finally:
                 path.unlink(missing_ok=True)
 
-    async def _answer(self, stream: trio.SocketStream) -> None:
+    async def _serve_connection(self, stream: trio.SocketStream) -> None:
         with suppress(OSError, ValueError):  # the client disconnected or sent malformed data
             if _is_ours(stream.socket):
-                await self._talk(stream.socket)
+                await self._handle_request(stream.socket)
 
-    async def _talk(self, connection: trio.socket.SocketType) -> None:
+    async def _handle_request(self, connection: trio.socket.SocketType) -> None:
         async def progress(facts: Mapping[str, Any]) -> None:
             await _send(connection, _line({"progress": facts}))
 
@@ -157,7 +157,7 @@ class Control:
             line, fd = await _request(connection)
         try:
             if line.startswith(b"GET "):
-                await _send(connection, await self._reply(line))
+                await _send(connection, await self._http_response(line))
                 return
             try:
                 call, request = self._parse(line, fd, progress)
@@ -168,13 +168,13 @@ class Control:
             fd = None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_hung_up, connection, nursery.cancel_scope)
-                await _send(connection, await self._outcome(call, request))
+                await _send(connection, await self._run_handler(call, request))
                 nursery.cancel_scope.cancel()
         finally:
             if fd is not None:
                 os.close(fd)
 
-    async def _reply(self, line: bytes) -> bytes:
+    async def _http_response(self, line: bytes) -> bytes:
         path = line.split(b" ")[1].strip().decode("ascii", "replace")
         page = self.pages.get(path)
         try:
@@ -187,11 +187,11 @@ class Control:
                 body = text.encode()
         except Exception as error:
             status = "500 Internal Server Error"
-            body = f"{self.serving.failed(path, error)}\n".encode()
+            body = f"{self.serving.report_failure(path, error)}\n".encode()
         head = f"HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
         return f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body
 
-    async def _outcome(self, call: Handler, request: Request) -> bytes:
+    async def _run_handler(self, call: Handler, request: Request) -> bytes:
         """Run a handler and return the response line. A result that cannot be encoded as JSON fails the call."""
         try:
             return _line({"result": await call(request)})
@@ -203,7 +203,7 @@ class Control:
         except Exception as error:
             return _line(
                 {
-                    "error": self.serving.failed(getattr(call, "__name__", "a call"), error),
+                    "error": self.serving.report_failure(getattr(call, "__name__", "a call"), error),
                     "code": UnavailableError.code,
                 }
             )

@@ -38,10 +38,10 @@ class ChainFeature:
         self._admission = Admitting(context.host, context.network, context.me, context.log)
         self.payrolls = Closing(chain, context.terms, context.calendar, desk.home.payrolls, context.tron)
         self._pruner = History(desk, context.terms, chain, self.payrolls, accounts, control, now, context.log)
-        Paying(chain, anchoring.outbox, now).offer(control)
-        Governing(chain, anchoring.outbox, now).offer(control)
-        Payrolls(self.payrolls, accounts).offer(control)
-        Collecting(chain, accounts, anchoring.outbox, now).offer(control)
+        Paying(chain, anchoring.outbox, now).register(control)
+        Governing(chain, anchoring.outbox, now).register(control)
+        Payrolls(self.payrolls, accounts).register(control)
+        Collecting(chain, accounts, anchoring.outbox, now).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Load the chain and start following it."""
@@ -73,7 +73,7 @@ async def publish_rpc(context: DaemonContext, rpc: RpcServer) -> None:
     if reader and context.tor is not None and rpc.address is not None:
         seed = await trio.to_thread.run_sync(onion_seed, home.rpc_onion)
         ports = {RPC_PORT: parse_endpoint(rpc.address)}
-        rpc.met_at(f"{await context.tor.serve(OnionService(seed, ports, (reader,)))}{SUFFIX}")
+        rpc.add_onion_host(f"{await context.tor.serve(OnionService(seed, ports, (reader,)))}{SUFFIX}")
         context.log.info("rpc.published", onion=rpc.onion)
 
 
@@ -91,6 +91,6 @@ class AnchoringFeature:
         for outbox in self._anchoring.outboxes.values():
             await outbox.load()
             tasks.keep("outbox", outbox.run)
-        self._sessions.on_sealed = self._anchoring.stir
+        self._sessions.on_sealed = self._anchoring.mark_changed
         tasks.keep("anchoring", self._anchoring.run)
         tasks.keep("vouching", self._claims.run)

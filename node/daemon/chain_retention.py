@@ -97,7 +97,7 @@ class History:
         self._log = log
         self._closing = closing
         self._earnings = Earnings(chain, accounts, now, desk.store)
-        self._earnings.offer(control)
+        self._earnings.register(control)
         timing = terms.genesis.timing
         self._hour_s = timing.hour_slots * timing.slot_s
         me = NodeId(desk.secrets.identity.public)
@@ -110,20 +110,20 @@ class History:
     async def run(self) -> None:
         """Prune once per epoch until cancelled."""
         while self._blocks:
-            await self.cut()
+            await self.prune()
             await trio.sleep(self._hour_s)
 
-    async def cut(self) -> None:
+    async def prune(self) -> None:
         """Delete blocks outside the window, if there are enough of them, and account state before the last snapshot."""
         final = self._chain.participant.finalised
-        first, begins = max(0, final.past.height - self._blocks), await self._begins()
+        first, begins = max(0, final.past.height - self._blocks), await self._oldest_height()
         if (
             first - begins > self._blocks // PARTS
-            and await self._keep_payrolls(first - begins)
-            and await self._keep_evidence(first)
+            and await self._close_payrolls(first - begins)
+            and await self._store_evidence(first)
         ):
-            await self._earnings.keep(begins, first)
-            await self._let_go(first)
+            await self._earnings.archive(begins, first)
+            await self._delete_blocks(first)
             self._log.info("chain.cut", first=first, blocks=first - begins)
         else:
             first = min(first, begins)  # evidence, rewards and payrolls still need the execution results
@@ -132,7 +132,7 @@ class History:
         if accounts:
             await self._chain.executor.ask("prune", first, accounts)
 
-    async def _keep_payrolls(self, overdue: int) -> bool:
+    async def _close_payrolls(self, overdue: int) -> bool:
         """Close the payout periods that have ended.
 
         Return False if that failed and should be retried. Retries stop after half a window.
@@ -144,13 +144,13 @@ class History:
             return overdue >= self._blocks // 2
         return True
 
-    async def _begins(self) -> int:
+    async def _oldest_height(self) -> int:
         """Return the height of the oldest stored block."""
         async for key, _ in self._store.scan("chain", limit=1):
             return int.from_bytes(bytes(key[0]), "big")  # type: ignore[arg-type]
         return 0
 
-    async def _let_go(self, first: int) -> None:
+    async def _delete_blocks(self, first: int) -> None:
         while True:
             rows = [(key, name) async for key, name in self._store.scan("chain", limit=PAGE_BLOCKS)]
             gone = [(key, name) for key, name in rows if key < (key_of(first),)]
@@ -163,7 +163,7 @@ class History:
 
     # ------------------------------------------------------------------ evidence
 
-    async def _keep_evidence(self, first: int) -> bool:
+    async def _store_evidence(self, first: int) -> bool:
         """Store evidence for sessions that were opened before block `first` and have none yet.
 
         Return False if that should be retried. A session that still has no evidence after another half window ran for
@@ -171,17 +171,17 @@ class History:
         """
         again = False
         hand_overs = {(HAND_OVERS, key): row async for key, row in self._store.scan(HAND_OVERS)}
-        async for session, rows in self._unproven():
+        async for session, rows in self._sessions_without_evidence():
             wanted = [read_wanted(row) for (_, key), row in rows.items() if key[1] != "commit"]
             places = [one.block for one in wanted if one.name]
             if places and min(places) < first:
                 # an open session may still be closed
                 is_kept = len(places) == len(wanted) or first - min(places) >= self._blocks // 2
-                is_kept = is_kept and await self._keep_one(session, {**rows, **hand_overs})
+                is_kept = is_kept and await self._store_session_evidence(session, {**rows, **hand_overs})
                 again |= not is_kept and first - min(places) < self._blocks // 2
         return not again
 
-    async def _unproven(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:
+    async def _sessions_without_evidence(self) -> AsyncIterator[tuple[SessionId, dict[tuple[str, Key], bytes]]]:
         """Yield each session that has no stored evidence, with its outbox rows, one session at a time."""
         session = SessionId(b"")
         is_proven = True
@@ -200,15 +200,15 @@ class History:
         if rows:
             yield session, rows
 
-    async def _keep_one(self, session: SessionId, rows: Mapping[tuple[str, Key], bytes]) -> bool:
+    async def _store_session_evidence(self, session: SessionId, rows: Mapping[tuple[str, Key], bytes]) -> bool:
         try:
-            row = await trio.to_thread.run_sync(self._gathered, session, _FetchedRows(rows, self._store))
+            row = await trio.to_thread.run_sync(self._gather_evidence, session, _FetchedRows(rows, self._store))
         except (NotAnchoredError, MalformedError, OSError) as error:
             self._log.warning("chain.unproven", session=session, reason=str(error))
             return False
         await self._store.commit([Put(EVIDENCE, key, part) for key, part in kept_parts(session, row).items()])
         return True
 
-    def _gathered(self, session: SessionId, rows: Any) -> bytes:
+    def _gather_evidence(self, session: SessionId, rows: Any) -> bytes:
         with read_rows(self._folder) as chain:
             return kept_row(gather(session, rows, chain.get, self._trust))

@@ -57,7 +57,7 @@ class SupervisedTasks:
 
     def keep(self, part: str, run: Callable[[], Awaitable[None]]) -> None:
         """Start a task that is restarted on its own if it fails. `part` names it in the log and in `status`."""
-        self.nursery.start_soon(self.supervision.keep, part, run)
+        self.nursery.start_soon(self.supervision.supervise, part, run)
 
 
 class DaemonContext:
@@ -123,7 +123,7 @@ class DaemonContext:
             first_epoch=int(time.time()),
             seed_at=lambda slot: self.lots.seed_at(slot),  # noqa: PLW0108
             is_here=lambda chunk: self.storage.catalog.has(chunk) or self.desk.chunks.has(chunk),
-            has_room=self.replicas.has_room,
+            has_room=self.replicas.has_space,
             consensus=self._consensus() if obstacle(self.terms.genesis) is None else None,
             execution=None,
             rules={TOPIC: self._validate_transaction},
@@ -187,7 +187,7 @@ class DaemonContext:
         return Anchoring(desk.store, chain, outboxes, self.replication, self.calendar, self.network, self.host.clock)
 
     def _validate_transaction(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
-        return Acceptance.IGNORE if self.chain is None else self.chain.judge(topic, author, data)
+        return Acceptance.IGNORE if self.chain is None else self.chain.validate_gossip(topic, author, data)
 
 
 def limits_of(calendar: Timeline, capacity: int) -> PeerLimits:

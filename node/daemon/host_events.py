@@ -45,7 +45,7 @@ def _report_twin(context: DaemonContext, _fact: object) -> None:
     if not context.presence.has_twin:
         return
     if context.peer.agreement is not None:
-        context.host.tell(TwinSeen())
+        context.host.submit(TwinSeen())
     context.log.error(
         "identity.twice", mend="stop the other process that uses this node's keys, then restart this node"
     )

@@ -19,8 +19,8 @@ class PeerFeature:
         identity = context.desk.secrets.identity
         self._context = context
         rendezvous = Rendezvous(context.host, identity, context.network, context.book)
-        rendezvous.offer(context.control)
-        Visiting(context.desk.home, identity, context.swarm, context.book, rendezvous).offer(context.control)
+        rendezvous.register(context.control)
+        Visiting(context.desk.home, identity, context.swarm, context.book, rendezvous).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the host, and record the addresses at which it listens."""
@@ -32,7 +32,7 @@ class PresenceFeature:
 
     def __init__(self, context: DaemonContext) -> None:
         self._context = context
-        Leaving(context.offering, context.storage.review).offer(context.control)
+        Leaving(context.offering, context.storage.review).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Sweep the replica files, then start advertising the node."""
@@ -59,7 +59,7 @@ class OnionFeature:
             days=desk.config.tor_rotate_days,
             is_named=any(bootstrap.node == context.me for bootstrap in context.terms.bootstrap),
         )
-        self._rotator.offer(context.control)
+        self._rotator.register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the rotation schedule."""
@@ -70,7 +70,7 @@ class OnionFeature:
         context = self._context
         if (addresses := tuple(map(multiaddr, onions))) != context.addresses:
             context.addresses = context.offering.addresses = addresses
-            context.presence.met_at(addresses)
+            context.presence.set_addresses(addresses)
 
 
 class WebFeature:

@@ -52,9 +52,9 @@ class Moving:
         self._days = days
         self._is_named = is_named
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
-        control.register(calls.ONION_ROTATE, self._asked)
+        control.register(calls.ONION_ROTATE, self._handle_rotate)
 
     async def run(self) -> None:
         """Publish address changes and rotate on schedule, until cancelled."""
@@ -70,7 +70,7 @@ class Moving:
             self._tell(self._onion.onions)
             if self._is_due():
                 try:
-                    await self._move(emergency=False)
+                    await self._rotate(emergency=False)
                 except (RotationUnderwayError, NewOnionUnreachableError, OSError) as error:
                     self._log.warning("onion.stays", reason=str(error), mend="the rotation is retried in an hour")
                 else:
@@ -83,17 +83,17 @@ class Moving:
         late = self._days and self._onion.now() >= self._since() + self._days * DAY_MS
         return bool(late) and not self._is_named and self._onion.keys.old is None
 
-    async def _asked(self, request: Request[OnionRotateArguments]) -> OnionRotateResult:
+    async def _handle_rotate(self, request: Request[OnionRotateArguments]) -> OnionRotateResult:
         """Rotate now. With `emergency`, retire the old address immediately because its key is compromised."""
         emergency = request.args.get("emergency", False)
         try:
-            await self._move(emergency=emergency)
+            await self._rotate(emergency=emergency)
         except (RotationUnderwayError, NewOnionUnreachableError) as error:
             raise UnavailableError(str(error)) from error
         except OSError as error:
             raise UnavailableError(f"cannot store the key of the new onion address: {reason(error)}") from error
         return {"named": self._is_named}
 
-    async def _move(self, *, emergency: bool) -> None:
+    async def _rotate(self, *, emergency: bool) -> None:
         await self._onion.rotate(self._identity, self._network, emergency=emergency)
         self._log.info("onion.moved", onion=self._onion.onion, emergency=emergency)

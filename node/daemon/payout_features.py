@@ -35,7 +35,7 @@ class TronFeature:
         self.outbox = TronOutbox(context.desk.store, client, context.log, interval_s)
         if payouts_of(context.terms) is None:
             secret = context.desk.secrets.account_key
-            FoundingCalls(client, self.outbox, context.network, secret).offer(context.control)
+            FoundingCalls(client, self.outbox, context.network, secret).register(context.control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Load the outbox, and start the client and the sender."""
@@ -54,10 +54,10 @@ class PayoutFeature:
         builder = Preparing(context.network, payouts, payrolls, tron.client, context.host.clock.now)
         self._sender = Disbursing(payouts, tron.outbox, context.desk.home.payrolls, signers, context.log)
         self._exchange = _signature_exchange(context, payouts)
-        Batches(context.network, builder, self._sender, signers).offer(control)
-        PausingCalls(payouts, tron.client, tron.outbox, keys).offer(control)
-        self._exchange.offer(control)
-        Approving(payouts, builder, self._exchange, signers, keys).offer(control)
+        Batches(context.network, builder, self._sender, signers).register(control)
+        PausingCalls(payouts, tron.client, tron.outbox, keys).register(control)
+        self._exchange.register(control)
+        Approving(payouts, builder, self._exchange, signers, keys).register(control)
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start sending batches and exchanging signatures."""
@@ -68,8 +68,8 @@ class PayoutFeature:
 def register_tron_calls(context: DaemonContext, outbox: TronOutbox | None) -> None:
     """Register the account and treasury calls, which also exist without TRON in order to say what is missing."""
     payouts = payouts_of(context.terms)
-    TronPurse(context.tron, outbox, payouts, context.desk.secrets.accounts).offer(context.control)
-    TreasuryCalls(payouts, context.tron, outbox, partial(_signers, context)).offer(context.control)
+    TronPurse(context.tron, outbox, payouts, context.desk.secrets.accounts).register(context.control)
+    TreasuryCalls(payouts, context.tron, outbox, partial(_signers, context)).register(context.control)
 
 
 async def _signers(context: DaemonContext) -> Collection[Address]:

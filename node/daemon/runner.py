@@ -60,7 +60,7 @@ async def run_node(
         tasks = SupervisedTasks(nursery, Supervision(log, home.path))
         loop = _RestartLoop(home, config, terms, secrets, log, announce, tasks)
         _start_alerts(home, config, secrets, log, tasks)
-        await tasks.supervision.keep("store or tor", loop.run, lambda: loop.was_up)
+        await tasks.supervision.supervise("store or tor", loop.run, lambda: loop.was_up)
         nursery.cancel_scope.cancel()
     log.info("node.stopped")
 
@@ -116,7 +116,7 @@ class _RestartLoop:
             with trio.CancelScope() as scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(stop_on_signal, nursery.cancel_scope, scope, self._log)
-                    await self._supervision.keep("node", partial(self._run_daemons, desk, carried), lambda: self.was_up)
+                    await self._supervision.supervise("node", partial(self._run_daemons, desk, carried), lambda: self.was_up)
 
     async def _run_daemons(self, desk: OpenHome, carried: Carried) -> None:
         """Run a daemon built from the store, and replace it whenever the keys are rotated."""
@@ -148,7 +148,7 @@ class _RestartLoop:
     def _start_backups(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
         if self._config.backup_to:
             daily = DailyBackup(self._home, self._secrets, self._log, daemon.host.clock.now)
-            BackupCalls(daily).offer(daemon.control)
+            BackupCalls(daily).register(daemon.control)
             tasks.keep("backup", daily.run)
 
     def _start_offloading(self, daemon: Daemon, tasks: SupervisedTasks) -> None:
@@ -162,7 +162,7 @@ class _RestartLoop:
         book = AddressBook(NodeId(identity.public), nodes)
         swarm = Libp2pSwarm(identity, carried.transport, book.locate, random.Random(os.urandom(16)))  # noqa: S311
         daemon = await build(desk, self._terms, swarm, book, carried.tor, self._log, self._supervision, carried.onion)
-        Safekeeping(daemon.desk, self._on_new_keys).offer(daemon.control)
+        Safekeeping(daemon.desk, self._on_new_keys).register(daemon.control)
         for peer in self._refused:
             daemon.peer.refuse(daemon.host.clock.now(), peer)
         return daemon

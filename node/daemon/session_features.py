@@ -41,9 +41,9 @@ class SessionFeature:
         store = context.desk.store
         control = context.control
         self._storage = context.storage
-        Keeping(store, context.sessions.sealed).offer(control)
-        Annotating(store, context.annotations, context.host.clock.now).offer(control)
-        Watching(store, context.desk.secrets).offer(control)
+        Keeping(store, context.sessions.notify_sealed).register(control)
+        Annotating(store, context.annotations, context.host.clock.now).register(control)
+        Watching(store, context.desk.secrets).register(control)
         restoration = context.storage.restoration
         RestoreApi(store, restoration, context.index, context.annotations, context.presence).register(control)
 
@@ -61,8 +61,8 @@ class DeletionFeature:
         deletions = Deletions(context.desk, context.annotations, now)
         retention = Retention(deletions, lambda: context.desk.config.retention_s, now)
         self._worker = Releasing(context.host, deletions, context.replication, retention, context.log)
-        Deleting(deletions, self._worker.stir).offer(context.control)
-        context.storage.review.on_retired = self._worker.stir
+        Deleting(deletions, self._worker.wake).register(context.control)
+        context.storage.review.on_retired = self._worker.wake
 
     async def start(self, tasks: SupervisedTasks) -> None:
         """Start the deletion worker."""

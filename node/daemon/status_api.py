@@ -108,7 +108,7 @@ class Calls:
     def __init__(self, daemon: Shown) -> None:
         self._daemon = daemon
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(STATUS, self._status)
         control.register(LEAKS, self._leaks)
@@ -119,13 +119,13 @@ class Calls:
         control.add_page("/metrics", partial(self._metrics, Home(control.home)))
 
     async def _status(self, _request: Request[NoFields]) -> DaemonStatus:
-        return await self._facts()
+        return await self._collect_status()
 
     async def _leaks(self, _request: Request[NoFields]) -> LeakList:
         findings = check_exposure.leaks(os.getpid())
         return {"findings": [{"code": one.code, "mend": one.mend, "stops": one.stops} for one in findings]}
 
-    async def _facts(self) -> DaemonStatus:
+    async def _collect_status(self) -> DaemonStatus:
         daemon = self._daemon
         agreement = self._daemon.peer.agreement
         current, outdated = daemon.presence.holder_versions()
@@ -183,7 +183,7 @@ class Calls:
         return account(self._daemon.peer.agreement.participant, node)
 
     async def _metrics(self, home: Home) -> str:
-        return exposition(await self._facts(), watched(home))
+        return exposition(await self._collect_status(), watched(home))
 
     async def _sessions(self, request: Request[SessionsArguments]) -> SessionRows:
         """Return all sessions, or the newest `limit` sessions that precede `before`."""
@@ -203,7 +203,7 @@ class Calls:
         if anchoring is None:
             return {"sessions": {}, "account": None, "wei": None}
         named = request.args.get("sessions")
-        found = anchoring.told(None if named is None else [bytes.fromhex(one) for one in named])
+        found = anchoring.statuses(None if named is None else [bytes.fromhex(one) for one in named])
         return {"sessions": dict(found), "account": anchoring.outbox.address.hex(), "wei": str(anchoring.outbox.wei)}
 
     async def _chain_sessions(self, request: Request[ChainSessionsArguments]) -> ChainSessionList:
@@ -218,7 +218,7 @@ class Calls:
         hour_s = daemon.calendar.hour_ms // 1_000
         height = daemon.chain.participant.head().height
         first = max(0, height - hours * daemon.calendar.hour_slots)
-        found = await daemon.chain.executor.anchored(first, height)
+        found = await daemon.chain.executor.list_anchored(first, height)
         rows = list[ChainSession]()
         for one in found:
             row = cast(ChainSession, told(one, now_s, ABANDONED_HOURS * hour_s))

@@ -76,7 +76,7 @@ class Daemon(DaemonContext):
             web = WebFeature(self)
             self.web = web.process
             self._features.append(web)
-        Calls(self).offer(self.control)
+        Calls(self).register(self.control)
         host_events.subscribe(self)
 
     def _add_chain_features(self) -> None:

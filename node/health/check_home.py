@@ -90,7 +90,7 @@ def records(home: Home) -> Iterator[Finding]:
     try:
         with read_only(home.store) as reader:
             behind, (files, count), due = is_behind(reader.get, home.redo), noted(reader), reader.count(DUE)
-            taken, free = reader.room()
+            taken, free = reader.file_usage()
     except FileNotFoundError:
         if home.redo.exists():
             yield Finding("store.missing", f"the record store is missing from {home.store}: {MEND}", stops=True)

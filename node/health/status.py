@@ -120,7 +120,7 @@ def _kept(home: Home) -> dict[str, Any]:
         return {"records_behind": behind, "keys_missing": False, **none, "chain_first": None, **payouts}
     with reading(home) as reader:
         files, count = noted(reader)
-        behind, (store, free) = is_behind(reader.get, home.redo), reader.room()
+        behind, (store, free) = is_behind(reader.get, home.redo), reader.file_usage()
         chain = home.chain / DATA
         return {
             "records_behind": behind,

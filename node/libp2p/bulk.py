@@ -35,7 +35,7 @@ class BulkStream:
         """The reason why the peer rejected the protocol, if it did."""
 
     @classmethod
-    def ours(cls, mux: "Yamux", peer: NodeId, protocol: str, linger_s: float) -> "BulkStream":
+    def outbound(cls, mux: "Yamux", peer: NodeId, protocol: str, linger_s: float) -> "BulkStream":
         """Open an outbound stream. The peer has not accepted its protocol yet."""
         bulk = cls(peer, linger_s)
         bulk._proposed = Proposed(protocol)
@@ -44,7 +44,7 @@ class BulkStream:
         return bulk
 
     @classmethod
-    def theirs(cls, stream: "YamuxStream", peer: NodeId, linger_s: float) -> "BulkStream":
+    def inbound(cls, stream: "YamuxStream", peer: NodeId, linger_s: float) -> "BulkStream":
         """Wrap an inbound stream whose protocol has been negotiated."""
         bulk = cls(peer, linger_s)
         bulk._stream = stream
@@ -55,7 +55,7 @@ class BulkStream:
         """The authenticated ID of the remote peer."""
         return self._peer
 
-    async def agreed(self) -> None:
+    async def wait_for_negotiation(self) -> None:
         """Wait until the peer accepts the protocol. Raises PeerRejectedError or PeerUnreachableError."""
         while self._proposed is not None and not self._broken:
             await self._change()
@@ -128,10 +128,10 @@ class BulkStream:
             try:
                 rest = self._proposed.feed(data)
             except UnsupportedProtocolError as refused:
-                self._refused(f"the peer does not support {refused}")
+                self._reject(f"the peer does not support {refused}")
                 return
             except MalformedError:
-                self._refused("the peer does not support multistream-select")
+                self._reject("the peer does not support multistream-select")
                 return
             self._stream.consumed(len(data) - len(rest or b""))
             if rest is None:
@@ -141,7 +141,7 @@ class BulkStream:
             self._held += data
             self._note()
 
-    def _refused(self, why: str) -> None:
+    def _reject(self, why: str) -> None:
         self.refusal = why
         self._stream.reset()
         self.broken()
@@ -150,7 +150,7 @@ class BulkStream:
         """Handle the end of the peer's data."""
         self._ended = True
         if self._proposed is not None:
-            self._refused("the peer closed the stream without responding")
+            self._reject("the peer closed the stream without responding")
         self._note()
 
     def broken(self) -> None:

@@ -95,11 +95,11 @@ class Channels:
         elif channel is Channel.DHT:
             self._notice(frame)
         else:
-            self._tell(channel, frame)
+            self._send_frame(channel, frame)
 
     # ------------------------------------------------------------------ frames
 
-    def _tell(self, channel: Channel, frame: bytes) -> None:
+    def _send_frame(self, channel: Channel, frame: bytes) -> None:
         stream = self._telling.get(channel)
         if stream is None or not stream.open:
             name = frames_protocol(channel)
@@ -119,7 +119,7 @@ class Channels:
             oldest.reset()
         self._notices[_Noticing(self, frame).stream] = None
 
-    def hear(self, stream: YamuxStream, channel: Channel) -> "Hearing":
+    def accept_frames(self, stream: YamuxStream, channel: Channel) -> "Hearing":
         """Accept the peer's frame stream for a channel, replacing any previous one."""
         before = self._hearing.get(channel)
         if before is not None:
@@ -144,7 +144,7 @@ class Channels:
             asking[exchange] = asker
             asker.ask(exchange, frame)
 
-    def settled(self, asker: "_Asking", exchange: int, answer: bytes | None) -> None:
+    def finish_exchange(self, asker: "_Asking", exchange: int, answer: bytes | None) -> None:
         """Finish an outbound exchange, which failed if `answer` is None. A stream that is still open is pooled."""
         channel = asker.channel
         del self._asking[channel][exchange]
@@ -299,7 +299,7 @@ class _Asking(Mute):
     def _settle(self, answer: bytes | None) -> None:
         exchange, self._exchange = self._exchange, 0
         self._since = trio.current_time()
-        self._channels.settled(self, exchange, answer)
+        self._channels.finish_exchange(self, exchange, answer)
 
     def _give_up(self, answer: bytes | None = None) -> None:
         self.stream.reset()

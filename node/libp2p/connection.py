@@ -37,7 +37,7 @@ class SealedStream:
         self.peer = secured.peer
         self.received = self.sent = 0
 
-    def _opened(self) -> bytes:
+    def _decrypt_buffered(self) -> bytes:
         held, at, plain = self._held, 0, []
         with memoryview(held) as view:
             while len(held) - at >= 2:
@@ -52,7 +52,7 @@ class SealedStream:
 
     async def receive(self) -> bytes:
         """Return decrypted data, or b"" at end of stream. Raises MalformedError or the underlying stream's errors."""
-        while not (plain := self._opened()):
+        while not (plain := self._decrypt_buffered()):
             data = await self._stream.receive_some(READ_BYTES)
             if not data:
                 return b""
@@ -198,7 +198,7 @@ class Connection:
             pass
         both.cancel()
 
-    def look(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """Send keepalives, close the connection if the peer is silent, and give up on stalled streams."""
         limits = self._limits
         if now - self.heard >= limits.dead_after_ms / 1000:

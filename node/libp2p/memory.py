@@ -148,7 +148,7 @@ class MemorySwarm:
             self._nursery = nursery
             address = self._meeting.enter(self)
             try:
-                nursery.start_soon(self._look)
+                nursery.start_soon(self._check_timeouts)
                 task_status.started((address,))
                 await self._carry()
             finally:
@@ -173,7 +173,7 @@ class MemorySwarm:
         """Implement `Swarm.drop`."""
         del reason
         with self._teller:
-            unheard = self._teller.unsay(peer)
+            unheard = self._teller.discard_peer(peer)
             if (end := self.links.get(peer)) is not None:
                 end.up = end.up and not unheard
                 self.hang_up(end)
@@ -274,14 +274,14 @@ class MemorySwarm:
         for stream in end.streams:
             stream.break_off()
         for channel, exchange in end.asking:
-            self._teller.tell(Failed(end.peer, channel, exchange))
+            self._teller.deliver(Failed(end.peer, channel, exchange))
         if end.up:
-            self._teller.tell(PeerLost(end.peer))
+            self._teller.deliver(PeerLost(end.peer))
         if not end.silent:
             end.other.gone = True
             end.other.swarm.notice(end.other)
 
-    async def _look(self) -> None:
+    async def _check_timeouts(self) -> None:
         limits = self.limits
         while True:
             await trio.sleep(limits.look_ms / 1000)
@@ -295,7 +295,7 @@ class MemorySwarm:
                 since = now - limits.exchange_ms / 1000
                 for key in [key for key, at in end.asking.items() if at <= since]:
                     del end.asking[key]
-                    self._teller.tell(Failed(end.peer, *key))
+                    self._teller.deliver(Failed(end.peer, *key))
                 for asked in end.asked.values():
                     for number in [number for number, (_, at) in asked.items() if at <= since]:
                         del asked[number]
@@ -304,7 +304,7 @@ class MemorySwarm:
 
     def _fail(self, send: Send) -> None:
         if send.exchange > 0:
-            self._teller.tell(Failed(send.peer, send.channel, send.exchange))
+            self._teller.deliver(Failed(send.peer, send.channel, send.exchange))
 
     def _post(self, end: _End, send: Send) -> None:
         _, channel, frame, exchange = send
@@ -315,7 +315,7 @@ class MemorySwarm:
             of_channel = [key for key in end.asking if key[0] is channel]
             if len(of_channel) >= self.limits.asking:
                 del end.asking[of_channel[0]]
-                self._teller.tell(Failed(end.peer, *of_channel[0]))
+                self._teller.deliver(Failed(end.peer, *of_channel[0]))
             end.asking[channel, exchange] = trio.current_time()
         elif exchange < 0:
             found = end.asked[channel].pop(exchange, None)
@@ -342,7 +342,7 @@ class MemorySwarm:
     def _take(self, end: _End) -> None:
         if not end.up:
             end.up = True
-            self._teller.tell(PeerUp(end.peer, end.dialled))
+            self._teller.deliver(PeerUp(end.peer, end.dialled))
         for channel, waiting in end.incoming.items():
             while waiting and self.links.get(end.peer) is end:
                 frame, exchange = waiting.popleft()
@@ -352,7 +352,7 @@ class MemorySwarm:
             self.hang_up(end)
 
     def _receive(self, end: _End, channel: Channel, frame: bytes | None, exchange: int) -> None:
-        tell, peer = self._teller.tell, end.peer
+        tell, peer = self._teller.deliver, end.peer
         if frame is not None and len(frame) > FRAME_BYTES_MAX[channel]:
             frame = None
         if exchange < 0:

@@ -64,7 +64,7 @@ class Libp2pSwarm:
         self._proving: dict[trio.CancelScope, None] = {}
         self._numbers = 0
         self._teller = Teller()
-        self._board = Switchboard(limits, self._teller.tell, self._number)
+        self._board = Switchboard(limits, self._teller.deliver, self._number)
         self._nursery: trio.Nursery | None = None
         self._identified = b""
 
@@ -79,7 +79,7 @@ class Libp2pSwarm:
                 addresses = await nursery.start(self._transport.listen, self._accept)
                 protocols = dict.fromkeys([*HEARD, *ASKED, *self._handlers, PING, IDENTIFY])
                 self._identified = prefixed(identify(self._keys, addresses, list(protocols), time.time_ns()))
-                nursery.start_soon(self._look)
+                nursery.start_soon(self._check_timeouts)
                 task_status.started(addresses)
                 await trio.sleep_forever()
             finally:
@@ -102,18 +102,18 @@ class Libp2pSwarm:
         """Implement `Swarm.drop`."""
         del reason
         with self._teller:
-            unheard = self._teller.unsay(peer)
+            unheard = self._teller.discard_peer(peer)
             if (link := self._links.get(peer)) is not None:
                 link.said = link.said and not unheard
                 link.connection.close()
 
     async def open_stream(self, peer: NodeId, protocol: str) -> PeerStream:
         """Implement `Swarm.open_stream`."""
-        link = await self._linked(peer)
-        bulk = BulkStream.ours(link.connection.mux, peer, protocol, self.limits.linger_ms / 1000)
+        link = await self._ensure_link(peer)
+        bulk = BulkStream.outbound(link.connection.mux, peer, protocol, self.limits.linger_ms / 1000)
         try:
             with trio.fail_after(self.limits.negotiation_ms / 1000):
-                await bulk.agreed()
+                await bulk.wait_for_negotiation()
         except trio.TooSlowError:
             bulk.stuck()
             raise PeerUnreachableError("the peer did not accept the stream in time") from None
@@ -140,9 +140,9 @@ class Libp2pSwarm:
 
     def _fail(self, send: Send) -> None:
         if send.exchange > 0:
-            self._teller.tell(Failed(send.peer, send.channel, send.exchange))
+            self._teller.deliver(Failed(send.peer, send.channel, send.exchange))
 
-    async def _linked(self, peer: NodeId) -> _Link:
+    async def _ensure_link(self, peer: NodeId) -> _Link:
         if self._nursery is None:
             raise PeerUnreachableError("the swarm is not running")
         await trio.lowlevel.checkpoint()
@@ -246,32 +246,32 @@ class Libp2pSwarm:
     async def _carry(self, sealed: SealedStream, early: bytes, *, dialled: bool) -> None:
         peer = sealed.peer
         connection = Connection(
-            sealed, early, self.limits, self._opened, self._closed, self._allowance, dialled=dialled
+            sealed, early, self.limits, self._on_stream, self._on_closed, self._allowance, dialled=dialled
         )
         self._links[peer] = _Link(connection, Channels(connection.mux, peer, self._board, connection.close))
         self._backoff.succeeded(peer)
-        self._teller.tell(PeerUp(peer, dialled))
+        self._teller.deliver(PeerUp(peer, dialled))
         self._decide(peer)
         await connection.run()
 
-    def _closed(self, connection: Connection) -> None:
+    def _on_closed(self, connection: Connection) -> None:
         link = self._links.get(connection.peer)
         if link is not None and link.connection is connection:
             del self._links[connection.peer]
             link.channels.close()
             if link.said:
-                self._teller.tell(PeerLost(connection.peer))
+                self._teller.deliver(PeerLost(connection.peer))
 
-    async def _look(self) -> None:
+    async def _check_timeouts(self) -> None:
         while True:
             await trio.sleep(self.limits.look_ms / 1000)
             now = trio.current_time()
             for link in list(self._links.values()):
-                link.connection.look(now)
+                link.connection.check_timeouts(now)
 
     # ------------------------------------------------------------------ inbound streams
 
-    def _opened(self, connection: Connection, stream: YamuxStream) -> None:
+    def _on_stream(self, connection: Connection, stream: YamuxStream) -> None:
         link = self._links[connection.peer]
 
         def settle(stream: YamuxStream, name: str) -> Listener | None:
@@ -286,7 +286,7 @@ class Libp2pSwarm:
     def _settle(self, link: _Link, stream: YamuxStream, name: str) -> Listener | None:
         """Return the listener for a negotiated stream, or None if it cannot be handled now."""
         if name in HEARD:
-            return link.channels.hear(stream, HEARD[name])
+            return link.channels.accept_frames(stream, HEARD[name])
         if name in ASKED:
             return Asked(link.channels, stream, ASKED[name])
         if name == PING:
@@ -298,7 +298,7 @@ class Libp2pSwarm:
         handler, most = self._handlers[name]
         if self._nursery is None or link.serving.get(name, 0) >= most:
             return None
-        bulk = BulkStream.theirs(stream, link.connection.peer, self.limits.linger_ms / 1000)
+        bulk = BulkStream.inbound(stream, link.connection.peer, self.limits.linger_ms / 1000)
         link.serving[name] = link.serving.get(name, 0) + 1
         self._nursery.start_soon(self._serve, link, name, handler, bulk)
         return bulk

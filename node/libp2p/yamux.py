@@ -152,7 +152,7 @@ class YamuxStream:
         """Return `count` consumed bytes to the receive window."""
         self._owed += count
         if self._owed >= self._room // 2 and self.open and not self.ended:
-            more = self._session.widened(self, self._room)
+            more = self._session.grow_window(self, self._room)
             self._room += more
             self._received += self._owed + more
             self._session.control(WINDOW, 0, self.number, self._owed + more)
@@ -171,7 +171,7 @@ class YamuxStream:
         if self._received < 0:
             raise MalformedError("the peer sent more than the stream's window")
 
-    def granted(self, count: int) -> None:
+    def add_send_window(self, count: int) -> None:
         """Apply a window update from the peer. Raises MalformedError if the window overflows."""
         self._window += count
         self.grants += 1
@@ -275,7 +275,7 @@ class Yamux:
             stream.open = False
             return stream
         self._streams[stream.number] = stream
-        stream.granted(-len(first))
+        stream.add_send_window(-len(first))
         self._control += _HEAD.pack(0, DATA, SYN, stream.number, len(first)) + first
         self._wake()
         return stream
@@ -286,7 +286,7 @@ class Yamux:
             self._pinged = self.clock()
         self.control(PING, SYN, 0, 0)
 
-    def widened(self, stream: YamuxStream, room: int) -> int:
+    def grow_window(self, stream: YamuxStream, room: int) -> int:
         """Decide how much to grow a stream's window, now that half of it has been consumed."""
         now, before = self.clock(), stream.granted_at
         stream.granted_at = now
@@ -366,7 +366,7 @@ class Yamux:
                     stream.accept(len(piece))
                     stream.listener.data(piece)
                 if not self._body_left:
-                    self._flagged(stream, self._body_flags)
+                    self._apply_flags(stream, self._body_flags)
                 continue
             if self._head or end - at < HEAD_BYTES:
                 missing = HEAD_BYTES - len(self._head)
@@ -406,8 +406,8 @@ class Yamux:
             return
         if stream is not None:
             if kind == WINDOW and value:
-                stream.granted(value)
-            self._flagged(stream, flags)
+                stream.add_send_window(value)
+            self._apply_flags(stream, flags)
 
     def _syn(self, number: int) -> None:
         if not number or number % 2 == self._next % 2 or number in self._streams:
@@ -421,7 +421,7 @@ class Yamux:
         self.control(WINDOW, ACK, number, 0)
         self._opened(stream)
 
-    def _flagged(self, stream: YamuxStream | None, flags: int) -> None:
+    def _apply_flags(self, stream: YamuxStream | None, flags: int) -> None:
         if stream is None or not stream.open:
             return
         if flags & RST:

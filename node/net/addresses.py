@@ -36,11 +36,11 @@ class AddressBook:
         known = (*self._signed.get(node, ()), *self._named.get(node, ()), *self._heard.get(node, ()))
         return tuple(dict.fromkeys(known))[:ADDRESSES_MAX]
 
-    def own(self, addresses: Iterable[bytes]) -> None:
+    def set_own(self, addresses: Iterable[bytes]) -> None:
         """Set this node's own addresses."""
         self._own = tuple(addresses)
 
-    def signed(self, node: NodeId, addresses: Iterable[bytes]) -> None:
+    def set_signed(self, node: NodeId, addresses: Iterable[bytes]) -> None:
         """Set the addresses from a node's latest peer directory entry. No addresses means that it has left."""
         addresses = tuple(addresses)[:ADDRESSES_MAX]
         if addresses:
@@ -48,7 +48,7 @@ class AddressBook:
         else:
             self._signed.pop(node, None)
 
-    def heard(self, node: NodeId, addresses: Iterable[bytes]) -> None:
+    def add_reported(self, node: NodeId, addresses: Iterable[bytes]) -> None:
         """Add addresses that a third party reported for a node."""
         said = tuple(dict.fromkeys((*addresses, *self._heard.pop(node, ()))))[:ADDRESSES_MAX]
         if node == self._me or not said:

@@ -52,7 +52,7 @@ class SteadyClock:
             self._behind -= step
         return Millis(self._now)
 
-    def stepped(self) -> int:
+    def detect_step(self) -> int:
         """Return how far the wall clock has been stepped since the last call, in ms, or 0 if less than STEP_MS.
 
         Call this periodically.

@@ -31,7 +31,7 @@ class Teller:
     ) -> None:
         self._depth -= 1
 
-    def tell(self, event: Event) -> None:
+    def deliver(self, event: Event) -> None:
         """Deliver an event, or queue it if necessary. Events are discarded unless `run` is active."""
         if self._depth or self._later or self._deliver is None:
             if self._deliver is not None:
@@ -57,7 +57,7 @@ class Teller:
             self._deliver = None
             self._later.clear()
 
-    def unsay(self, peer: NodeId) -> bool:
+    def discard_peer(self, peer: NodeId) -> bool:
         """Discard a peer's queued frames and PeerUp, keeping Failed. Return whether the host never saw it come up."""
         kept: deque[Event] = deque()
         up = False

@@ -126,7 +126,7 @@ class Host:
         """The number of actions waiting for a commit."""
         return len(self._queue)
 
-    async def caught_up(self) -> None:
+    async def wait_for_backlog(self) -> None:
         """Wait until the backlog is small. This is backpressure for tasks that submit thousands of commands."""
         await trio.lowlevel.checkpoint()
         while len(self._queue) > BACKLOG:  # noqa: ASYNC110 - it is rare, and a commit takes about this long
@@ -146,12 +146,12 @@ class Host:
         """Call a state machine method other than `handle`, such as `start`, and perform its actions."""
         self._apply(call(self.clock.now()))
 
-    def tell(self, order: object) -> None:
+    def submit(self, order: object) -> None:
         """Submit a command without waiting for a result."""
         self._call += 1
         self.deliver(Command(self._call, order))
 
-    async def ask(self, order: object) -> Any:
+    async def request(self, order: object) -> Any:
         """Submit a command and return its result once that is durable."""
         if not self.running:
             raise trio.ClosedResourceError("the host is not running")
@@ -276,7 +276,7 @@ class Host:
     async def _watch_clock(self) -> None:
         while True:
             await trio.sleep(CLOCK_MS / 1000)
-            if delta := self.clock.stepped():
+            if delta := self.clock.detect_step():
                 self.deliver(ClockStepped(delta))
 
     async def _carry(self, *, task_status: trio.TaskStatus[tuple[bytes, ...]]) -> None:

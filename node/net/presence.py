@@ -44,22 +44,22 @@ class Presence:
         """Each node's latest advert and its expiry."""
         self._changed = trio.Event()
         self._stirred = trio.Event()
-        host.on_fact(Learned, self._learned)
-        host.on_fact(Located, lambda fact: book.heard(fact.peer, fact.addresses))
+        host.on_fact(Learned, self._on_learned)
+        host.on_fact(Located, lambda fact: book.add_reported(fact.peer, fact.addresses))
         self._began = host.clock.now()
         self.has_twin = False
         """Whether another process is advertising in the peer directory with our key."""
-        host.on_fact(Outrun, self._outrun)
+        host.on_fact(Outrun, self._on_outrun)
         for _, chain in peer.logs.directory.chains():
             self._note(chain)
 
     def advertise(self, advert: Advert) -> None:
         """Set the advert to publish for this node."""
         self._advert = advert
-        self._book.own(advert.addresses)
+        self._book.set_own(advert.addresses)
         self._changed.set()
 
-    def met_at(self, addresses: tuple[bytes, ...]) -> None:
+    def set_addresses(self, addresses: tuple[bytes, ...]) -> None:
         """Update the addresses in the current advert."""
         if self._advert is not None:
             self.advertise(replace(self._advert, addresses=addresses))
@@ -87,12 +87,12 @@ class Presence:
             nursery.start_soon(self._keep_time)
             nursery.start_soon(self._keep_registry)
 
-    def _learned(self, fact: Learned) -> None:
+    def _on_learned(self, fact: Learned) -> None:
         if fact.item.log is LogName.DIRECTORY:
             self._note((fact.item,))
             self._stirred.set()
 
-    def _outrun(self, _fact: Outrun) -> None:
+    def _on_outrun(self, _fact: Outrun) -> None:
         """Handle an unknown entry under our key, which predates a disk rollback or comes from another process."""
         found = self._peer.logs.directory.chain(self._peer.me)
         self.has_twin |= bool(found) and found[-1].expiry > self._began + LIFE_MS + TWIN_MS
@@ -105,7 +105,7 @@ class Presence:
                 self._listed.pop(item.author, None)
             else:
                 self._listed[item.author] = item.expiry, advert
-            self._book.signed(item.author, advert.addresses if advert is not None else ())
+            self._book.set_signed(item.author, advert.addresses if advert is not None else ())
 
     async def _keep_listed(self) -> None:
         while True:
@@ -114,7 +114,7 @@ class Presence:
             if self._advert is None:
                 continue
             expiry = Millis(self._host.clock.now() + LIFE_MS)
-            await self._host.ask(Append(LogName.DIRECTORY, write_advert(self._advert), expiry))
+            await self._host.request(Append(LogName.DIRECTORY, write_advert(self._advert), expiry))
             if self.has_twin:
                 await trio.sleep(TWIN_S)
             with trio.move_on_after(RENEWED_MS / 1000):
@@ -132,7 +132,7 @@ class Presence:
             hour = calendar.hour(now)
             if calendar.era(now) != era:
                 era = calendar.era(now)
-                self._enter()
+                self._update_registry()
             seed = interim_seed(self._network, hour * calendar.hour_slots)
             self._host.step(lambda at, hour=hour, seed=seed: self._peer.on_seed(at, hour, seed))  # type: ignore[misc]
             await self._until(calendar.starts(hour + 1))
@@ -147,9 +147,9 @@ class Presence:
             await self._stirred.wait()
             await trio.sleep(min(REGISTRY_MS, self._calendar.hour_ms // 8) / 1000)
             self._stirred = trio.Event()
-            self._enter()
+            self._update_registry()
 
-    def _enter(self) -> None:
+    def _update_registry(self) -> None:
         listed = registry(self.adverts())
         era = self._calendar.era(self._host.clock.now())
         self._host.step(lambda at: self._peer.on_registry(at, era, listed))

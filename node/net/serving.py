@@ -20,7 +20,7 @@ class Serving:
         self._log, self._most = log, most
         self.failures = 0
 
-    def failed(self, what: str, error: Exception) -> str:
+    def report_failure(self, what: str, error: Exception) -> str:
         """Log and count an unexpected error, and return the message for the client."""
         self.failures += 1
         self._log.error("request.failed", what=what, error=repr(error), where=where(error))
@@ -44,7 +44,7 @@ class Serving:
                 try:
                     await answer(stream)
                 except Exception as error:
-                    self.failed("a connection", error)
+                    self.report_failure("a connection", error)
 
         async with trio.open_nursery() as nursery:
             await nursery.start(trio.serve_listeners, one, [listener])

@@ -79,7 +79,7 @@ class Stripes:
         self._taken.append(stripe)
         return stripe
 
-    def double(self) -> Stripe | None:
+    def duplicate(self) -> Stripe | None:
         """Duplicate the longest remaining stripe. Return None if all stripes are already duplicated."""
         longest = max((one for one in self._taken if one.rival is None), key=_left, default=None)
         if longest is None:
@@ -89,7 +89,7 @@ class Stripes:
         self._taken.append(stripe)
         return stripe
 
-    def give_back(self, stripe: Stripe) -> None:
+    def release(self, stripe: Stripe) -> None:
         """Release a stripe. Its missing bytes become free again unless a duplicate covers them."""
         self._taken = [one for one in self._taken if one is not stripe]
         rival = stripe.rival
@@ -127,7 +127,7 @@ async def gather(swarm: Swarm, size: int, sources: Iterable[Source], at_once: in
                     with trio.move_on_after(IDLE_S):
                         await changed.wait()
                         continue
-                    stripe = stripes.double()
+                    stripe = stripes.duplicate()
                 if stripe is None:
                     await changed.wait()
                 elif not await _fill(swarm, source, stripe, stripes, whole):
@@ -161,5 +161,5 @@ async def _fill(swarm: Swarm, source: Source, stripe: Stripe, stripes: Stripes, 
         return False
     finally:
         done = stripe.at >= stripe.end
-        stripes.give_back(stripe)
+        stripes.release(stripe)
     return done

@@ -166,12 +166,12 @@ class Peer:
             self.witnessing = Witnessing(me, rng, self.agreement, inventory, self._next_exchange, rows)
             self.clocks = Clocks(me, rng, self.agreement, self._next_exchange)
         self._handlers: dict[type, Callable[[Millis, Any], Sequence[Action]]] = {
-            Received: self._received,
-            Failed: self._failed,
-            TimerFired: self._fired,
+            Received: self._on_received,
+            Failed: self._on_failed,
+            TimerFired: self._on_timer,
             PeerUp: self._peer_up,
             PeerLost: self._peer_lost,
-            ClockStepped: self._stepped,
+            ClockStepped: self._on_clock_stepped,
             Command: self._command,
         }
         self._timers: dict[object, Callable[[Millis, TimerKey], list[Any]]] = {
@@ -190,9 +190,9 @@ class Peer:
 
     def _gossip(self, keys: KeyPair) -> Gossip:
         limits, around = self.limits, self._around
-        rules = {**around.rules, DIRECTORY: self._judge_entry}
+        rules = {**around.rules, DIRECTORY: self._validate_entry}
         if around.consensus is not None:
-            rules |= dict.fromkeys(agreement.TOPICS, self._judge_record)
+            rules |= dict.fromkeys(agreement.TOPICS, self._validate_record)
         kinds = (limits.gossip, limits.scores, limits.authors)
         return Gossip(self.me, keys.sign_as_is, self._rng, around.verify, rules, *kinds)
 
@@ -240,19 +240,19 @@ class Peer:
         """Start all components, subscribe to the peer directory, and schedule connection maintenance."""
         self._now = now
         out = self.gossip.start(now)
-        out += self._gossip_says(now, self.gossip.on_command(now, 0, topics.Subscribe(DIRECTORY)))
+        out += self._complete_gossip_actions(now, self.gossip.on_command(now, 0, topics.Subscribe(DIRECTORY)))
         out += self.dht.start(now)
-        out += self._told(now, self.logs.start(now))
-        out += self._told(now, self.reconcile.start(now))
+        out += self._to_actions(now, self.logs.start(now))
+        out += self._to_actions(now, self.reconcile.start(now))
         out += self.replicate.start(now)
         if self.agreement is not None:
             for topic in agreement.TOPICS:
-                out += self._gossip_says(now, self.gossip.on_command(now, 0, topics.Subscribe(topic)))
-            out += self._told(now, self.agreement.start(now))
+                out += self._complete_gossip_actions(now, self.gossip.on_command(now, 0, topics.Subscribe(topic)))
+            out += self._to_actions(now, self.agreement.start(now))
         if self.witnessing is not None:
-            out += self._told(now, self.witnessing.start(now))
+            out += self._to_actions(now, self.witnessing.start(now))
         if self.clocks is not None:
-            out += self._told(now, self.clocks.start(now))
+            out += self._to_actions(now, self.clocks.start(now))
         first = SetTimer(UPKEEP, Millis(now + self._rng.randrange(1, self.limits.upkeep_ms)))
         return [action for action in (*out, first) if type(action) is not Finished]
 
@@ -261,41 +261,41 @@ class Peer:
         self._now = now
         return self._handlers[type(event)](now, event)
 
-    def _received(self, now: Millis, event: Received) -> Sequence[Action]:
+    def _on_received(self, now: Millis, event: Received) -> Sequence[Action]:
         peer, channel, frame, exchange = event
         if self._blocklist.refuses(now, peer):  # still in flight when the peer was dropped
             return []
         if channel is Channel.GOSSIP:
-            return self._gossip_says(now, self.gossip.on_frame(now, peer, frame, exchange))
+            return self._complete_gossip_actions(now, self.gossip.on_frame(now, peer, frame, exchange))
         if channel is Channel.DHT:
             return self.dht.on_frame(now, peer, frame, exchange)
         if channel is Channel.LOGS:
-            return self._told(now, self.reconcile.on_frame(now, peer, frame, exchange))
+            return self._to_actions(now, self.reconcile.on_frame(now, peer, frame, exchange))
         if channel is Channel.REPLICAS:
             return self.replicate.on_frame(now, peer, frame, exchange)
         if self.agreement is None or self.witnessing is None or self.clocks is None:
             return [Noted(Rejected(peer, "a chain request on a network without a chain"))]
         if channel is Channel.WITNESS:
-            return self._told(now, self.witnessing.on_frame(now, peer, frame, exchange))
+            return self._to_actions(now, self.witnessing.on_frame(now, peer, frame, exchange))
         if channel is Channel.CLOCK:
-            return self._told(now, self.clocks.on_frame(now, peer, frame, exchange))
-        return self._told(now, self.agreement.on_frame(now, peer, frame, exchange))
+            return self._to_actions(now, self.clocks.on_frame(now, peer, frame, exchange))
+        return self._to_actions(now, self.agreement.on_frame(now, peer, frame, exchange))
 
-    def _failed(self, now: Millis, event: Failed) -> Sequence[Action]:
+    def _on_failed(self, now: Millis, event: Failed) -> Sequence[Action]:
         peer, channel, exchange = event
         if channel is Channel.DHT:
             return self.dht.on_failed(now, peer, exchange)
         if channel is Channel.LOGS:
-            return self._told(now, self.reconcile.on_failed(now, peer, exchange))
+            return self._to_actions(now, self.reconcile.on_failed(now, peer, exchange))
         if channel is Channel.BLOCKS and self.agreement is not None:
-            return self._told(now, self.agreement.on_failed(exchange))
+            return self._to_actions(now, self.agreement.on_failed(exchange))
         if channel is Channel.WITNESS and self.witnessing is not None:
-            return self._told(now, self.witnessing.on_failed(exchange))
+            return self._to_actions(now, self.witnessing.on_failed(exchange))
         if channel is Channel.CLOCK and self.clocks is not None:
             self.clocks.on_failed(exchange)
         return self.replicate.on_failed(now, peer, exchange) if channel is Channel.REPLICAS else []
 
-    def _fired(self, now: Millis, event: TimerFired) -> Sequence[Action]:
+    def _on_timer(self, now: Millis, event: TimerFired) -> Sequence[Action]:
         return self._timers[event.key[0]](now, event.key)
 
     def _peer_up(self, now: Millis, event: PeerUp) -> Sequence[Action]:
@@ -304,15 +304,15 @@ class Peer:
             return [Drop(peer, "the peer is banned for earlier misbehaviour")]
         self._up[peer] = dialled
         self._known.pop(peer, None)
-        out: list[Action] = self._spare(peer) if len(self._up) > self.limits.high else []
+        out: list[Action] = self._evict_connection(peer) if len(self._up) > self.limits.high else []
         out += self.gossip.on_peer_up(now, peer, dialled)
         out += self.dht.on_peer_up(now, peer, dialled)
-        out += self._told(now, self.reconcile.on_peer_up(now, peer, dialled))
+        out += self._to_actions(now, self.reconcile.on_peer_up(now, peer, dialled))
         out += self.replicate.on_peer_up(now, peer, dialled)
         if self.agreement is not None:
-            out += self._told(now, self.agreement.on_peer_up(now, peer))
+            out += self._to_actions(now, self.agreement.on_peer_up(now, peer))
         if self.clocks is not None:
-            out += self._told(now, self.clocks.on_peer_up(now, peer))
+            out += self._to_actions(now, self.clocks.on_peer_up(now, peer))
         return out
 
     def _peer_lost(self, now: Millis, event: PeerLost) -> Sequence[Action]:
@@ -322,28 +322,28 @@ class Peer:
         self._remember(peer)
         out: list[Action] = self.gossip.on_peer_lost(now, peer)
         out += self.dht.on_peer_lost(now, peer)
-        out += self._told(now, self.reconcile.on_peer_lost(now, peer))
+        out += self._to_actions(now, self.reconcile.on_peer_lost(now, peer))
         out += self.replicate.on_peer_lost(now, peer)
         if self.agreement is not None:
-            out += self._told(now, self.agreement.on_peer_lost(peer))
+            out += self._to_actions(now, self.agreement.on_peer_lost(peer))
         if self.clocks is not None:
             self.clocks.on_peer_lost(peer)
         return out
 
-    def _stepped(self, now: Millis, event: ClockStepped) -> Sequence[Action]:
-        return self._told(now, self.logs.on_clock(now, event.delta))
+    def _on_clock_stepped(self, now: Millis, event: ClockStepped) -> Sequence[Action]:
+        return self._to_actions(now, self.logs.on_clock(now, event.delta))
 
     def _command(self, now: Millis, event: Command) -> Sequence[Action]:
         call, order = event
         match order:
             case topics.Publish() | topics.Subscribe() | topics.Unsubscribe():
-                return self._gossip_says(now, self.gossip.on_command(now, call, order))
+                return self._complete_gossip_actions(now, self.gossip.on_command(now, call, order))
             case _ if self.agreement is not None and isinstance(order, agreement.Order):
-                return self._told(now, self.agreement.on_command(now, order))
+                return self._to_actions(now, self.agreement.on_command(now, order))
             case Append() | ReadDirectory() | ReadLog():
-                return self._told(now, self.logs.on_command(now, call, order))
+                return self._to_actions(now, self.logs.on_command(now, call, order))
             case custody.SegmentsRead(ref) if ref < 0 and self.witnessing is not None:
-                return self._told(now, self.witnessing.on_read(order))
+                return self._to_actions(now, self.witnessing.on_read(order))
             case _ if isinstance(order, ORDERS):
                 return self.replicate.on_command(now, call, order)
             case (
@@ -365,7 +365,7 @@ class Peer:
         self._exchange += 1
         return self._exchange
 
-    def _judge_entry(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
+    def _validate_entry(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
         """Validate a gossiped peer directory entry, and add the logs' resulting actions to this step."""
         del topic
         if self._announcing:
@@ -375,7 +375,7 @@ class Peer:
             self._heard += heard
         return acceptance
 
-    def _judge_record(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
+    def _validate_record(self, topic: str, author: NodeId, data: bytes) -> Acceptance:
         """Validate a gossiped consensus message, and add the participant's resulting actions to this step."""
         if self._announcing or self.agreement is None:
             return Acceptance.ACCEPT  # our own message, which the participant already has
@@ -383,11 +383,11 @@ class Peer:
         self._heard += heard
         return acceptance
 
-    def _gossip_says(self, now: Millis, out: list[Action]) -> list[Action]:
+    def _complete_gossip_actions(self, now: Millis, out: list[Action]) -> list[Action]:
         """Complete gossip's actions with those from its validators, and handle referrals and graylisting."""
         if self._heard:
             heard, self._heard = self._heard, []
-            out += self._told(now, heard)
+            out += self._to_actions(now, heard)
         graylisted: list[Graylisted] = []
         for action in out:
             if type(action) is Noted:
@@ -398,15 +398,15 @@ class Peer:
                 elif type(fact) is Graylisted:
                     graylisted.append(fact)
         for fact in graylisted:
-            out += self._throw_out(now, fact)
+            out += self._ban(now, fact)
         return out
 
-    def _throw_out(self, now: Millis, of: Graylisted) -> list[Action]:
+    def _ban(self, now: Millis, of: Graylisted) -> list[Action]:
         """Disconnect a graylisted peer and ban it for a while."""
         blocked = Blocked(of.peer, of.score, self._blocklist.block(now, of.peer))
         return [Noted(blocked), Drop(of.peer, "its gossip score is below the graylist threshold")]
 
-    def _told(self, now: Millis, out: Iterable[Out]) -> list[Action]:
+    def _to_actions(self, now: Millis, out: Iterable[Out]) -> list[Action]:
         """Convert a component's output to actions, publishing each Announce."""
         done: list[Action] = []
         for action in out:
@@ -416,28 +416,28 @@ class Peer:
                 self._announcing = True
                 said = self.gossip.on_command(now, 0, topics.Publish(action.topic, action.data))
                 self._announcing = False
-                done += [one for one in self._gossip_says(now, said) if type(one) is not Finished]
+                done += [one for one in self._complete_gossip_actions(now, said) if type(one) is not Finished]
             else:
-                done += self._told(now, self.reconcile.nudge(now, self.me))
+                done += self._to_actions(now, self.reconcile.nudge(now, self.me))
         return done
 
     def _gossip_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        return self._gossip_says(now, self.gossip.on_timer(now, key))
+        return self._complete_gossip_actions(now, self.gossip.on_timer(now, key))
 
     def _logs_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        return self._told(now, self.logs.on_timer(now, key))
+        return self._to_actions(now, self.logs.on_timer(now, key))
 
     def _reconcile_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        return self._told(now, self.reconcile.on_timer(now, key))
+        return self._to_actions(now, self.reconcile.on_timer(now, key))
 
     def _agreement_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        return [] if self.agreement is None else self._told(now, self.agreement.on_timer(now, key))
+        return [] if self.agreement is None else self._to_actions(now, self.agreement.on_timer(now, key))
 
     def _witness_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        return [] if self.witnessing is None else self._told(now, self.witnessing.on_timer(now, key))
+        return [] if self.witnessing is None else self._to_actions(now, self.witnessing.on_timer(now, key))
 
     def _clocks_timer(self, now: Millis, key: TimerKey) -> list[Action]:
-        return [] if self.clocks is None else self._told(now, self.clocks.on_timer(now, key))
+        return [] if self.clocks is None else self._to_actions(now, self.clocks.on_timer(now, key))
 
     def on_registry(self, now: Millis, era: int, registry: Sequence[Registrant]) -> Sequence[Action]:
         """Supply an era's registry of nodes."""
@@ -460,7 +460,7 @@ class Peer:
             while len(self._known) > 4 * self.limits.high:
                 del self._known[next(iter(self._known))]
 
-    def _spare(self, newcomer: NodeId) -> list[Action]:
+    def _evict_connection(self, newcomer: NodeId) -> list[Action]:
         """Drop the oldest connection that no mesh uses, so that even a full node can answer a new peer."""
         older, needed = [peer for peer in self._up if peer != newcomer], self.gossip.meshed
         victim = next((peer for peer in older if peer not in needed), older[0])

@@ -56,11 +56,11 @@ class FoundingCalls:
         self._network = network
         self._secret = secret
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
-        control.register(calls.FOUND_PAYOUTS, self._found)
+        control.register(calls.FOUND_PAYOUTS, self._set_up)
 
-    async def _found(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
+    async def _set_up(self, request: Request[FoundPayoutsArguments]) -> FoundPayoutsResult:
         """Perform the remaining set-up steps, and return the payout record for the network file."""
         args = request.args
         try:
@@ -83,7 +83,7 @@ class FoundingCalls:
             await request.progress({"doing": said})
 
         founding = Founding(self._tron, self._outbox, self._network, self._secret, tell)
-        return {"payouts": pack(await founding.found(await self._tron.genesis(), wanted)).hex()}
+        return {"payouts": pack(await founding.run(await self._tron.genesis(), wanted)).hex()}
 
 
 class PausingCalls:
@@ -95,7 +95,7 @@ class PausingCalls:
         self._outbox = outbox
         self._keys = keys
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(calls.PAUSE_PAYOUTS, self._pause)
 
@@ -119,7 +119,7 @@ class PausingCalls:
             key = ("payout pause", router, newest.time)
             await self._outbox.put({key: SignedTransaction(raw, (sign_digest(self._keys[own], txid(raw)),))})
             try:
-                row = await self._outbox.settled(key)
+                row = await self._outbox.wait_settled(key)
             except BroadcastRefusedError as error:
                 raise UnavailableError(f"TRON rejected the transaction: {error}") from error
             if row.state is not OutcomeState.SOLID:
@@ -145,7 +145,7 @@ class Batches:
         self._disbursing = disbursing
         self._signers = signers
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.PREPARE_BATCH, self._prepare)
         control.register(calls.REVIEW_BATCH, self._review)
@@ -162,11 +162,11 @@ class Batches:
             )
         if len(said) > ELSEWHERE_MAX:
             raise UsageError(f"the argument elsewhere must be a list of at most {ELSEWHERE_MAX} records")
-        batch, later, too_large = await self._preparing.prepare(month, price, self._wishes(said))
+        batch, later, too_large = await self._preparing.prepare(month, price, self._address_overrides(said))
         file = b64encode(pack(BatchFile(self._network, batch, ()))).decode()
         return {"batch": file, "later": later, "too_large": [one.account.hex() for one in too_large]}
 
-    def _wishes(self, said: list[str]) -> dict[Address, PayoutAddress]:
+    def _address_overrides(self, said: list[str]) -> dict[Address, PayoutAddress]:
         """Return the latest payout address override of each account."""
         found = dict[Address, PayoutAddress]()
         try:
@@ -195,9 +195,9 @@ class Batches:
         """Send a batch that two signers have signed, and return the outcome of each payment."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         await self._preparing.review(file)
-        await self._preparing.check_news(file)
+        await self._preparing.check_unpaid(file)
         if request.args.get("wait") is False:
-            await self._disbursing.begin(file)
+            await self._disbursing.enqueue(file)
             return {"month": file.batch.month, "transactions": []}
 
         async def tell(done: int, of: int) -> None:
@@ -205,7 +205,7 @@ class Batches:
 
         found = await self._disbursing.send(file, tell)
         why = {
-            one.sent.txid: await self._preparing.why(one.order)
+            one.sent.txid: await self._preparing.explain_failure(one.order)
             for one in found
             if one.sent.state is OutcomeState.FAILED
         }

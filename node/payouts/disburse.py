@@ -76,20 +76,20 @@ class Disbursing:
         """Send a batch that has two signatures and wait for the outcome. Raises CheckFailedError or
         UnavailableError.
         """
-        orders, approvals = await self._approved(file)
-        place = self._keep(file)
+        orders, approvals = await self._check_approvals(file)
+        place = self._store(file)
         try:
-            return await self._sent(file, list(zip(orders, signed(orders, approvals), strict=True)), place, tell)
+            return await self._send_orders(file, list(zip(orders, signed(orders, approvals), strict=True)), place, tell)
         except trio.Cancelled:  # the caller went away, for example with Ctrl-C; `run` sends the rest
             self._stirred.set()
             raise
 
-    async def _sent(
+    async def _send_orders(
         self, file: BatchFile, orders: Sequence[tuple[PayrollOrder, SignedTransaction]], place: Path, tell: Tell
     ) -> list[Disbursed]:
         posted = {self._key(file, one[0]): one for one in orders}
         funding = {key: one for key, one in posted.items() if one[0].payment is None}
-        found = await self._over(funding, 0, len(posted), tell)
+        found = await self._send_and_wait(funding, 0, len(posted), tell)
         if lost := [one.sent for one in found if one.sent.state is not OutcomeState.SOLID]:
             place.unlink(missing_ok=True)
             raise UnavailableError(
@@ -97,14 +97,14 @@ class Disbursing:
                 "prepare another batch"
             )
         payments = {key: one for key, one in posted.items() if key not in funding}
-        found += await self._over(payments, len(found), len(posted), tell)
+        found += await self._send_and_wait(payments, len(found), len(posted), tell)
         place.unlink(missing_ok=True)
         return found
 
-    async def begin(self, file: BatchFile) -> None:
+    async def enqueue(self, file: BatchFile) -> None:
         """Queue a batch for `run` to send, without waiting. Raises CheckFailedError or UnavailableError."""
-        await self._approved(file)
-        self._keep(file)
+        await self._check_approvals(file)
+        self._store(file)
         self._stirred.set()
 
     def progress(self, file: BatchFile) -> Mapping[str, int]:
@@ -113,7 +113,7 @@ class Disbursing:
         rows = [self._outbox.status(self._key(file, one)) for one in orders]
         return Counter(row.state.name.lower() for row in rows if row is not None)
 
-    async def _approved(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
+    async def _check_approvals(self, file: BatchFile) -> tuple[list[PayrollOrder], list[Approval]]:
         """Return a batch's transactions and the current signers' approvals. Raises CheckFailedError if there are too
         few.
         """
@@ -137,7 +137,7 @@ class Disbursing:
             return FUNDING, file.batch.month, order.to, file.batch.made
         return PAYING, file.batch.month, order.payment.account
 
-    async def _over(
+    async def _send_and_wait(
         self, posted: dict[Key, tuple[PayrollOrder, SignedTransaction]], done: int, of: int, tell: Tell
     ) -> list[Disbursed]:
         """Send transactions and wait for their outcomes. An account that another batch pays or has paid is skipped."""
@@ -160,7 +160,7 @@ class Disbursing:
 
     # ------------------------------------------------------------------ unfinished batches
 
-    def _keep(self, file: BatchFile) -> Path:
+    def _store(self, file: BatchFile) -> Path:
         place = self._folder / f"{file.batch.month}-{file.batch.made}{SUFFIX}"
         try:
             self._folder.mkdir(mode=0o700, exist_ok=True)
@@ -169,7 +169,7 @@ class Disbursing:
             raise UnavailableError(f"cannot write to {self._folder}: {reason(error)}") from error
         return place
 
-    def _begun(self) -> Iterator[BatchFile]:
+    def _unfinished_batches(self) -> Iterator[BatchFile]:
         for place in sorted(self._folder.glob("*" + SUFFIX)):
             try:
                 yield read_batch(place.read_bytes())
@@ -180,7 +180,7 @@ class Disbursing:
         """Send unfinished and queued batches until cancelled."""
         while True:
             self._stirred, again_s = trio.Event(), math.inf
-            for file in self._begun():
+            for file in self._unfinished_batches():
                 try:
                     found = await self.send(file)
                 except (CheckFailedError, UnavailableError) as error:

@@ -141,12 +141,12 @@ class Closing:
             raise CheckFailedError("this is the payroll of another network")
         self._check(listed.month)
         async with self._one:
-            if (kept := await self._kept(listed.month, "payroll")) is not None:
+            if (kept := await self._load(listed.month, "payroll")) is not None:
                 return ListVerdict(first_difference(kept, listed), ())
-            made, unseen = await self._work_out(listed.month, tell, listed)
+            made, unseen = await self._calculate(listed.month, tell, listed)
             difference = first_difference(made, listed)
             if difference is None:
-                await self._keep(made, "taken" if unseen else "payroll")
+                await self._store(made, "taken" if unseen else "payroll")
             return ListVerdict(difference, unseen)
 
     def _check(self, month: int) -> None:
@@ -162,15 +162,15 @@ class Closing:
     # ------------------------------------------------------------------ closing periods in order
 
     async def _closed(self, month: int, tell: Tell) -> Payroll:
-        kept = await self._kept(month, "payroll")
+        kept = await self._load(month, "payroll")
         if kept is None:
-            kept, unseen = await self._work_out(month, tell)
+            kept, unseen = await self._calculate(month, tell)
             if unseen:
                 raise UnavailableError(
                     f"this node's chain starts after the start of payout period {month}, "
                     f"so it cannot determine {' and '.join(unseen)}: use a node that has the whole chain"
                 )
-            await self._keep(kept, "payroll")
+            await self._store(kept, "payroll")
         return kept
 
     async def _before(self, month: int, tell: Tell) -> Payroll | None:
@@ -182,9 +182,9 @@ class Closing:
         return made
 
     async def _known(self, month: int, tell: Tell) -> Payroll:
-        return await self._kept(month, "taken") or await self._closed(month, tell)
+        return await self._load(month, "taken") or await self._closed(month, tell)
 
-    async def _work_out(self, month: int, tell: Tell, listed: Payroll | None = None) -> tuple[Payroll, tuple[str, ...]]:
+    async def _calculate(self, month: int, tell: Tell, listed: Payroll | None = None) -> tuple[Payroll, tuple[str, ...]]:
         """Return a period's payroll, and the inputs that this node could not verify."""
         tron, before, span = self._asked, await self._before(month, tell), self.span(month)
         found, unseen = await self._snapshot(span, before, tell, listed)
@@ -253,7 +253,7 @@ class Closing:
 
     # ------------------------------------------------------------------ storage
 
-    async def _kept(self, month: int, kind: str) -> Payroll | None:
+    async def _load(self, month: int, kind: str) -> Payroll | None:
         def read() -> Payroll | None:
             try:
                 return read_payroll((self._folder / f"{month}.{kind}").read_bytes())
@@ -262,7 +262,7 @@ class Closing:
 
         return await trio.to_thread.run_sync(read)
 
-    async def _keep(self, payroll: Payroll, kind: str) -> None:
+    async def _store(self, payroll: Payroll, kind: str) -> None:
         def write() -> None:
             self._folder.mkdir(mode=0o700, exist_ok=True)
             durable.replace(self._folder / f"{payroll.month}.{kind}", pack(payroll))

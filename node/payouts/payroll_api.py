@@ -34,7 +34,7 @@ class Payrolls:
         self._closing = closing
         self._accounts = accounts
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.PAYROLL, self._payroll)
         control.register(calls.CHECK_PAYROLL, self._check)

@@ -152,7 +152,7 @@ class Preparing:
         )
         payable, too_large = await self._payable(batch)
         later = len(due) - len(payable) - len(too_large)
-        return PreparedBatch(await self._funded(replace(batch, payments=payable), prices, energy), later, too_large)
+        return PreparedBatch(await self._add_funding(replace(batch, payments=payable), prices, energy), later, too_large)
 
     async def _payable(self, batch: PayrollBatch) -> tuple[tuple[PayrollPayment, ...], tuple[PayrollPayment, ...]]:
         """Return the payments that the routers would accept today, and those above their per-payment cap.
@@ -192,7 +192,7 @@ class Preparing:
         sample = await self._tron.view(self._payouts.usdt, data, self._payouts.treasury)
         return sample.energy + ROUTER_ENERGY
 
-    async def _funded(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
+    async def _add_funding(self, batch: PayrollBatch, prices: Prices, energy: int) -> PayrollBatch:
         """Add the funding that the routers need. Raises UnavailableError if the treasury cannot cover it."""
         payouts, lacks = self._payouts, []
         for router, is_worker in ((payouts.router, False), (payouts.kyc_router, True)):
@@ -214,14 +214,14 @@ class Preparing:
             )
         return replace(batch, to_router=lacks[0], to_kyc_router=lacks[1])
 
-    async def why(self, order: PayrollOrder) -> str | None:
+    async def explain_failure(self, order: PayrollOrder) -> str | None:
         """Simulate a failed payment again; return why it would still fail, or None."""
         call = read(order.raw).operation
         assert isinstance(call, ContractCall), "a batch contains only contract calls"
         tried = await self._tron.view(call.contract, call.data, call.owner)
         return None if tried.refusal is None else routers.refusal(tried.output)
 
-    async def check_news(self, file: BatchFile) -> None:
+    async def check_unpaid(self, file: BatchFile) -> None:
         """Raise CheckFailedError if another batch has made some of these payments.
 
         The routers would be overfunded, and each rejected payment would cost a fee.

@@ -68,7 +68,7 @@ class Founding:
         """Return the maximum sun that the founder's account needs."""
         return (await self._tron.prices()).permissions + TREASURY_SPARE + 2 * DEPLOY_MOST
 
-    async def found(self, genesis: Digest, wanted: PayoutsWanted) -> Payouts:
+    async def run(self, genesis: Digest, wanted: PayoutsWanted) -> Payouts:
         """Carry out the steps that are not done yet. Raises UnavailableError or UsageError."""
         if (
             len({*wanted.signers, Address(bytes(20))}) != 4
@@ -82,15 +82,15 @@ class Founding:
             )
         await self._tell("activating the treasury")
         given = TrxTransfer(self.author, self.treasury, prices.permissions + TREASURY_SPARE)
-        await self._done("treasury", given, self._secret)
+        await self._send_once("treasury", given, self._secret)
         places = []
         for name, compliance in (("router", None), ("kyc_router", wanted.compliance)):
             await self._tell(f"creating the {name.replace('_', ' ')}")
             code = routers.router(wanted.usdt, self.treasury, self.author, wanted.caps, compliance)
-            raw = await self._done(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST)
+            raw = await self._send_once(name, Deploy(self.author, code, name), self._secret, DEPLOY_MOST)
             places.append(deployed_at(raw, self.author))
         await self._tell("handing the treasury to the signers")
-        await self._done("signers", ruled_by(self.treasury, wanted.signers), self._first_key)
+        await self._send_once("signers", ruled_by(self.treasury, wanted.signers), self._first_key)
         router, kyc_router = places
         return Payouts(
             genesis,
@@ -103,7 +103,7 @@ class Founding:
             wanted.first_month,
         )
 
-    async def _done(self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0) -> bytes:
+    async def _send_once(self, name: str, operation: Operation, secret: bytes, fee_limit: int = 0) -> bytes:
         """Send a transaction exactly once, even across crashes, and return its raw data."""
         key = (FOUNDING, name)
         row = self._outbox.status(key)
@@ -117,7 +117,7 @@ class Founding:
                 "repeat the command with the same options"
             )
         try:
-            row = await self._outbox.settled(key)
+            row = await self._outbox.wait_settled(key)
         except BroadcastRefusedError as error:
             raise UnavailableError(
                 f"TRON rejected the step “{name}” ({error}): fix the cause and repeat the command"

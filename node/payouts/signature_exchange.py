@@ -91,22 +91,22 @@ class Passing:
         """The signers whose signatures both sides have, by node and batch file name."""
         self._stirred = trio.Event()
         self._room = trio.CapacityLimiter(1)
-        swarm.serve_streams(PROTOCOL, self._come, STREAMS_A_PEER)
+        swarm.serve_streams(PROTOCOL, self._serve_peer, STREAMS_A_PEER)
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
-        control.register(calls.PASS_BATCH, self._asked)
+        control.register(calls.PASS_BATCH, self._handle_pass)
 
-    async def _asked(self, request: Request[WaitArguments]) -> StoredBatch:
+    async def _handle_pass(self, request: Request[WaitArguments]) -> StoredBatch:
         """Store a batch and distribute it to all signers."""
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
         if request.args.get("wait") is False:
-            return await self.keep(file)
+            return await self.submit(file)
         kept = await self._inbox.take(file)
-        passed = await self._spread(kept, request)
+        passed = await self._distribute(kept, request)
         return {**_stored(kept), "nodes": [{"node": one.node.hex(), "problem": one.problem} for one in passed]}
 
-    async def keep(self, file: BatchFile) -> StoredBatch:
+    async def submit(self, file: BatchFile) -> StoredBatch:
         """Store a batch and distribute it in the background. Raises CheckFailedError or UnavailableError."""
         kept = await self._inbox.take(file)
         self._stirred.set()
@@ -120,13 +120,13 @@ class Passing:
             names = {one.place.name for one in batches}
             self._told = {key: signers for key, signers in self._told.items() if key[1] in names}
             for one in batches:
-                await self._spread(one)
+                await self._distribute(one)
             with trio.move_on_after(AGAIN_S):
                 await self._stirred.wait()
 
     # ------------------------------------------------------------------ sending
 
-    async def _spread(self, kept: WaitingBatch, request: Request[WaitArguments] | None = None) -> list[BatchPassed]:
+    async def _distribute(self, kept: WaitingBatch, request: Request[WaitArguments] | None = None) -> list[BatchPassed]:
         """Send a batch to every participating node that is behind, reporting progress to `request`."""
         may = await self._may()
         problems = dict[NodeId, str | None]()
@@ -135,7 +135,7 @@ class Passing:
 
         async def bring(node: NodeId) -> None:
             if self._told.get((node, kept.place.name)) != _signers(kept.file):
-                problems[node] = await self._pass(node, kept)
+                problems[node] = await self._exchange(node, kept)
             over.append(node)
             if request is not None:
                 await request.progress({"done": len(over), "of": len(problems)})
@@ -146,7 +146,7 @@ class Passing:
                 nursery.start_soon(bring, node)
         return [BatchPassed(*one) for one in problems.items()]
 
-    async def _pass(self, node: NodeId, kept: WaitingBatch) -> str | None:
+    async def _exchange(self, node: NodeId, kept: WaitingBatch) -> str | None:
         """Exchange a batch with one node. Return None, or the reason it failed."""
         with trio.move_on_after(EXCHANGE_S):
             secret = self._keys[suited(self._keys, await self._may())]
@@ -167,19 +167,19 @@ class Passing:
             if said != YES:
                 words = rest[: 4 * REASON_CHARS_MAX].decode(errors="replace")
                 return "".join(filter(str.isprintable, words))[:REASON_CHARS_MAX] or "the node closed the connection"
-            _, problem = await self._taken(node, rest)
+            _, problem = await self._merge(node, rest)
             return problem
         return "the exchange timed out and will be retried"
 
     # ------------------------------------------------------------------ receiving
 
-    async def _come(self, stream: PeerStream) -> None:
+    async def _serve_peer(self, stream: PeerStream) -> None:
         """Serve a peer that sends a batch."""
         with suppress(PeerUnreachableError), trio.move_on_after(EXCHANGE_S):
-            if await self._is_let_in(stream.peer, await _read(stream, SIGNATURE_BYTES)):
+            if await self._is_admitted(stream.peer, await _read(stream, SIGNATURE_BYTES)):
                 await stream.write(YES)
                 async with self._room:
-                    kept, problem = await self._taken(stream.peer, await _read(stream, BATCH_BYTES_MAX + 1))
+                    kept, problem = await self._merge(stream.peer, await _read(stream, BATCH_BYTES_MAX + 1))
                     if kept is None:
                         await stream.write(NO + str(problem).encode())
                     else:
@@ -189,7 +189,7 @@ class Passing:
                 await stream.write(NO + STRANGER.encode())
         await stream.aclose()
 
-    async def _is_let_in(self, peer: NodeId, proof: bytes) -> bool:
+    async def _is_admitted(self, peer: NodeId, proof: bytes) -> bool:
         if peer in self._partners:
             return True
         try:
@@ -197,7 +197,7 @@ class Passing:
         except MalformedError:
             return False
 
-    async def _taken(self, peer: NodeId, data: bytes) -> tuple[WaitingBatch | None, str | None]:
+    async def _merge(self, peer: NodeId, data: bytes) -> tuple[WaitingBatch | None, str | None]:
         """Merge a peer's copy of a batch into the inbox. Return the stored batch, or the reason it was rejected."""
         try:
             theirs = await trio.to_thread.run_sync(read_batch, data)

@@ -47,7 +47,7 @@ class Approving:
         self._signers = signers
         self._keys = keys
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.PAYOUT_DUTIES, self._duties)
         control.register(calls.ATTEST_BATCH, self._attest)
@@ -74,7 +74,7 @@ class Approving:
                 f"none of this node's accounts is the compliance key, {written(self._payouts.compliance)}"
             )
         file = await trio.to_thread.run_sync(read_handed, request.take_fd())
-        return await self._passing.keep(vouched(file, self._payouts, seen, secret, int(time.time()) + LASTS_S))
+        return await self._passing.submit(vouched(file, self._payouts, seen, secret, int(time.time()) + LASTS_S))
 
     async def _sign(self, request: Request[NoFields]) -> StoredBatch:
         """Sign a batch after checking that this node computes the same payments."""
@@ -87,4 +87,4 @@ class Approving:
             raise CheckFailedError(f"this node's account, {written(me)}, is not one of the three signers")
         raws = [one.raw for one in orders]
         signatures = await trio.to_thread.run_sync(sign_all, VaultSigner(self._keys[me]), raws, lambda _done: None)
-        return await self._passing.keep(BatchFile(file.network, file.batch, (Approval(me, signatures),)))
+        return await self._passing.submit(BatchFile(file.network, file.batch, (Approval(me, signatures),)))

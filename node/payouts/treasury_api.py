@@ -39,7 +39,7 @@ class TreasuryCalls:
         self._outbox = outbox
         self._signing = signing
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.TREASURY_SIGNERS, self._signers)
         control.register(calls.SEND_SIGNED, self._send)
@@ -72,7 +72,7 @@ class TreasuryCalls:
         await outbox.put({key: signed})
         await request.progress({"txid": key[1]})
         try:
-            found = await outbox.settled(key)
+            found = await outbox.wait_settled(key)
         except BroadcastRefusedError as error:
             raise UnavailableError(f"TRON rejected the transaction: {error}") from error
         if found.state is not OutcomeState.SOLID:

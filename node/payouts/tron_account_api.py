@@ -102,7 +102,7 @@ class TronPurse:
             one.__name__.strip("_"): one for one in orders
         }
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.TRON_ACCOUNT, self._account)
         control.register(calls.TRON_ORDER, self._order)
@@ -122,14 +122,14 @@ class TronPurse:
     async def _account(self, _request: Request[NoFields]) -> TronAccountSummary:
         """Return the account's balances and the current cost of sending USDT."""
         me, (tron, outbox, payouts) = self._me, self._parts()
-        (has, prices, newest), usdt = await together(partial(tron.standing, me), partial(self._usdt, me))
+        (has, prices, newest), usdt = await together(partial(tron.fetch_context, me), partial(self._usdt, me))
         payer = me if usdt else payouts.treasury
         costs = dict[str, FeeEstimate | None]()
         for whom, to in (("holder", payer), ("stranger", STRANGER)):
             data = routers.call(_TRANSFER, to, 1)
             tried = await tron.view(payouts.usdt, data, payer)
             call = _Order(ContractCall(self._me, payouts.usdt, data), 0, 1, tried.energy)
-            costs[whom] = None if tried.refusal else _estimate(self._drafted(call, has, prices, newest)[1])
+            costs[whom] = None if tried.refusal else _estimate(self._draft(call, has, prices, newest)[1])
         return {
             "address": written(self._me),
             "account": me.hex(),
@@ -151,11 +151,11 @@ class TronPurse:
             "unfreeze_days": prices.unfreeze_days,
             "waiting": _waiting(outbox),
             "orders": _orders(outbox, payouts),
-            "former": [found for one in self._former.values() if (found := await one._left()) is not None],
+            "former": [found for one in self._former.values() if (found := await one._remaining_balances()) is not None],
             "alone": tron.alone,
         }
 
-    async def _left(self) -> FormerTronAccount | None:
+    async def _remaining_balances(self) -> FormerTronAccount | None:
         """Return the remaining balances of a former account, or None if it is empty."""
         has, usdt = await together(partial(self._parts()[0].account, self._me), partial(self._usdt, self._me))
         staked = sum((*has.staked, *has.lent, *(sun for sun, _ in has.unfreezing)))
@@ -182,10 +182,10 @@ class TronPurse:
         whom = None if to is None else parse(to)
         name = (WALLET, request.args.get("name", ""))
         if request.args.get("look") is not True and outbox.status(name) is not None:
-            return await self._seen_to(request, name)
-        has, prices, newest = await tron.standing(self._me)
+            return await self._await_outcome(request, name)
+        has, prices, newest = await tron.fetch_context(self._me)
         wanted = await order(has, amount, whom)
-        raw, fee = self._drafted(wanted, has, prices, newest)
+        raw, fee = self._draft(wanted, has, prices, newest)
         result: TronOrderResult = {
             "do": does,
             "amount": wanted.amount,
@@ -216,15 +216,15 @@ class TronPurse:
             )
         with suppress(AlreadySentError):  # a concurrent request placed the same order
             await outbox.put({name: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
-        result.update(await self._seen_to(request, name))
+        result.update(await self._await_outcome(request, name))
         return result
 
-    async def _seen_to(self, request: Request[TronOrderArguments], name: tuple[str, str]) -> TronOrderResult:
+    async def _await_outcome(self, request: Request[TronOrderArguments], name: tuple[str, str]) -> TronOrderResult:
         """Wait for the final outcome of a transaction and return it."""
         _, outbox, _ = self._parts()
         while (done := outbox.status(name)) is not None and done.state is OutcomeState.WAITING:
             await request.progress({"txid": done.txid, "refused": outbox.refusals.get(name)})
-            await outbox.moved()
+            await outbox.wait_changed()
         assert done is not None
         match done.state:
             case OutcomeState.EXPIRED:
@@ -237,7 +237,7 @@ class TronPurse:
             case _:
                 return {"txid": done.txid.hex(), "block": done.block, "sun": done.fee, "energy": done.energy}
 
-    def _drafted(self, wanted: _Order, has: TronAccount, prices: Prices, newest: BlockAt) -> tuple[bytes, TronFee]:
+    def _draft(self, wanted: _Order, has: TronAccount, prices: Prices, newest: BlockAt) -> tuple[bytes, TronFee]:
         limit = limit_of(wanted.energy, prices)
         raw = draft(wanted.operation, newest.ref, newest.time, newest.time + LIVES_MS, limit)
         return raw, fee_of(raw, has, prices, energy=wanted.energy, activates=wanted.activates)
@@ -281,7 +281,7 @@ class TronPurse:
             raise UsageError(f"{written(to)} is the sending account: give a different address")
         whole = _Order(TrxTransfer(self._me, to, has.sun), 0, has.sun, activates=not (await tron.account(to)).exists)
         if amount is None:
-            amount = has.sun - self._drafted(whole, has, await tron.prices(), await tron.newest())[1].sun
+            amount = has.sun - self._draft(whole, has, await tron.prices(), await tron.newest())[1].sun
         if amount <= 0:
             raise UnavailableError(
                 f"{written(self._me)} has {_trx(has.sun)} TRX, which does not exceed the transfer fee"
@@ -340,12 +340,12 @@ def _estimate(fee: TronFee) -> FeeEstimate:
 
 def _waiting(outbox: TronOutbox) -> list[str]:
     """Return the IDs of the owner's pending transactions."""
-    return [one.txid.hex() for one in outbox.beginning((WALLET,)).values() if one.state is OutcomeState.WAITING]
+    return [one.txid.hex() for one in outbox.with_prefix((WALLET,)).values() if one.state is OutcomeState.WAITING]
 
 
 def _orders(outbox: TronOutbox, payouts: Payouts) -> list[RecentOrder]:
     """Return the owner's latest orders with their outcomes, newest first."""
-    rows = sorted(outbox.beginning((WALLET,)).items(), key=lambda one: -read(one[1].raw).expires_ms)
+    rows = sorted(outbox.with_prefix((WALLET,)).items(), key=lambda one: -read(one[1].raw).expires_ms)
     return [
         {
             "txid": row.txid.hex(),

@@ -209,7 +209,7 @@ class Sandbox:
         self._do("factor", contract.hex(), factor)
 
     def _factor(self, contract: str, factor: int) -> None:
-        self._worlds[-1] = self.world.copied()
+        self._worlds[-1] = self.world.copy()
         self.world.factors[bytes.fromhex(contract)] = factor
         self._pending = None
 

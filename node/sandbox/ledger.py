@@ -94,19 +94,19 @@ class SandboxWorld:
         self.staked: tuple[int, ...] = _OTHERS_STAKED
         evm = self.evm(BlockMoment(0, ms, 0, faucet))
         evm.set_balance(faucet, 10**10 * TRX)
-        self.keep(evm)
+        self.commit(evm)
 
     def evm(self, at: BlockMoment) -> Any:
         """Return the EVM state (balances, code and storage), for reading or modifying."""
         return tvm.state_at(self.db, self.root, *at[:2], at.witness, at.chain, PARAMETERS["getEnergyFee"])
 
-    def keep(self, evm: Any) -> None:
+    def commit(self, evm: Any) -> None:
         """Commit the changes made to an EVM state."""
         evm.lock_changes()
         evm.persist()
         self.root = evm.state_root
 
-    def copied(self) -> "SandboxWorld":
+    def copy(self) -> "SandboxWorld":
         """Return a copy that can be modified."""
         other = copy(self)
         for name in ("accounts", "contracts", "factors", "loans"):
@@ -190,7 +190,7 @@ def execute(world: SandboxWorld, at: BlockMoment, transaction: Any) -> tuple[San
             f"the signatures have a weight of {weight}, but permission {permission.id} requires {permission.threshold}"
         )
         raise TransactionRefusedError("SIGERROR", few)
-    one = _Execution(world.copied(), at, transaction)
+    one = _Execution(world.copy(), at, transaction)
     one.run(len(signers))
     return one.world, one.told
 
@@ -218,7 +218,7 @@ class _Execution:
             self._pay(PARAMETERS["getMemoFee"])
         self._pay_bandwidth()
         _DOES[TYPES[self._raw.contract[0].type]](self)
-        self.world.keep(self._evm)
+        self.world.commit(self._evm)
         if self._fee:
             self.told["fee"] = self._fee
 

@@ -33,12 +33,12 @@ class RunningSandbox(NamedTuple):
 
     async def ask(self, path: str, /, **fields: Any) -> Any:
         """Send a request and return the response. Raises UnavailableError if the sandbox reports an error."""
-        found = await trio.to_thread.run_sync(self._asked, path, fields)
+        found = await trio.to_thread.run_sync(self._post, path, fields)
         if isinstance(found, dict) and "Error" in found:
             raise UnavailableError(f"the sandbox rejected {path}: {found['Error']}")
         return found
 
-    def _asked(self, path: str, fields: dict[str, Any]) -> Any:
+    def _post(self, path: str, fields: dict[str, Any]) -> Any:
         place, body = f"{self.url}/{path}", json.dumps(fields).encode()
         try:
             with urllib.request.urlopen(place, body, timeout=ANSWER_S) as answer:  # noqa: S310 - on loopback, and our own

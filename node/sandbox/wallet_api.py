@@ -226,28 +226,28 @@ class WalletApi:
 
     # ------------------------------------------------------------------ transactions
 
-    def _found(self, asked: Asked) -> tuple[SandboxBlock, int] | None:
+    def _find_transaction(self, asked: Asked) -> tuple[SandboxBlock, int] | None:
         number, at = self._sandbox.places.get(bytes.fromhex(str(asked["value"])), (self._head.number + 1, 0))
         return (self._sandbox.blocks[number], at) if number <= self._head.number else None
 
     def gettransactionbyid(self, asked: Asked) -> dict[str, Any]:
-        found = self._found(asked)
+        found = self._find_transaction(asked)
         return {} if found is None else self._transaction(asked, *found)
 
     def gettransactioninfobyid(self, asked: Asked) -> dict[str, Any]:
-        if (found := self._found(asked)) is None:
+        if (found := self._find_transaction(asked)) is None:
             return {}
         told = dict(found[0].receipts[found[1]])
         if "contract_address" in told:
             told["contract_address"] = self._address(asked, parse(told["contract_address"]))
         return told
 
-    def _signed(self, asked: Asked) -> Any:
+    def _parse_signed(self, asked: Asked) -> Any:
         raw = raw_from_json(asked["raw_data"])
         return TRANSACTION(raw_data=raw, signature=[bytes.fromhex(one) for one in asked.get("signature") or ()])
 
     def getsignweight(self, asked: Asked) -> dict[str, Any]:
-        one, visible = self._signed(asked), bool(asked.get("visible"))
+        one, visible = self._parse_signed(asked), bool(asked.get("visible"))
         inner = _unsigned(asked, one.raw_data) | {"signature": asked.get("signature") or []}
         told: dict[str, Any] = {
             "transaction": {"result": {"result": True}, "txid": inner["txID"], "transaction": inner}
@@ -264,7 +264,7 @@ class WalletApi:
         }
 
     def broadcasttransaction(self, asked: Asked) -> dict[str, Any]:
-        return self._broadcast(self._signed(asked))
+        return self._broadcast(self._parse_signed(asked))
 
     def broadcasthex(self, asked: Asked) -> dict[str, Any]:
         one = TRANSACTION.FromString(bytes.fromhex(str(asked["transaction"])))

@@ -30,7 +30,7 @@ def check_room(chunks: ChunkFiles, total: int | None = None) -> str | None:
 
     Raises UnavailableError if no space is left.
     """
-    room, why = chunks.room()
+    room, why = chunks.available_space()
     if room <= 0:
         raise UnavailableError(f"nothing can be recorded, the {why} is full: {MENDS[why]}")
     if total is not None:
@@ -49,7 +49,7 @@ async def watch_room(chunks: ChunkFiles, warn: Callable[[str], None]) -> None:
     looks = deque[tuple[float, int]](maxlen=LOOKS)
     said = float("inf")
     while True:
-        room, why = chunks.room()
+        room, why = chunks.available_space()
         looks.append((trio.current_time(), room))
         (began, before), (now, _) = looks[0], looks[-1]
         used = before - room

@@ -44,13 +44,13 @@ class Safekeeping:
         self._desk = desk
         self._renewed = renewed
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(key_calls.EXPORT_KEYS, self._export)
         control.register(key_calls.DRILL_KEYS, self._drill)
         control.register(key_calls.ROTATE_KEYS, self._rotate)
 
-    def _lacks_keys(self) -> bool:
+    def _is_missing_keys(self) -> bool:
         return bool(self._desk.store.peek_rows(CATALOG, ("unreadable",), None, 1))
 
     async def _export(self, request: Request[ExportKeysArguments]) -> ExportKeysResult:
@@ -72,7 +72,7 @@ class Safekeeping:
         fd = request.take_fd()
         name = request.args["name"]
         phrase = request.args["passphrase"]
-        lacks_keys = self._lacks_keys()
+        lacks_keys = self._is_missing_keys()
         sessions = [SessionId(bytes(key[0])) async for key, _ in desk.store.scan("sessions")]  # type: ignore[arg-type]
 
         def kept() -> Iterator[Kept]:
@@ -101,7 +101,7 @@ class Safekeeping:
         """Add a master key to the vault, or with `account` a new account. The node then restarts with the new keys."""
         home = self._desk.home
         of_account = request.args.get("account") is True
-        if not of_account and self._lacks_keys():
+        if not of_account and self._is_missing_keys():
             raise UnavailableError(ROTATION_REFUSED)
 
         def renew() -> Secrets:

@@ -50,7 +50,7 @@ def tried(
 
     now = Millis(time.time_ns() // 1_000_000)
     found = drill(now, name, exported, held, kept, read, lambda chunk: files.has(chunk.file))
-    if home.eras.exists() and not era_keys(home, held.identity).brings_back(exported.eras):
+    if home.eras.exists() and not era_keys(home, held.identity).is_restorable_from(exported.eras):
         found = voteless(found)
     if lacks_keys:
         found = replace(found, faults=(KEYS_MISSING, *found.faults)[:FAULTS_MAX])

@@ -65,17 +65,17 @@ class Sessions:
         """The sessions that were reported as damaged or impossible to close; they wait for the next start."""
         self._due: dict[SessionId, None] = {}
         """The sessions that have changed, so that their metadata archive may now be ready to place."""
-        replication.on_placed = self._stir
+        replication.on_placed = self._mark_changed
         review.on_unfinished = self._resume
 
-    def sealed(self, session: SessionId) -> None:
+    def notify_sealed(self, session: SessionId) -> None:
         """Handle a newly sealed chunk or the closing of a session."""
         self._open[session] = None
-        self._replication.sealed(session)
+        self._replication.notify_sealed(session)
         self.on_sealed(session)
-        self._stir(session)
+        self._mark_changed(session)
 
-    def _stir(self, session: SessionId) -> None:
+    def _mark_changed(self, session: SessionId) -> None:
         self._due[session] = None
         self._review.note(session)
         self._stirred.set()
@@ -94,25 +94,25 @@ class Sessions:
         """Run until cancelled. The host must be running already."""
         await self._annotations.hold()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._mourn)
-            nursery.start_soon(self._file_dossiers)
+            nursery.start_soon(self._close_abandoned)
+            nursery.start_soon(self._publish_archives)
 
-    async def _mourn(self) -> None:
+    async def _close_abandoned(self) -> None:
         while True:
             self._opened = trio.Event()
             for session in await take_waiting(self._desk.home, self._desk.store):
-                self.sealed(session)
+                self.notify_sealed(session)
             for session in [*self._open]:
                 if await self._desk.store.get("manifests", (session,)) is not None:
                     del self._open[session]
                 elif not is_recording(self._desk.home.journals(session)):
-                    async with self._telling(session):
+                    async with self._logging_damage(session):
                         await self._close(session)
             with trio.move_on_after(MOURNING_S):
                 await self._opened.wait()
 
     @asynccontextmanager
-    async def _telling(self, session: SessionId) -> AsyncIterator[None]:
+    async def _logging_damage(self, session: SessionId) -> AsyncIterator[None]:
         """Log damaged records of one session, so that they do not stop work on the others."""
         try:
             yield
@@ -134,21 +134,21 @@ class Sessions:
             self._unclosable.add(session)
             return
         self._log.warning("session.interrupted", session=session, chunks=manifest.chunk_count)
-        self.sealed(session)
+        self.notify_sealed(session)
 
-    async def _file_dossiers(self) -> None:
+    async def _publish_archives(self) -> None:
         while True:
             self._stirred = trio.Event()
             due, self._due = self._due, {}
             if any([await self._desk.store.get(HOLDS, (session,)) is not None for session in due]):
                 await self._annotations.hold()  # the session may have new chunks
             for session in due:
-                async with self._telling(session):
-                    if await self._is_unfiled(session):
-                        await self._file(session)
+                async with self._logging_damage(session):
+                    if await self._needs_archive(session):
+                        await self._publish_archive(session)
             await self._stirred.wait()
 
-    async def _is_unfiled(self, session: SessionId) -> bool:
+    async def _needs_archive(self, session: SessionId) -> bool:
         """Return whether a session is closed, but the index has no pointer to its current metadata archive."""
         store = self._desk.store
         return (
@@ -157,7 +157,7 @@ class Sessions:
             and await store.get(DELETIONS, (session,)) is None
         )
 
-    async def _file(self, session: SessionId) -> None:
+    async def _publish_archive(self, session: SessionId) -> None:
         """Seal and place a session's metadata archive, and add a pointer to it to the index.
 
         The archive is built once every chunk has its placement seed, and the pointer is written once the archive has
@@ -165,11 +165,11 @@ class Sessions:
         """
         key = opened_at(await self._desk.store.get("sessions", (session,)) or b""), session
         summary = read_row(key, await self._desk.store.get(summaries.TABLE, key) or b"") or await self._summary(session)
-        if None in map(self._replication.drawn, reversed(summary.files)):
+        if None in map(self._replication.seeded_placement, reversed(summary.files)):
             return  # they are being placed, or a chunk is not on this disk
         kept = await load_one(self._desk.store, session)
         assert kept is not None
-        placements = [self._replication.drawn(chunk.file) for chunk in kept.chunks]
+        placements = [self._replication.seeded_placement(chunk.file) for chunk in kept.chunks]
         whole = tuple([one for one in placements if one is not None])
         if len(whole) < len(placements):
             return
@@ -186,7 +186,7 @@ class Sessions:
             return
         await self._annotations.edit(lambda index: index.start(session, kept.opening.started))
         await self._index.append(write_pointer(pointer, self._desk.secrets))
-        if any(self._replication.drawn(one.chunk) != one for one in (*whole, *parts, pointer)):
+        if any(self._replication.seeded_placement(one.chunk) != one for one in (*whole, *parts, pointer)):
             return  # a file was placed again in the meantime
         await self._desk.store.commit(
             [Put(DOSSIERS, (session,), pack(pointer), ABSENT), *metadata_archive_parts.parts_rows(pointer.chunk, parts)]
@@ -203,7 +203,7 @@ class Sessions:
             await self._replication.place(session, generation, name)
         else:
             self._replication.resume(session, [name])  # an earlier run may have left it without a seed
-        return self._replication.drawn(name)
+        return self._replication.seeded_placement(name)
 
     async def progress(self, before: SessionId | None = None, most: int | None = None) -> list[dict[str, Any]]:
         """Return the replication status of each session, newest last. Raises KeyError if `before` is unknown.

@@ -67,11 +67,11 @@ class Selection:
     last: int | None
 
     @property
-    def reads_words(self) -> bool:
+    def needs_annotations(self) -> bool:
         """Whether the filter depends on labels or notes."""
         return bool(self.label or self.search)
 
-    def fits(self, of: Summary, now: Millis) -> bool:
+    def matches_summary(self, of: Summary, now: Millis) -> bool:
         """Return whether a local session matches the time and duration filters."""
         length_s = ((of.ended or now) - of.started) / 1000
         return (
@@ -80,7 +80,7 @@ class Selection:
             and (self.shorter_s is None or length_s < self.shorter_s)
         )
 
-    def fits_said(self, session: str, one: Mapping[str, Any], held: bool) -> bool:
+    def matches_annotations(self, session: str, one: Mapping[str, Any], held: bool) -> bool:
         """Return whether a session matches the search, label and legal hold filters."""
         if self.held and not (held or one["holds"]):
             return False
@@ -88,7 +88,7 @@ class Selection:
         is_found = session.startswith(self.search) or any(self.search in folded(text) for text in words)
         return is_found and self.label in folded(one["label"])
 
-    def fits_row(self, row: Mapping[str, Any]) -> bool:
+    def matches_row(self, row: Mapping[str, Any]) -> bool:
         """Return whether a row matches the state filter and, for a session on another device, the time filter."""
         return (
             (self.end is None or (row["started"] or 0) < self.end)
@@ -107,13 +107,13 @@ def listed(
     """Return the matching sessions. `reader` is None if there is no store; `on_chain` returns their anchors."""
     files, now = chunks_of(home), Millis(time.time_ns() // 1_000_000)
     held = set() if reader is None else {bytes(key[0]).hex() for key, _ in reader.scan(HOLDS)}  # type: ignore[arg-type]
-    is_page = wanted.last is not None and wanted.last <= LOOKED_UP and not (wanted.reads_words or wanted.held)
+    is_page = wanted.last is not None and wanted.last <= LOOKED_UP and not (wanted.needs_annotations or wanted.held)
     # A page that does not depend on labels is chosen by the index's view, and only its own entries are opened.
     by_view = reader is not None and is_page and entry_view.is_fresh(reader)
     said = None if by_view else lookup(None)
 
     def fits(session: str) -> bool:
-        return wanted.fits_said(session, (said or {}).get(session, _NOTHING), session in held)
+        return wanted.matches_annotations(session, (said or {}).get(session, _NOTHING), session in held)
 
     rows = list[dict[str, Any]]()
     spoken = _viewed(reader, wanted.end) if reader is not None and by_view else _spoken(said or {}, fits)
@@ -121,7 +121,7 @@ def listed(
         if started < wanted.begin:
             break
         if reader is not None and of is not None:
-            if not wanted.fits(of, now):
+            if not wanted.matches_summary(of, now):
                 continue
             row = _row(reader, of, files)
         else:
@@ -129,7 +129,7 @@ def listed(
                 said[session]["deleted"] if said else reader is not None and entry_view.is_deleted(reader, _id(session))
             )
             row = _elsewhere(session, started, is_deleted=is_deleted)
-        if wanted.fits_row(row):
+        if wanted.matches_row(row):
             rows.append(row)
             if len(rows) - 1 == wanted.last:
                 break

@@ -85,8 +85,8 @@ def _answer_here(home: Home, secrets: "Secrets", call: str, asked: Mapping[str, 
             annotations = Annotations(desk.store, desk.chunks, secrets)
             now = lambda: Millis(time.time_ns() // 1_000_000)  # noqa: E731
             control = Control(home.path)  # only its table of handlers is used
-            Annotating(desk.store, annotations, now).offer(control)
-            Deleting(Deletions(desk, annotations, now)).offer(control)
+            Annotating(desk.store, annotations, now).register(control)
+            Deleting(Deletions(desk, annotations, now)).register(control)
             return await answered(control.calls[call], asked)
 
     try:

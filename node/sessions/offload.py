@@ -110,7 +110,7 @@ class ChunkMoving:
         trouble, deferred, has_warned = False, 0, False
         while True:
             try:
-                if count := await self.once():
+                if count := await self.run_once():
                     log.info("chunks.moved", chunks=count)
                 if count and not has_warned:
                     has_warned = True
@@ -130,7 +130,7 @@ class ChunkMoving:
             deferred = now_deferred
             await trio.sleep(LOOK_S)
 
-    async def once(self) -> int:
+    async def run_once(self) -> int:
         """Remove deleted chunks at the destination, offload the excess, and return how many chunks were moved.
 
         Raises ChunksUnavailableError, OSError.
@@ -147,7 +147,7 @@ class ChunkMoving:
     def _tidy(self) -> None:
         # A copy of a data directory announces itself even with nothing to move, so that the original keeps the objects
         # they share.
-        if not self._is_registered and any(self._chunks.noted()):
+        if not self._is_registered and any(self._chunks.offloaded_digests()):
             _ = self._round.marker
         self._is_registered = True
         marker = self._home.tier_marker

@@ -100,7 +100,7 @@ async def open_store(
     """
     home.store.mkdir(mode=0o700, exist_ok=True)
     async with engine(home, stays=stays) as plain:
-        yield await PatientStore.patient(plain, home.redo, home.ballast, on_full if stays else None)
+        yield await PatientStore.open_with_ballast(plain, home.redo, home.ballast, on_full if stays else None)
 
 
 @asynccontextmanager
@@ -122,14 +122,14 @@ async def opened(
         await take_waiting(home, store)
         chunks = chunks_of(home, quota_bytes=config.quota_gb * 1_000_000_000)
         chunks.hold(await held_files(store))
-        if not any(is_recording(folder) for folder in home.journal_folders()):
+        if not any(is_recording(folder) for folder in home.journal_directories()):
             await trio.to_thread.run_sync(chunks.sweep)
         yield OpenHome(home, config, secrets, store, chunks, store.restored)
 
 
 async def take_waiting(home: Home, store: Store) -> list[SessionId]:
     """Import the records that recorders left in their spools, and return the affected sessions."""
-    folders = [folder for folder in home.journal_folders() if is_waiting(folder) and not is_recording(folder)]
+    folders = [folder for folder in home.journal_directories() if is_waiting(folder) and not is_recording(folder)]
     return [session for folder in folders if (session := await take_in(store, folder)) is not None]
 
 
@@ -159,7 +159,7 @@ async def close_interrupted(
             manifest = await close_one(desk, kept, now)
             told(manifest)
             closed.append(manifest)
-    for folder in desk.home.journal_folders():
+    for folder in desk.home.journal_directories():
         if not is_recording(folder) and await desk.store.get("manifests", (bytes.fromhex(folder.name),)) is not None:
             _clear(folder)
     return closed

@@ -60,7 +60,7 @@ def ask(home: Home, what: str, wanted: str | None) -> tuple[SessionId, bool]:
     """
     done = PAUSED if what == PAUSE else RECORDING
     running = {
-        SessionId(bytes.fromhex(folder.name)): folder for folder in home.journal_folders() if is_recording(folder)
+        SessionId(bytes.fromhex(folder.name)): folder for folder in home.journal_directories() if is_recording(folder)
     }
     able = {session: folder for session, folder in running.items() if doing(folder)}
     if wanted is not None and not is_beginning(wanted):

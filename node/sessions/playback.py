@@ -84,9 +84,9 @@ class Recording:
             raise DamagedChunkError("the recording", "it ends before its index does")
         number = bisect_right(begins, place) - 1
         place -= begins[number]
-        return memoryview(self.opened(chunks[number]))[place : place + size]
+        return memoryview(self.decrypt_chunk(chunks[number]))[place : place + size]
 
-    def opened(self, chunk: Chunk) -> bytes:
+    def decrypt_chunk(self, chunk: Chunk) -> bytes:
         """Return a chunk's plaintext. The most recently used chunks are cached, for all viewers and threads."""
         with self._opening:
             plain = self._held.pop(chunk, None)

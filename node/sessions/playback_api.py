@@ -18,7 +18,7 @@ class Watching:
         self._store = store
         self._secrets = secrets
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(key_calls.SESSION_KEY, self._key)
 

@@ -154,9 +154,9 @@ class Recorder:
         self._breaks.pause(reason)
         self.on_state()
 
-    async def settled(self) -> None:
+    async def wait_settled(self) -> None:
         """Wait until a pause has taken effect or is over, or the session ends."""
-        await self._breaks.settled()
+        await self._breaks.wait_settled()
 
     def resume(self) -> None:
         """Resume capturing after a pause."""
@@ -191,7 +191,7 @@ class Recorder:
             nursery.cancel_scope.cancel()
         return manifest
 
-    def tell(self, kind: str, **fields: object) -> None:
+    def log_event(self, kind: str, **fields: object) -> None:
         """Append an event with the current time to the audit trail."""
         self._told(line(kind, self.now(), **fields))
 
@@ -199,7 +199,7 @@ class Recorder:
         """End the session because of a policy violation, which the manifest records as an incident."""
         if not self.stop.is_set():
             self.breached = what
-            self.tell("breach", reason=what)
+            self.log_event("breach", reason=what)
             self.stop.set()
 
     def _gap(self, gap: GapNote) -> None:
@@ -227,7 +227,7 @@ class Recorder:
 
     async def screen(self, display: str, options: DesktopOptions) -> Subject:
         """Return a desktop as a recording input. Raises NoDisplayError, NoEncoderError, UnavailableError."""
-        view = Viewing(options.monitor, options.window, _hidden(options.policy), self._seen, self._missing)
+        view = Viewing(options.monitor, options.window, _hidden(options.policy), self._on_capture, self._missing)
         view = await resolve(display, view)
         self.monitor = view.identity if view.monitor else ""
         encoder = await probe(None if options.encoder == "auto" else [options.encoder])
@@ -246,7 +246,7 @@ class Recorder:
                 raise SourceLostError(str(error)) from error
             resumed = True
 
-        sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._shown)}
+        sources: dict[Stream, Source | int] = {Stream.VIDEO: self._breaks.source(video, self._on_frame)}
         if options.audit:
             sources[Stream.AUDIT] = partial(self._trail, display, options.titles, view)
         elif options.live:
@@ -269,12 +269,12 @@ class Recorder:
             await sound.listen(send, place=place, source=device, now=self.now, since=since, stop=ending, count=count)
 
         def heard(fragment: Fragment) -> None:
-            self._taken(fragment)
+            self._count_bytes(fragment)
             self.hear(fragment)
 
         return self._breaks.source(listening, heard)
 
-    def _seen(self, at: Millis, changed: bool) -> None:
+    def _on_capture(self, at: Millis, changed: bool) -> None:
         figures = self.figures
         figures.pictures, figures.missing = figures.pictures + 1, ""
         if changed:
@@ -287,17 +287,17 @@ class Recorder:
         self.on_state()
 
     def _counted(self, capturing: Capturing) -> Source:
-        return self._breaks.source(capturing, self._taken)
+        return self._breaks.source(capturing, self._count_bytes)
 
-    def _shown(self, fragment: Fragment) -> None:
-        self._taken(fragment)
+    def _on_frame(self, fragment: Fragment) -> None:
+        self._count_bytes(fragment)
         self.show(fragment)
 
-    def _noticed(self, fragment: Fragment) -> None:
-        self._taken(fragment)
+    def _on_trail_entry(self, fragment: Fragment) -> None:
+        self._count_bytes(fragment)
         self.notice(fragment.data)
 
-    def _taken(self, fragment: Fragment) -> None:
+    def _count_bytes(self, fragment: Fragment) -> None:
         self.figures.taken += len(fragment.data)
 
     async def _trail(self, display: str, titles: bool, view: Viewing, send: trio.MemorySendChannel[Piece]) -> None:
@@ -305,7 +305,7 @@ class Recorder:
 
         async def emit(data: bytes) -> None:
             fragment = Fragment(data, self.now(), self.now())
-            self._taken(fragment)
+            self._count_bytes(fragment)
             await send.send(fragment)
 
         async def pass_on() -> None:
@@ -333,7 +333,7 @@ class Recorder:
             nursery.start_soon(pass_on)
             self._told = partial(_send, lines)
             try:
-                await self._breaks.source(watch, self._noticed)(send)
+                await self._breaks.source(watch, self._on_trail_entry)(send)
             except* NoDisplayError as errors:
                 await emit(line("end", self.now(), reason=str(cause(errors))))
             await self.stop.wait()
@@ -349,16 +349,16 @@ class Recorder:
 
         async def close() -> None:
             await self.stop.wait()
-            self.tell("end")
+            self.log_event("end")
             lines.close()
 
-        self.tell("start", display=display)
-        self.tell("gap", source="display", reason="the setting record.audit is off")
+        self.log_event("start", display=display)
+        self.log_event("gap", source="display", reason="the setting record.audit is off")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(close)
             async for data in waiting:
                 fragment = Fragment(data, self.now(), self.now())
-                self._taken(fragment)
+                self._count_bytes(fragment)
                 await send.send(fragment)
         if self.breached:
             raise SourceLostError(self.breached)
@@ -388,7 +388,7 @@ class Recorder:
             nursery.start_soon(_cancel_when, self.stop, nursery.cancel_scope)
             while data:
                 fragment = Fragment(data, self.now(), self.now())
-                self._taken(fragment)
+                self._count_bytes(fragment)
                 await send.send(fragment)
                 data = await trio.to_thread.run_sync(os.read, fd, READ_BYTES, abandon_on_cancel=True)
             nursery.cancel_scope.cancel()

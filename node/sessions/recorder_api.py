@@ -76,10 +76,10 @@ class HomeLedger:
             have_waited = bool(self._waiting)
             why = None
             while self._waiting and why is None:
-                if (why := await self._given(self._waiting[0], hurried=True)) is None:
+                if (why := await self._deliver(self._waiting[0], hurried=True)) is None:
                     self._waiting.popleft()
             if why is None:
-                why = await self._given(one, hurried=have_waited)
+                why = await self._deliver(one, hurried=have_waited)
             if why is not None:
                 put_off(folder, one)
                 self._waiting.append(one)
@@ -89,12 +89,12 @@ class HomeLedger:
                 forget(folder)
                 self.tell("the node has received the queued records of this session")
 
-    async def _given(self, one: PutOff, *, hurried: bool) -> str | None:
+    async def _deliver(self, one: PutOff, *, hurried: bool) -> str | None:
         """Deliver a record to the store. Return None, or the reason it is unavailable. Raises OSError on rejection."""
         until = time.monotonic() + (0 if hurried else PATIENCE_S)
         while True:
             try:
-                await self._kept(one, HURRIED_S if hurried else None)
+                await self._write(one, HURRIED_S if hurried else None)
             except (StoreBusyError, UnavailableError, TimeoutError) as error:
                 if isinstance(error, DaemonUnresponsiveError) or time.monotonic() >= until:
                     return str(error)
@@ -104,7 +104,7 @@ class HomeLedger:
             else:
                 return None
 
-    async def _kept(self, one: PutOff, patience_s: float | None) -> None:
+    async def _write(self, one: PutOff, patience_s: float | None) -> None:
         args = {"session": self.session.hex(), "record": one.record.hex()}
         try:
             await trio.to_thread.run_sync(_asked, self.home.path, one.call, args, patience_s)
@@ -124,7 +124,7 @@ class Keeping:
         self._store = store
         self._kept = kept
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         for call in (KEEP_OPENING, KEEP_CHUNK, KEEP_HEAD, KEEP_MANIFEST):
             control.register(call, partial(self._keep, call.name))

@@ -99,10 +99,10 @@ class Restoration:
         """Sessions in the index whose records are not on this disk."""
         self._learned, self._lock = trio.Event(), trio.Lock()
         self._is_log_unread = True
-        host.on_fact(Learned, self._hear)
+        host.on_fact(Learned, self._on_learned)
         replication.on_forgotten = self._wake
 
-    def _hear(self, fact: Learned) -> None:
+    def _on_learned(self, fact: Learned) -> None:
         if fact.item.log is LogName.INDEX and fact.item.author == self._restore.me:
             self._is_log_unread = True
             self._wake()
@@ -127,7 +127,7 @@ class Restoration:
                 if state != known or trio.current_time() >= retry_at:
                     pause_s = self._look_s if state != known else min(2 * pause_s, 3600)
                     with suppress(NoSpaceError):  # `restore` and the disk's own alert report it
-                        await self.records(RestoreProgress())
+                        await self.restore_records(RestoreProgress())
                     retry_at, known = trio.current_time() + pause_s, self._state()
             with trio.move_on_after(self._look_s):
                 await self._learned.wait()
@@ -147,7 +147,7 @@ class Restoration:
 
     # Records
 
-    async def records(self, progress: RestoreProgress, *, resurvey: bool = False) -> None:
+    async def restore_records(self, progress: RestoreProgress, *, resurvey: bool = False) -> None:
         """Ask the storage nodes, read the index, and restore the records of every session in it that can be fetched.
 
         With `resurvey`, storage nodes that were asked long ago are asked again. Raises NoSpaceError, OSError.
@@ -158,7 +158,7 @@ class Restoration:
 
         await self.survey.ask(self.survey.stale() if resurvey else self.survey.pending(), count_holder)
         async with self._lock:
-            self._replication.surveyed()
+            self._replication.mark_surveyed()
             await self._read_log()
             await self.reader.read_own_pages()
             self.unrestored = sum([1 async for _ in self._pointers()])
@@ -189,7 +189,7 @@ class Restoration:
             await self._store.commit([*done, *editions])
         elif entry is not None and entry.deletion is not None and not entry.legal_hold:
             await self._store.commit(done)
-        elif (fetched := await self._fetch_dossier(pointers)) is None:
+        elif (fetched := await self._fetch_archive(pointers)) is None:
             return
         else:
             with suppress(CommitConflictError):  # `recover` was quicker; the next pass removes the pointers
@@ -201,7 +201,7 @@ class Restoration:
                 )
         self.unrestored = max(0, self.unrestored - 1)
 
-    async def _fetch_dossier(self, pointers: Sequence[Placement]) -> list[Put] | None:
+    async def _fetch_archive(self, pointers: Sequence[Placement]) -> list[Put] | None:
         """Fetch and store the first available metadata archive, and return its session's rows.
 
         Archives with known storage nodes are tried first.
@@ -236,7 +236,7 @@ class Restoration:
 
     # Chunks
 
-    async def chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
+    async def restore_chunks(self, session: SessionId, progress: RestoreProgress, *, read_moved: bool = False) -> None:
         """Fetch the chunks of a session that are missing or damaged. Raises KeyError for an unknown session,
         NoSpaceError, OSError.
         """
@@ -252,9 +252,9 @@ class Restoration:
             progress.chunks += 1
             progress.fetched_bytes += size
 
-        placements = {chunk.file: self._replication.drawn(chunk.file) for chunk in kept.chunks}
+        placements = {chunk.file: self._replication.seeded_placement(chunk.file) for chunk in kept.chunks}
         drawn = [one for one in placements.values() if one is not None]
-        reasons = [str(one) for one in await self._restore.missing(drawn, count_chunk, read_moved=read_moved)]
+        reasons = [str(one) for one in await self._restore.fetch_missing(drawn, count_chunk, read_moved=read_moved)]
         reasons += [
             f"chunk {file.hex()[:12]} was never placed on a storage node, so only a backup can restore it"
             for file, placement in placements.items()
@@ -265,15 +265,15 @@ class Restoration:
             progress.incomplete += 1
             progress.reason = reasons[-1]
         # The metadata archive is needed only to encode it for a new storage node: its records are here already.
-        await self._restore.missing(self._replication.dossier_placements(session), lambda _size: None)
+        await self._restore.fetch_missing(self._replication.archive_placements(session), lambda _size: None)
 
-    async def all_chunks(self, progress: RestoreProgress) -> None:
+    async def restore_all_chunks(self, progress: RestoreProgress) -> None:
         """Fetch the missing and damaged chunks of all sessions, the newest first. Raises NoSpaceError, OSError."""
 
         async def restore_one(row: tuple[tuple[int | str | bytes, ...], bytes]) -> None:
             session = SessionId(bytes(row[0][1]))  # type: ignore[arg-type]
             try:
-                await self.chunks(session, progress)
+                await self.restore_chunks(session, progress)
             except (MalformedError, KeyError):
                 progress.incomplete += 1
                 progress.reason = (
@@ -283,7 +283,7 @@ class Restoration:
 
         await _in_parallel(self._store.scan(summaries.TABLE, reverse=True), restore_one)
 
-    async def unindexed(self) -> int:
+    async def count_unindexed(self) -> int:
         """Count the chunks that storage nodes keep for this owner and that belong to no session in the index."""
         totals, me = self._inventory.totals, self._restore.me
         if not totals.owned:
@@ -300,7 +300,7 @@ class Restoration:
                 orphans.discard(bytes(key[2])[:FILE_PREFIX])  # type: ignore[arg-type]
             async for (
                 session
-            ) in self._annotations.deleted():  # a storage node may have been offline when it was deleted
+            ) in self._annotations.deleted_sessions():  # a storage node may have been offline when it was deleted
                 orphans -= (await self._restore.hints(session)).keys()
         return len(orphans)
 

@@ -65,17 +65,17 @@ class RestoreApi:
         with trio.move_on_after(MEETING_S):
             while not self._index.ready:  # noqa: ASYNC110 - it depends on what many exchanges bring
                 await trio.sleep(PROGRESS_S)
-        await restoration.records(progress)
+        await restoration.restore_records(progress)
         if restoration.unrestored or restoration.reader.wanted_pages():
-            await restoration.records(progress, resurvey=True)
+            await restoration.restore_records(progress, resurvey=True)
 
     async def _everything(self, request: Request[RestoreArguments], progress: RestoreProgress) -> RestoreOutcome:
         restoration = self._restoration
         await self._records(progress)
         if request.args.get("all"):
-            await restoration.all_chunks(progress)
+            await restoration.restore_all_chunks(progress)
         pages = len(restoration.reader.wanted_pages())
-        unreadable = restoration.reader.unreadable()
+        unreadable = restoration.reader.count_unreadable()
         lost = restoration.reader.lost_pages(restoration.survey.has_listed_recently)
         is_index_whole = not (restoration.unrestored or pages > lost or unreadable)
         current, outdated = self._presence.holder_versions()
@@ -87,7 +87,7 @@ class RestoreApi:
             "pages_missing": pages,
             "pages_lost": lost,
             "unreadable": unreadable,
-            "unindexed_chunks": await restoration.unindexed() if is_index_whole else 0,
+            "unindexed_chunks": await restoration.count_unindexed() if is_index_whole else 0,
             "connected": is_connected,
             "holders": len(current) + len(outdated),
             "holders_unreached": len(restoration.survey.pending()),
@@ -100,14 +100,14 @@ class RestoreApi:
             raise UsageError(
                 f"{digits} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
             )
-        found = await self._annotations.matching(digits)
+        found = await self._annotations.find_by_prefix(digits)
         if not found or not all(map(self._is_here, found)):
             await self._records(progress)
-            found = await self._annotations.matching(digits)
+            found = await self._annotations.find_by_prefix(digits)
         absent = f"no session in this data directory or in the session index has an ID that starts with {digits}"
         session = begun_by(digits, found, absent)
         if self._is_here(session):
-            await self._restoration.chunks(session, progress, read_moved=bool(request.args.get("verify")))
+            await self._restoration.restore_chunks(session, progress, read_moved=bool(request.args.get("verify")))
         elif (entry := await self._annotations.entry(session)) is not None and entry.deletion is not None:
             progress.deleted += 1
         else:

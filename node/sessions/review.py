@@ -110,7 +110,7 @@ class SessionReview:
     async def run(self) -> None:
         """Review until cancelled; the host is running."""
         try:
-            await self._take_stock()
+            await self._load_totals()
         finally:
             self._stock_taken.set()
         pause_s = max(GATHER_S, self._epoch_s / ROUTINE_BATCHES)
@@ -129,7 +129,7 @@ class SessionReview:
                 has_more = await self._note_next_in_turn()
                 routine_at = trio.current_time() + (pause_s if has_more else rest_s)
 
-    async def _take_stock(self) -> None:
+    async def _load_totals(self) -> None:
         """Add up the rows, and note the sessions that have none or are unsettled. Reads two short rows for each
         session.
         """
@@ -233,7 +233,7 @@ class SessionReview:
         bodies = [write_pointer(dossier, secrets)]
         held = [file for file, count in copies.items() if count]
         if held and not any(map(self._inventory.is_placing, copies)):
-            record = HolderRecord.of(dossier.session, {file: self._inventory.recorded(file) for file in held})
+            record = HolderRecord.of(dossier.session, {file: self._inventory.recorded_holders(file) for file in held})
             bodies.append(write_holder_record(record, dossier.generation, secrets))
         return bodies
 

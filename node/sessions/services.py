@@ -51,7 +51,7 @@ class StorageServices:
         self.index = IndexLog(host, peer)
         self.annotations = Annotations(store, chunks, secrets)
         self.catalog = Catalog(me, host, inventory, store, secrets, calendar, lots, self.index, presence.is_current)
-        self.custodian = Custodian(host, inventory, swarm, replicas, self._encoded, self.catalog.encoded_by_root)
+        self.custodian = Custodian(host, inventory, swarm, replicas, self._encoded, self.catalog.encode_replica_by_root)
         survey = Survey(network, host, swarm, store, presence)
         restore = Restore(me, host, inventory, survey, swarm, store, chunks, secrets, connected, desk.config.stripes)
         reader = CatalogReader(store, secrets, inventory, restore, self.index, self.catalog, self.annotations, log)
@@ -63,11 +63,11 @@ class StorageServices:
         self._audit = DownloadAudit(me, host, inventory, swarm, epoch_s, log)
         self.index.fold = lambda bodies: self.catalog.without_stale_pointers(self.annotations.fold(bodies))
         self.index.is_cataloged, self.index.before_snapshot = self.catalog.is_safe, reader.read_own_log
-        self.annotations.on_spooled = self.catalog.stir
+        self.annotations.on_spooled = self.catalog.wake
         self.restoration.on_restored = self._on_restored
 
     def _encoded(self, chunk: Digest, j: int) -> Readable | None:
-        return self.catalog.encoded(chunk, j) or self.replication.encoded(chunk, j)
+        return self.catalog.encode_replica(chunk, j) or self.replication.encode_replica(chunk, j)
 
     def _on_restored(self, session: SessionId) -> None:
         self.review.note(session, resume=True)

@@ -140,7 +140,7 @@ def _require_restored(home: Home) -> None:
 
 
 def _use(home: Home, url: str, password_file: str) -> None:
-    home.choose({"store_at": url, **({"store_password_file": os.path.abspath(password_file)} if password_file else {})})
+    home.write_settings({"store_at": url, **({"store_password_file": os.path.abspath(password_file)} if password_file else {})})
     home.moving.unlink(missing_ok=True)
 
 
@@ -215,7 +215,7 @@ async def move_back(home: Home, progress: RowProgress = ignore_progress, *, from
                 raise UnavailableError(_ADOPTING)
             move = StoreMove(config.store_at, config.store_password_file, store.raw(STORE_ID) or b"", is_back=True)
             _note(home, move)
-            home.choose({"store_at": ""})
+            home.write_settings({"store_at": ""})
     async with LmdbStore.open(home.store) as store:
         marked = store.raw(STORE_ID)
         if move is None or not move.is_back:
@@ -300,7 +300,7 @@ async def drop(home: Home, url: str, password_file: str, *, force: bool = False)
                 f"{rows.title} has records that no node has moved back, so a node may still use them: run `lucid-node "
                 "store move --back` on that node first, or add --force if you are sure that they are not needed"
             )
-        await trio.to_thread.run_sync(rows.condemn, head)
+        await trio.to_thread.run_sync(rows.prepare_drop, head)
         await trio.to_thread.run_sync(rows.drop)
     if is_abandoned:
         home.moving.unlink(missing_ok=True)
@@ -373,7 +373,7 @@ async def spread(url: str, password_file: str, *, apply: bool) -> list[str]:
 
     if apply:
         async with cluster(url, password_file) as rows:
-            await trio.to_thread.run_sync(rows.spread)
+            await trio.to_thread.run_sync(rows.shard)
     return orders(url)
 
 

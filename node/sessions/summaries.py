@@ -39,9 +39,9 @@ class Summary(NamedTuple):
 
     def row(self) -> Put:
         """Return the row that stores the summary."""
-        return Put(TABLE, (self.started, self.session), b"" if self.complete is None else self._spelled())
+        return Put(TABLE, (self.started, self.session), b"" if self.complete is None else self._encode())
 
-    def _spelled(self) -> bytes:
+    def _encode(self) -> bytes:
         figures = [
             self.complete,
             self.ended,

@@ -44,7 +44,7 @@ class TierMarker(NamedTuple):
         """Its object's name at the destination."""
         return MARKERS + self.uses[0]
 
-    def encoded(self) -> bytes:
+    def to_bytes(self) -> bytes:
         """Return its object's content."""
         return json.dumps({"format": 1, "uses": self.uses}).encode()
 
@@ -60,13 +60,13 @@ def identify(home: Home, chunks: TieredChunks) -> None:
 def _is_recognised(marker: TierMarker | None, chunks: TieredChunks) -> bool:
     if marker is not None and _has_marker(marker, chunks):
         return True
-    sample = chain(islice(chunks.noted(), SAMPLE_CHUNKS), islice(chunks.awaiting_removal(), SAMPLE_CHUNKS))
+    sample = chain(islice(chunks.offloaded_digests(), SAMPLE_CHUNKS), islice(chunks.awaiting_removal(), SAMPLE_CHUNKS))
     return any((name := chunks.object_name(digest)) and chunks.is_stored_as(digest, name) for digest in sample)
 
 
 def _has_marker(marker: TierMarker, chunks: TieredChunks) -> bool:
     try:
-        return chunks.elsewhere().get(marker.name) == marker.encoded()
+        return chunks.elsewhere().get(marker.name) == marker.to_bytes()
     except KeyError:
         return False
 
@@ -131,9 +131,9 @@ class TierRegistration:
             return marker
         if not accept_empty and not _is_recognised(saved, self._chunks):
             is_new = saved is None or saved.destination != self._destination
-            if not is_new or not all(map(self._chunks.is_local, self._chunks.noted())):
+            if not is_new or not all(map(self._chunks.is_local, self._chunks.offloaded_digests())):
                 raise _unrecognised(self._home)
-        self._chunks.elsewhere().put(marker.name, marker.encoded())
+        self._chunks.elsewhere().put(marker.name, marker.to_bytes())
         if not _has_marker(marker, self._chunks):
             raise ChunksUnavailableError(
                 f"{self._destination} does not return what is written to it: check that server or disk"

@@ -43,7 +43,7 @@ class _TierPlace:
         weakref.finalize(self, self._place.close)  # close the connections when the last reader is gone
 
     def names(self, prefix: str) -> dict[str, int]:
-        return self._tried(partial(self._place.names, prefix), "store.chunks_to cannot be listed")
+        return self._call(partial(self._place.names, prefix), "store.chunks_to cannot be listed")
 
     def get(self, name: str) -> bytes:
         until, why = self._away
@@ -51,7 +51,7 @@ class _TierPlace:
             raise ChunksUnavailableError(why)
         failure = f"older recordings are at {self._place.title}, which cannot be reached now"
         try:
-            return self._tried(partial(self._place.get, name), failure)
+            return self._call(partial(self._place.get, name), failure)
         except ObjectNotFoundError:
             raise KeyError(name) from None
         except (
@@ -66,12 +66,12 @@ class _TierPlace:
             raise ChunksUnavailableError(
                 f"store.chunks_to leads into {self._home.chunks}: name a directory on another disk"
             )
-        self._tried(partial(self._place.put, name, data), "store.chunks_to cannot be written")
+        self._call(partial(self._place.put, name, data), "store.chunks_to cannot be written")
         if self._folder:
-            self._tried(partial(_flush, self._folder, name), f"{self._folder} cannot be synced")
+            self._call(partial(_flush, self._folder, name), f"{self._folder} cannot be synced")
 
     def remove(self, name: str) -> None:
-        self._tried(partial(self._place.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
+        self._call(partial(self._place.remove, name), "a deleted chunk cannot be removed from store.chunks_to")
 
     def warnings(self) -> list[str]:
         from node.objectstore.backends import warnings_of
@@ -85,7 +85,7 @@ class _TierPlace:
             ]
         return warnings_of(self._place)
 
-    def _tried(self, ask: Callable[[], T], failure: str) -> T:
+    def _call(self, ask: Callable[[], T], failure: str) -> T:
         try:
             return ask()
         except DeleteRefusedError as error:

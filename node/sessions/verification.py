@@ -78,7 +78,7 @@ class Verified:
         rest = tuple(one for one in self.verdict.not_proven if one not in settled)
         return rest + (chain.not_proven if chain else ())
 
-    def facts(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return the fields of `verify --json`. Byte strings are not converted."""
         verdict, opening, manifest = self.verdict, self.verdict.opening, self.verdict.manifest
         return {
@@ -100,7 +100,7 @@ class Verified:
             "with_chunks": verdict.with_chunks,
             "deletion": None if verdict.deletion is None else told_deletion(verdict.deletion),
             "playable": verdict.handover is not None,
-            **self.anchored.facts(),
+            **self.anchored.to_json(),
             "proven": self.proven,
             "not_proven": self.not_proven,
             "required": self.required,

@@ -43,16 +43,16 @@ class Broadcast:
         self._epoch, self._number = epoch or self._epoch, self._number + 1
         for guest in (*self._guests, *self._owners):
             if epoch:
-                guest.new_epoch()
+                guest.new_segment()
             guest.offer(self._epoch, self._number, frame, is_key=is_key)
         return bool(epoch)
 
-    async def look_on(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
+    async def serve_owner(self, owner: NodeId, now: Millis, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Send the video to the owner until cancelled. `send` must block while the connection is busy."""
 
         async def send_and_acknowledge(data: bytes) -> None:
             await send(data)
-            viewer.shown(self._number)
+            viewer.acknowledge(self._number)
 
         viewer = Guest(owner, now, send_and_acknowledge, watches=True)
         self._owners.append(viewer)

@@ -112,14 +112,14 @@ class SharedDesktop:
     def allow(self, right: str, *, yes: bool = True, once: bool = False) -> None:
         """Allow or deny a right with immediate effect, optionally for one use. Raises PolicyViolationError."""
         if self.grants.change(self.policy, right, yes=yes, once=once):
-            self._tell_all()
+            self._send_status()
 
     def suspend(self, *, is_confirming: bool) -> None:
         """Drop guests' input while the owner answers a question, or stop doing so."""
         self.grants.is_confirming = is_confirming
-        self._tell_all()
+        self._send_status()
 
-    def recording(self, *, is_paused: bool, missing: str) -> None:
+    def set_recording_state(self, *, is_paused: bool, missing: str) -> None:
         """Update the recorder's state. Guests may use the desktop only while it is being recorded."""
         if (is_paused, missing) != (self.grants.is_paused, self.grants.missing):
             if is_paused or self.grants.is_paused:  # input typed during a pause is never injected
@@ -127,13 +127,13 @@ class SharedDesktop:
             elif not self.grants.missing:
                 self._gap_patience = trio.current_time() + GAP_PATIENCE_S
             self.grants.is_paused, self.grants.missing = is_paused, missing
-            self._tell_all()
+            self._send_status()
 
-    def facts(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Describe the current state for the owner."""
         now, guests = self._now(), sorted(self.guests, key=lambda one: one.since)
         return {
-            "guests": [one.facts() for one in guests],
+            "guests": [one.to_json() for one in guests],
             "asks": [{"node": node, "right": right, "at": at} for (node, right), at in self.grants.asked.items()],
             "allowed": [right for right in RIGHTS if right in self.allowed],
             "once": [right for right in RIGHTS if right in self.grants.once],
@@ -155,55 +155,55 @@ class SharedDesktop:
             return f"the desktop's owner has not allowed this ({right})"
         return "" if self.grants.may(right) else self.grants.suspension
 
-    async def refused(self, node: NodeId, right: str) -> str:
+    async def wait_until_refused(self, node: NodeId, right: str) -> str:
         """Wait until a node may no longer use a right, and return the reason."""
         while not (why := self.refusal(node, right)):
             await self.changed.wait()
         return why
 
-    def used(self, right: str) -> None:
+    def note_use(self, right: str) -> None:
         """Note that a guest has used a right, and revoke it if it was allowed once."""
         if right in self.grants.once:
             self.allow(right, yes=False)
             self.used_up(right)
 
-    def notice(self, trail: bytes) -> None:
+    def process_audit(self, trail: bytes) -> None:
         """Process audit lines. The session may end if a forbidden application gets the focus."""
         for self._front in fronts(trail):
-            self._judge_front()
+            self._check_focused_application()
 
-    def _judge_front(self) -> None:
+    def _check_focused_application(self) -> None:
         if self.guests and self.policy.ends and self._front and not fits(self._front, self.policy.applications):
             self._breach(f"{self._front} came to the front, which the session's policy does not allow")
 
-    async def keep_time(self) -> None:
+    async def enforce_time_limits(self) -> None:
         """Disconnect guests when the policy no longer admits them, until cancelled."""
         while True:
             await trio.sleep(1)
             for guest in tuple(self.guests):
-                if why := self._unwelcome(guest.node):
-                    await self._send_away([guest], why)
+                if why := self._policy_refusal(guest.node):
+                    await self._disconnect([guest], why)
 
-    def _unwelcome(self, node: NodeId) -> str:
+    def _policy_refusal(self, node: NodeId) -> str:
         now = self._now()
         return unwelcome(self.policy, node, self._came.get(node, now), now)
 
     async def close(self, why: str = "the owner of the desktop has ended the session") -> None:
         """Revoke all invitations, and disconnect all guests with immediate effect."""
         self.invitations.clear()
-        await self._send_away(self.guests, why)
+        await self._disconnect(self.guests, why)
 
     async def end(self, node: NodeId) -> None:
         """End a guest's visit with immediate effect, and revoke the guest's invitations."""
         self.invitations.revoke(node)
         his = [one for one in self.guests if one.node == node]
-        await self._send_away(his, "the owner of the desktop has ended your visit")
+        await self._disconnect(his, "the owner of the desktop has ended your visit")
 
-    async def _send_away(self, guests: Sequence[Guest], why: str) -> None:
+    async def _disconnect(self, guests: Sequence[Guest], why: str) -> None:
         for guest in tuple(guests):
-            guest.say(Said.NO, why)
+            guest.enqueue(Said.NO, why)
             self._leave(guest)
-        self._tell_all()  # a disconnected guest may still have file transfers
+        self._send_status()  # a disconnected guest may still have file transfers
         await self.release()
 
     # ------------------------------------------------------------------ video, sound and clipboard
@@ -213,17 +213,17 @@ class SharedDesktop:
         if self._broadcast.show(fragment):
             self._monitors = None
 
-    async def look_on(self, send: Callable[[bytes], Awaitable[None]]) -> None:
+    async def serve_owner(self, send: Callable[[bytes], Awaitable[None]]) -> None:
         """Send the video to the owner's remote viewer until cancelled. `send` must block while the connection is
         busy.
         """
-        await self._broadcast.look_on(self.opening.identity, self._now(), send)
+        await self._broadcast.serve_owner(self.opening.identity, self._now(), send)
 
     def sound(self, fragment: Fragment) -> None:
         """Send a recorded sound fragment to the guests, if sound is allowed."""
         if self.grants.may(SOUND):
             for guest in self.guests:
-                guest.hear(fragment.data)
+                guest.enqueue_sound(fragment.data)
 
     async def share_clipboard(self, keep: Callable[[bytes], None]) -> None:
         """Send clipboard content to guests while copying is allowed, until cancelled.
@@ -235,22 +235,22 @@ class SharedDesktop:
             if self.grants.may(COPY) and (here := [guest for guest in self.guests if not guest.watches]):
                 self._audit("copy", characters=len(text))
                 for guest in here:
-                    guest.say(Said.COPIED, text)
-                self.used(COPY)
+                    guest.enqueue(Said.COPIED, text)
+                self.note_use(COPY)
 
         def announce(picture: dict[str, int]) -> None:
             for guest in self.guests if self.grants.may(COPY) else ():
                 if not guest.watches:
-                    guest.say(Said.PICTURE, picture)
+                    guest.enqueue(Said.PICTURE, picture)
 
         def pictured(picture: bytes) -> None:
             keep(picture)
             announce({"size": len(picture)})
 
         may_leave = partial(self.grants.may, COPY)
-        await self._clipboard.watch(may_leave, copied, pictured, lambda most: announce({"most": most}), self._tell_all)
+        await self._clipboard.watch(may_leave, copied, pictured, lambda most: announce({"most": most}), self._send_status)
 
-    async def steer(self) -> None:
+    async def monitor_guests(self) -> None:
         """Monitor the guests' connections and send them status updates, until cancelled."""
         status_at, input_state = trio.current_time(), self._input_state()
         silent, suspension = set[Guest](), ""
@@ -263,10 +263,10 @@ class SharedDesktop:
             if self._monitors is None:
                 self._monitors = await self._in_input_thread(self._hands.monitors)
                 for guest in self.guests:
-                    self._tell_monitors(guest)
+                    self._send_monitors(guest)
             if trio.current_time() - status_at >= LINE_S or self._input_state() != input_state:
                 status_at, input_state = trio.current_time(), self._input_state()
-                self._tell_all()
+                self._send_status()
             self._broadcast.adapt()
 
     def _input_state(self) -> dict[str, Any]:
@@ -307,8 +307,8 @@ class SharedDesktop:
     async def _enter(self, node: NodeId, stream: trio.abc.Stream, said: DeskMessages, hello: bytes) -> Guest | None:
         """Admit a guest. Return None for an RDP client that must retry after a pause. Raises GuestRefusedError."""
         secret = hello.removesuffix(BY_RDP) if len(hello) > SECRET_BYTES else hello
-        watches = self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
-        guest = self._made(hello)(node, self._now(), stream.send_all, watches=watches)
+        watches = self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
+        guest = self._guest_factory(hello)(node, self._now(), stream.send_all, watches=watches)
         if self.grants.is_paused and not guest.gets_frames:
             await stream.send_all(DeskMessage(Said.RIGHTS, json.dumps(self._rights_of(guest)).encode()).pack())
             return None
@@ -332,30 +332,30 @@ class SharedDesktop:
         self._check_entry(secret, node)
         for former in [one for one in self.guests if one.node == node]:
             # This is not delivered if the earlier connection is broken.
-            former.say(Said.NO, "you have connected to this desktop again from somewhere else")
+            former.enqueue(Said.NO, "you have connected to this desktop again from somewhere else")
             self._leave(former)
         of = self.opening
         received = self._received.get(node, {"since": 0, "count": 0})
-        guest.say(
+        guest.enqueue(
             Said.WELCOME,
             {"watches": guest.watches, "network": of.network.hex(), "began": of.started, "received": received},
         )
         self._came.setdefault(node, guest.since)
         self.guests.append(guest)
-        self._judge_front()
+        self._check_focused_application()
         self._audit("guest", node=node.hex(), watches=guest.watches)
-        self._tell_all()
-        self._tell_monitors(guest)
+        self._send_status()
+        self._send_monitors(guest)
         self._broadcast.join(guest)
         return guest
 
     def _check_entry(self, secret: bytes, node: NodeId) -> None:
         """Check again after each wait: the owner may have ended the visit while the guest read the policy."""
-        self.invitations.redeem(secret, node, self._now(), self._unwelcome(node))
+        self.invitations.redeem(secret, node, self._now(), self._policy_refusal(node))
         if sum(one.node != node for one in self.guests) >= GUESTS_MAX:
             raise GuestRefusedError(f"the limit of {GUESTS_MAX} guests has been reached: try again later")
 
-    def _made(self, hello: bytes) -> Callable[..., Guest]:
+    def _guest_factory(self, hello: bytes) -> Callable[..., Guest]:
         if len(hello) == SECRET_BYTES:
             return Guest
         if self.by_rdp is None:
@@ -382,7 +382,7 @@ class SharedDesktop:
 
                 nursery.start_soon(serve)
                 async for message in said:
-                    await self.hear(guest, message)
+                    await self.handle_message(guest, message)
                 nursery.cancel_scope.cancel()
         finally:
             if guest in self.guests:
@@ -395,10 +395,10 @@ class SharedDesktop:
         self.grants.asked = {one: at for one, at in self.grants.asked.items() if one[0] != guest.node}
         self._audit("left", node=guest.node.hex())
         for right in () if self.guests else tuple(self.grants.once):
-            self.used(right)
-        self._tell_all()
+            self.note_use(right)
+        self._send_status()
 
-    async def hear(self, guest: Guest, message: DeskMessage) -> None:
+    async def handle_message(self, guest: Guest, message: DeskMessage) -> None:
         """Handle a guest's message, as far as the guest's rights allow."""
         if message.kind in {Said.INPUT, Said.PASTE} and self.grants.missing:
             with trio.move_on_at(self._gap_patience):
@@ -409,40 +409,40 @@ class SharedDesktop:
             self._received[guest.node] = {"since": guest.since, "count": guest.inputs}
         match message.kind:
             case Said.RDP if guest in self.guests:
-                await guest.by_rdp(message.content)
+                await guest.handle_rdp_data(message.content)
             case Said.SHOWN:
-                guest.shown(int.from_bytes(message.content, "big"))
+                guest.acknowledge(int.from_bytes(message.content, "big"))
                 self._broadcast.ask_for_keyframe([guest])
             case Said.HELLO if (name := display_name(message.content.decode(errors="replace"))) != guest.name:
                 self._note(guest, "name", name=name)
                 guest.name = name
-                self._tell_all()
+                self._send_status()
             case Said.INPUT if not guest.watches and guest in self.guests:
                 done = json.loads(message.content)
                 if isinstance(done, list):
-                    await self._play(guest, done)
+                    await self._inject(guest, done)
                     if ["k", "v", "c"] in done or ["k", "v", "cs"] in done:
                         await self._clipboard.wait_until_pasted()
             case Said.PASTE if PASTE not in self.allowed:
-                self._ask(guest, PASTE)
+                self._request_right(guest, PASTE)
             case Said.PASTE if self.grants.may(PASTE) and not guest.watches and guest in self.guests:
                 text = message.content.decode()
                 if len(message.content) <= TEXT_BYTES_MAX:
                     self._note(guest, "paste", characters=len(text))
                     await self._clipboard.put(text)
-                    self.used(PASTE)
+                    self.note_use(PASTE)
             case Said.RECEIPT:
                 self._keep_receipt(guest, json.loads(message.content))
             case Said.ASK:
-                self._ask(guest, message.content.decode())
+                self._request_right(guest, message.content.decode())
             case _:
                 pass
 
-    async def _play(self, guest: Guest, done: list[Any]) -> None:
+    async def _inject(self, guest: Guest, done: list[Any]) -> None:
         if self.grants.missing:
             done = [one for one in done if isinstance(one, list) and one[:1] == ["m"]]  # wakes a blanked screen
         await self._in_input_thread(
-            partial(self._hands.play, done, lambda right: self.grants.may_play(right) and guest in self.guests)
+            partial(self._hands.inject, done, lambda right: self.grants.may_inject(right) and guest in self.guests)
         )
 
     def _keep_receipt(self, guest: Guest, said: Any) -> None:
@@ -450,11 +450,11 @@ class SharedDesktop:
             guest.signed += fields["frames"]
             self._note(guest, "seen", **fields)
 
-    def _ask(self, guest: Guest, right: str) -> None:
+    def _request_right(self, guest: Guest, right: str) -> None:
         if right in self.policy.rights and right not in self.allowed and not guest.watches and guest in self.guests:
             self._note(guest, "ask", right=right)
             self.grants.asked.setdefault((guest.node, right), self._now())
-            self._tell_all()
+            self._send_status()
 
     def _note(self, guest: Guest, kind: str, **fields: object) -> None:
         """Write a guest's action to the audit trail. Raises BadMessageError if the guest exceeds the rate limit."""
@@ -469,13 +469,13 @@ class SharedDesktop:
     async def _in_input_thread(self, act: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time)
 
-    def _tell_all(self) -> None:
+    def _send_status(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
         for guest in self.guests:
             facts = self._rights_of(guest)
             self.grants.had_control |= not CONTROL.isdisjoint(facts["allowed"])
-            guest.say(Said.RIGHTS, facts)
+            guest.enqueue(Said.RIGHTS, facts)
             if self.grants.is_paused and not guest.gets_frames:  # xrdp would keep showing the desktop
                 guest.hang_up()
 
@@ -493,6 +493,6 @@ class SharedDesktop:
             **({} if guest.watches or CONTROL.isdisjoint(grants.allowed) else self._input_state()),
         }
 
-    def _tell_monitors(self, guest: Guest) -> None:
+    def _send_monitors(self, guest: Guest) -> None:
         if self._monitors is not None:
-            guest.say(Said.MONITORS, [one._asdict() for one in self._monitors])
+            guest.enqueue(Said.MONITORS, [one._asdict() for one in self._monitors])

@@ -38,10 +38,10 @@ class SharedDesks:
     def __init__(self, home: Home) -> None:
         self._home = home
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.DESKS, self._all)
-        control.register(calls.DESK, self._tell)
+        control.register(calls.DESK, self._forward)
 
     async def _all(self, _request: Request[NoFields]) -> DesktopList:
         """Return the state of each shared desktop, newest first."""
@@ -56,22 +56,22 @@ class SharedDesks:
                 found.append({"session": place.parent.name, "since": 0, "answers": False})
 
         async with trio.open_nursery() as nursery:
-            for place in self._places():
+            for place in self._sockets():
                 nursery.start_soon(look, place)
         return {"desks": sorted(found, key=lambda one: (-one["since"], one["session"]))}
 
-    async def _tell(self, request: Request[DeskArguments]) -> DeskResult:
+    async def _forward(self, request: Request[DeskArguments]) -> DeskResult:
         """Forward an owner's command to a desktop. The result contains the invitation, if the command created one."""
         session = request.args["session"].strip().lower()
         if not is_beginning(session):
             raise UsageError("the session must be given by ID or ID prefix")
-        shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._places()}
+        shared = {SessionId(bytes.fromhex(place.parent.name)): place for place in self._sockets()}
         if not any(one.hex().startswith(session) for one in shared):
             raise UsageError(OVER)
         return cast(DeskResult, await _asked(shared[begun_by(session, shared)], "obey", request.args))
 
-    def _places(self) -> list[Path]:
-        return [folder / OWNER for folder in self._home.journal_folders() if (folder / OWNER).exists()]
+    def _sockets(self) -> list[Path]:
+        return [folder / OWNER for folder in self._home.journal_directories() if (folder / OWNER).exists()]
 
 
 async def film(home: Home, session: str) -> AsyncGenerator[bytes, None]:

@@ -65,19 +65,19 @@ class Courtesy:
         self._best, self._next_best, self._looked = 9e9, 9e9, trio.current_time()
 
     @property
-    def under_way(self) -> int:
+    def in_flight(self) -> int:
         """The number of bytes sent but not yet acknowledged."""
         return self._sent[-1][0] - self._at if self._sent else 0
 
-    def went(self, end: int) -> None:
+    def record_sent(self, end: int) -> None:
         """Record that data up to offset `end` has been sent."""
         self._sent.append((end, trio.current_time()))
 
-    def came(self, end: int) -> None:
+    def acknowledge(self, end: int) -> None:
         """Record an acknowledgement up to offset `end`. Raises BadMessageError if that much was not sent."""
         if not self._sent or not self._at <= end <= self._sent[-1][0]:
             raise BadMessageError("the peer acknowledged data that was not sent")
-        now, is_full = trio.current_time(), self.under_way + PIECE_BYTES > self.room
+        now, is_full = trio.current_time(), self.in_flight + PIECE_BYTES > self.room
         took, come, self._at = 0.0, end - self._at, end
         while self._sent and self._sent[0][0] <= end:
             took = now - self._sent.popleft()[1]
@@ -116,7 +116,7 @@ class Line:
         self._stream, self._said = stream, said
         self._telling = trio.Lock()
 
-    async def say(self, kind: Said, content: bytes) -> None:
+    async def send(self, kind: Said, content: bytes) -> None:
         """Send a message. Raises ConnectionLostError."""
         try:
             with trio.fail_after(QUIET_S):
@@ -125,9 +125,9 @@ class Line:
         except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError) as error:
             raise ConnectionLostError("the connection was lost") from error
 
-    async def tell(self, kind: Said, facts: Any) -> None:
+    async def send_json(self, kind: Said, facts: Any) -> None:
         """Send a JSON message. Raises ConnectionLostError."""
-        await self.say(kind, json.dumps(facts).encode())
+        await self.send(kind, json.dumps(facts).encode())
 
     async def next(self) -> DeskMessage:
         """Receive the next message. Raises FileRefusedError, ConnectionLostError or BadMessageError."""
@@ -145,7 +145,7 @@ class Line:
         except ValueError as error:
             raise BadMessageError("the reason for the refusal is not valid JSON") from error
 
-    async def hear(self, kind: Said, **kinds: type) -> dict[str, Any]:
+    async def receive_json(self, kind: Said, **kinds: type) -> dict[str, Any]:
         """Receive a JSON message of the given type and return its fields. Raises the same errors as `next`."""
         message = await self.next()
         if message.kind is not kind:
@@ -159,7 +159,7 @@ class Line:
             suppress(ConnectionLostError, FileRefusedError, BadMessageError),
         ):
             waiting.shield = True
-            await self.tell(Said.NO, why)
+            await self.send_json(Said.NO, why)
             while True:
                 await self.next()
 
@@ -175,13 +175,13 @@ async def give(line: Line, what: Giving, at: int) -> dict[str, Any]:
         nonlocal moved
         end = at
         while piece := await what.read(end):
-            while pace.under_way >= pace.room:
+            while pace.in_flight >= pace.room:
                 moved = trio.Event()
                 await moved.wait()
             end += len(piece)
-            pace.went(end)
-            await line.say(Said.DATA, piece)
-        await line.tell(Said.WHOLE, {"digest": what.digest()})
+            pace.record_sent(end)
+            await line.send(Said.DATA, piece)
+        await line.send_json(Said.WHOLE, {"digest": what.digest()})
 
     async with bare_nursery() as nursery:
         nursery.start_soon(send)
@@ -190,7 +190,7 @@ async def give(line: Line, what: Giving, at: int) -> dict[str, Any]:
             match message.kind:
                 case Said.TOOK:
                     come = int.from_bytes(message.content, "big")
-                    pace.came(come)
+                    pace.acknowledge(come)
                     what.taken(come)
                     moved.set()
                 case Said.WHOLE:
@@ -209,7 +209,7 @@ async def take(line: Line, put: Callable[[bytes], Awaitable[None]], at: int) -> 
     while (message := await line.next()).kind is Said.DATA:
         await put(message.content)
         at += len(message.content)
-        await line.say(Said.TOOK, at.to_bytes(8, "big"))
+        await line.send(Said.TOOK, at.to_bytes(8, "big"))
     if message.kind is not Said.WHOLE:
         raise BadMessageError("unexpected message during a file transfer")
     return str(facts(message, digest=str)["digest"])

@@ -42,7 +42,7 @@ class Grants:
         """Return whether a right can be used at this moment."""
         return right in self.allowed and not self.is_paused and not (right in INPUT and self.suspension)
 
-    def may_play(self, right: str) -> bool:
+    def may_inject(self, right: str) -> bool:
         """Return whether input that was accepted may still be injected. Checked before each event."""
         return right in self.allowed and not self.is_paused and not self.is_confirming
 
@@ -72,6 +72,6 @@ class Grants:
         """Name the allowed rights for the owner, marking those that are allowed once."""
         return tuple(f"{right} (once)" if right in self.once else right for right in sorted(self.allowed))
 
-    def in_words(self) -> str:
+    def describe(self) -> str:
         """List the allowed rights in a sentence."""
         return ", ".join(self.labels()) or "nothing"

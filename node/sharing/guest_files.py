@@ -149,8 +149,8 @@ class GuestFiles:
         body = _Body(connection)
 
         async def attempt(line: Line) -> dict[str, Any]:
-            await line.tell(Said.OFFER, offer)
-            return await give(line, body, (await line.hear(Said.GO, at=int))["at"])
+            await line.send_json(Said.OFFER, offer)
+            return await give(line, body, (await line.receive_json(Said.GO, at=int))["at"])
 
         async def report() -> None:
             while True:
@@ -173,13 +173,13 @@ class GuestFiles:
         page = _Page(connection, name)
 
         async def attempt(line: Line) -> None:
-            await line.tell(Said.FETCH, more | {"name": name, "at": page.at, "version": page.version})
-            given = await line.hear(Said.GO, size=int, version=str)
+            await line.send_json(Said.FETCH, more | {"name": name, "at": page.at, "version": page.version})
+            given = await line.receive_json(Said.GO, size=int, version=str)
             await page.begin(given["size"], given["version"])
             digest = await take(line, page.put, page.at)
             if digest != page.digest():
                 raise FileRefusedError("the file was corrupted in transit: download it again")
-            await line.tell(Said.WHOLE, {"digest": digest})
+            await line.send_json(Said.WHOLE, {"digest": digest})
 
         try:
             await self._persist(attempt, lambda: page.moved)

@@ -72,16 +72,16 @@ class Guest:
         return f"{self.node.hex()[:12]} “{self.name}” (unverified)" if self.name else self.node.hex()[:12]
 
     @property
-    def line(self) -> str:
+    def connection_summary(self) -> str:
         """A short description of the connection."""
         return f"{self.lag_ms} ms  signed for {self.signed} frames"
 
-    def facts(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Describe the guest for the owner's web UI and API."""
         connection = {"ms": self.lag_ms, "signed": self.signed}
         return {"node": self.node, "name": self.name, "since": self.since, "watches": self.watches, **connection}
 
-    def say(self, kind: Said, facts: Any) -> None:
+    def enqueue(self, kind: Said, facts: Any) -> None:
         """Queue a JSON message ahead of all waiting frames."""
         self._said.append(DeskMessage(kind, json.dumps(facts, ensure_ascii=False).encode()))
         self._more.set()
@@ -96,9 +96,9 @@ class Guest:
         self._is_ending = True
         self._more.set()
 
-    def new_epoch(self) -> None:
+    def new_segment(self) -> None:
         """Note that the encoder has restarted."""
-        self._pacer.new_epoch()
+        self._pacer.new_segment()
 
     def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
         """Queue a recorded frame."""
@@ -114,12 +114,12 @@ class Guest:
             self._next_keyframe = now + OBSERVER_KEYFRAME_S
         return True
 
-    def hear(self, sound: bytes) -> None:
+    def enqueue_sound(self, sound: bytes) -> None:
         """Queue a sound fragment."""
         self._sounds.append(sound)
         self._more.set()
 
-    def shown(self, number: int) -> None:
+    def acknowledge(self, number: int) -> None:
         """Note that the viewer has acknowledged a frame."""
         self._heard = trio.current_time()
         self._pacer.acknowledge(self._heard, number)
@@ -135,7 +135,7 @@ class Guest:
         """Whether the connection has stalled."""
         return trio.current_time() - self._heard >= GONE_S
 
-    async def by_rdp(self, data: bytes) -> None:
+    async def handle_rdp_data(self, data: bytes) -> None:
         """Handle data from an RDP client. Ignored for other guests."""
 
     async def serve(self) -> None:

@@ -90,7 +90,7 @@ class DeskOrders:
         self._invite, self._say = invite, say
         self.confirmations = Confirmations[DeskOrder](desk)
 
-    async def obey(self, order: DeskOrder) -> dict[str, Any]:
+    async def execute(self, order: DeskOrder) -> dict[str, Any]:
         """Execute a command, and return any resulting invitation or confirmation.
 
         Raises CheckFailedError or UsageError.
@@ -104,20 +104,20 @@ class DeskOrders:
                     raise CheckFailedError(
                         "the code was wrong or the question has expired, so nothing was granted: ask again"
                     )
-                return await self.obey(confirmed)
+                return await self.execute(confirmed)
             case "cancel":
                 self.confirmations.answer("")
-                self._say(f"Nothing was granted. {self.rights_sentence()}")
+                self._say(f"Nothing was granted. {self.describe_rights()}")
             case "allow" | "deny":
                 await self._permit(order)
             case "invite":
                 return {"invitation": self._invite(Role.OBSERVER if order.watch else Role.CLIENT)}
             case "end":
-                await self.desk.end(self._here(order.node).node)
+                await self.desk.end(self._find_guest(order.node).node)
             case "again":
-                guest = self._returning(order)
+                guest = self._reconnecting_guest(order)
                 self._door.offer(guest.node, Role.OBSERVER if guest.watches else Role.CLIENT, order.days)
-                guest.say(Said.AGAIN, {"days": order.days})
+                guest.enqueue(Said.AGAIN, {"days": order.days})
             case _:
                 self._recorder.stop.set()
         return {}
@@ -131,23 +131,23 @@ class DeskOrders:
                 f"{'an observer' if order.watch else 'a guest'}?{seen * bool(self.desk.guests)}"
             )
         if order.do == "again":
-            return f"Let {self._returning(order).title} join later sessions for {order.days} days?"
+            return f"Let {self._reconnecting_guest(order).title} join later sessions for {order.days} days?"
         rights = order.rights or (KEYBOARD, MOUSE)
         possible = [right for right in rights if right in self.desk.policy.rights]
         if not possible:
             raise CheckFailedError(f"the policy of this session never allows {' or '.join(rights)}")
         return f"Allow guests: {', '.join(possible)}{' (once)' if order.once else ''}?"
 
-    def _returning(self, order: DeskOrder) -> Guest:
+    def _reconnecting_guest(self, order: DeskOrder) -> Guest:
         if not 0 < order.days <= DAYS_MAX:
             raise UsageError(f"a guest can be allowed to reconnect for 1 to {DAYS_MAX} days")
-        return self._here(order.node)
+        return self._find_guest(order.node)
 
-    def rights_sentence(self) -> str:
+    def describe_rights(self) -> str:
         """Describe the guests' rights, and whether they are suspended."""
         grants = self.desk.grants
         suspended = f" Their input is blocked now: {grants.suspension}." if grants.suspension and grants.allowed else ""
-        return f"Guests may use: {grants.in_words()}.{suspended}"
+        return f"Guests may use: {grants.describe()}.{suspended}"
 
     async def _permit(self, order: DeskOrder) -> None:
         is_allowed, refusal = order.do == "allow", ""
@@ -159,12 +159,12 @@ class DeskOrders:
         if not is_allowed:
             self.confirmations.answer("")
         await self.desk.release()
-        self._say(self.rights_sentence())
-        self.tell_more()
+        self._say(self.describe_rights())
+        self.print_hints()
         if refusal:
             raise CheckFailedError(refusal)
 
-    def _here(self, node: str) -> Guest:
+    def _find_guest(self, node: str) -> Guest:
         found = [one for one in self.desk.guests if node and one.node.hex().startswith(node.lower())]
         if len(found) == 1:
             return found[0]
@@ -174,20 +174,20 @@ class DeskOrders:
             else f"no connected guest has an ID that starts with {node[:64] or 'nothing'}: the guest may have just left"
         )
 
-    def tell_more(self) -> None:
+    def print_hints(self) -> None:
         """Print the hints that apply to the current rights."""
         if SOUND in self.desk.allowed and Stream.SOUND not in self.desk.opening.streams:
             self._say("Sound is not being recorded: end this session and run `lucid-node share --sound`.")
         if self.desk.allowed & {UPLOAD, DOWNLOAD}:
             self._say(f"Files exchanged with guests are stored in {self._files.ready()}")
 
-    def facts(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Describe the desktop for the daemon's `desks` call."""
         of = self.desk.opening
         return {
             "session": of.session,
             "since": of.started,
-            **self.desk.facts(),
+            **self.desk.to_json(),
             "sound": Stream.SOUND in of.streams,
             "files": str(self._files.folder),
             "policy": [*in_words(self.desk.policy)] if any(of.policy) else [],

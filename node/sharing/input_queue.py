@@ -77,7 +77,7 @@ class InputQueue(ABC):
         """Whether input is being held back for the owner or for a busy program. Does not block."""
         return self._worker is not None
 
-    def play(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
+    def inject(self, done: Sequence[Any], allowed: Callable[[str], bool]) -> None:
         """Deliver a list of input events, ignoring malformed ones.
 
             [m, x, y]                        move the mouse

@@ -31,7 +31,7 @@ class OwnerView:
             await nursery.start(self._desktop.run)
             if self._desktop.hotkey:
                 self._say(f"{self._desktop.hotkey} revokes all rights at once.")
-            nursery.start_soon(self._obey)
+            nursery.start_soon(self._execute_clicks)
             task_status.started()
             while True:
                 self._desktop.show(self.view())
@@ -75,10 +75,10 @@ class OwnerView:
             order = DeskOrder("allow", (right,), once=decision == "once", interactive=could_be_a_guest)
         self._send.send_nowait(order)
 
-    async def _obey(self) -> None:
+    async def _execute_clicks(self) -> None:
         async for order in self._clicked:
             try:
-                if "confirmation" in await self._orders.obey(order) and self._orders.confirmations.pending:
+                if "confirmation" in await self._orders.execute(order) and self._orders.confirmations.pending:
                     self._chosen, self._chosen_at = order.rights[0], self._orders.confirmations.pending.number
             except CommandError as error:
                 self._say(f"Failed: {error}.")

@@ -51,7 +51,7 @@ class FramePacer:
         """The best recent time from here to the guest's screen and back; 0 until it is known."""
         return round(1000 * self._best) if self._mean else 0
 
-    def new_epoch(self) -> None:
+    def new_segment(self) -> None:
         """Note that the encoder has restarted, so the frames that still wait are obsolete."""
         self._waiting.clear()
         self._needs_key = self._needs_epoch = True

@@ -193,17 +193,17 @@ class RdpGuest(Guest):
         self._xrdp: trio.SocketStream
 
     @property
-    def line(self) -> str:
+    def connection_summary(self) -> str:
         """A short description of the connection."""
         return "RDP (no view receipts)"
 
     def offer(self, epoch: bytes, number: int, frame: bytes, *, is_key: bool) -> None:
         """Ignore the frame: xrdp sends the video."""
 
-    def hear(self, sound: bytes) -> None:
+    def enqueue_sound(self, sound: bytes) -> None:
         """Ignore the sound, which RDP clients cannot play in this format."""
 
-    def say(self, kind: Said, facts: Any) -> None:
+    def enqueue(self, kind: Said, facts: Any) -> None:
         """Queue a message. A change of rights takes effect immediately."""
         if kind is Said.COPIED:
             with suppress(trio.WouldBlock):
@@ -213,9 +213,9 @@ class RdpGuest(Guest):
             self._rights = facts["allowed"] if kind is Said.RIGHTS else []
             if self._begun.is_set():
                 self._server.allow(self._rights)
-        super().say(kind, facts)
+        super().enqueue(kind, facts)
 
-    async def by_rdp(self, data: bytes) -> None:
+    async def handle_rdp_data(self, data: bytes) -> None:
         """Forward the client's data to xrdp."""
         await self._begun.wait()
         await self._xrdp.send_all(data)

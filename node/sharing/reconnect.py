@@ -100,7 +100,7 @@ class Door:
                         if first.kind is Said.ASK:
                             await self._agree(node, first.content, said, stream)
                         elif first.kind is Said.HELLO:
-                            await self._let_in(node, first.content, said, stream)
+                            await self._admit(node, first.content, said, stream)
                 except (GuestRefusedError, trio.TooSlowError) as error:
                     self.refused_guest()
                     await stream.send_all(DeskMessage(Said.NO, json.dumps(str(error)).encode()).pack())
@@ -115,19 +115,19 @@ class Door:
         signature = await said.expect(Said.CONSENT)
         if not agreement.is_signed(node, signature):
             raise GuestRefusedError("your node has not signed the agreement")
-        self._agreements.keep(replace(ours, guest=signature), self._now())
+        self._agreements.save(replace(ours, guest=signature), self._now())
         self._audit("agreement", node=node.hex(), agreement=agreement.name.hex(), until=until)
         await stream.send_all(DeskMessage(Said.WELCOME, b"").pack())
 
-    async def _let_in(self, node: NodeId, name: bytes, said: DeskMessages, stream: trio.abc.Stream) -> None:
-        kept = self._holds(node, name)
+    async def _admit(self, node: NodeId, name: bytes, said: DeskMessages, stream: trio.abc.Stream) -> None:
+        kept = self._valid_agreement(node, name)
         agreement = kept.agreement
         question = self._opening.session + secrets.token_bytes(NONCE_BYTES)
         await stream.send_all(DeskMessage(Said.TERMS, question).pack())
         answer = await said.expect(Said.CONSENT)
         if not verify(agreement.entry, answer, ENTRY, agreement.network, name + question):
             raise GuestRefusedError("the phrase or your node's key does not match the agreement: type the phrase again")
-        kept = self._holds(node, name)  # the guest can take long to answer
+        kept = self._valid_agreement(node, name)  # the guest can take long to answer
         counts = joined(kept.joined, self._opening.session, self._now())
         if isinstance(counts, int):
             raise GuestRefusedError(
@@ -142,7 +142,7 @@ class Door:
         self._admitted[agreement.name] = node
         await stream.send_all(DeskMessage(Said.WELCOME, invitation.text().encode()).pack())
 
-    def _holds(self, node: NodeId, name: bytes) -> SignedAgreement:
+    def _valid_agreement(self, node: NodeId, name: bytes) -> SignedAgreement:
         """Return the named agreement if it admits this node to this session. Raises GuestRefusedError otherwise."""
         kept = self._agreements.get(name)
         if kept is None or (kept.agreement.host, kept.agreement.guest) != (self._opening.identity, node):

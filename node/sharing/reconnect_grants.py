@@ -98,7 +98,7 @@ class Agreements:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
-    def kept(self, now: Millis) -> Sequence[SignedAgreement]:
+    def list_valid(self, now: Millis) -> Sequence[SignedAgreement]:
         """Return the unexpired agreements, ordered by expiry time."""
         found = [one for path in self._folder.glob("?" * 64) if (one := _read(path)) and one.agreement.until > now]
         return sorted(found, key=lambda one: (one.agreement.until, one.agreement.name))
@@ -107,7 +107,7 @@ class Agreements:
         """Return the agreement with this ID, even if it has expired."""
         return _read(self._folder / name.hex())
 
-    def keep(self, one: SignedAgreement, now: Millis) -> None:
+    def save(self, one: SignedAgreement, now: Millis) -> None:
         """Store an agreement, and delete the expired ones."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for path in self._folder.glob("?" * 64):
@@ -127,7 +127,7 @@ class Agreements:
         with self._locked():
             if not self.is_valid(signed.agreement.name, now):
                 return False
-            self.keep(signed, now)
+            self.save(signed, now)
             return True
 
     def end(self, one: SignedAgreement) -> None:

@@ -32,7 +32,7 @@ class Rendezvous:
         self._told = dict[SessionId, tuple[Sequence[bytes], Millis]]()
         self._sought = dict[SessionId, Millis]()
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(calls.MEET, self.meet)
 
@@ -46,7 +46,7 @@ class Rendezvous:
         addresses = tuple(self._book.locate(NodeId(self._keys.public)))[:ADDRESSES_MAX]
         if not rendezvous.is_due(self._told.get(session), addresses, now):
             return {"kept": None}
-        done = await self._host.ask(rendezvous.told(self._keys, self._network, session, addresses, now))
+        done = await self._host.request(rendezvous.told(self._keys, self._network, session, addresses, now))
         if kept := done.stored if isinstance(done, ValuePut) else 0:
             _remember(self._told, session, (addresses, now))
         return {"kept": kept}
@@ -57,9 +57,9 @@ class Rendezvous:
         if now - self._sought.get(session, -rendezvous.SOUGHT_MS) < rendezvous.SOUGHT_MS:
             return False
         _remember(self._sought, session, now)
-        addresses = rendezvous.found(await self._host.ask(rendezvous.sought(host, session)))
+        addresses = rendezvous.found(await self._host.request(rendezvous.sought(host, session)))
         is_new = not set(addresses) <= set(self._book.locate(host))
-        self._book.heard(host, addresses)
+        self._book.add_reported(host, addresses)
         return is_new
 
 

@@ -115,7 +115,7 @@ class _Part:
         self._stack.close()
         return self.place.name
 
-    def forget(self) -> None:
+    def discard(self) -> None:
         """Discard the partial file."""
         gone = FileRefusedError("upload abandoned")
         self._stack.__exit__(FileRefusedError, gone, None)
@@ -139,7 +139,7 @@ class _Picture(_Part):
             raise FileRefusedError("the clipboard accepts only PNG images")
         return PICTURE
 
-    def forget(self) -> None:
+    def discard(self) -> None:
         """Discard the image."""
         self.content.close()
 
@@ -187,13 +187,13 @@ class _Coming:
         self.over = trio.Event()
         self.scope = trio.CancelScope()
 
-    def go_on(self, line: Line) -> None:
+    def resume(self, line: Line) -> None:
         """Switch to a new connection. The previous one is abandoned, even if it has not failed yet."""
         self.line = line
         self._next.set()
         self.scope.cancel()
 
-    async def another(self) -> None:
+    async def wait_for_resume(self) -> None:
         """Wait for a new connection. Raises FileRefusedError on timeout."""
         with trio.move_on_after(KEPT_S):
             await self._next.wait()
@@ -248,7 +248,7 @@ class SharedFiles:
                     listing = announced(await trio.to_thread.run_sync(self.listing))
             for guest in here:
                 if announced_to.get(guest) != listing:
-                    guest.say(Said.LIST, listing)
+                    guest.enqueue(Said.LIST, listing)
             announced_to = dict.fromkeys(here, listing)
             await trio.sleep(LOOK_S)
 
@@ -265,7 +265,7 @@ class SharedFiles:
                     file.close()
         raise FileRefusedError("the file no longer exists")
 
-    def copied(self, picture: bytes) -> None:
+    def set_copied_image(self, picture: bytes) -> None:
         """Store the image in the desktop's clipboard, which guests may download until the next one replaces it."""
         self._copied, self._copies = picture, self._copies + 1
 
@@ -294,14 +294,14 @@ class SharedFiles:
         said = facts(first, id=str, name=str, size=int)
         key, size, name = (node, said["id"][:64]), said["size"], clean(said["name"])
         if (coming := self._coming.get(key)) is not None:
-            coming.go_on(line)
+            coming.resume(line)
             await coming.over.wait()
             return
         if (done := self._finished.get(key)) is not None:  # the connection broke just before the confirmation
             with suppress(ConnectionLostError, FileRefusedError):
-                await line.tell(Said.GO, {"at": size})
-                await line.hear(Said.WHOLE)
-                await line.tell(Said.WHOLE, done)
+                await line.send_json(Said.GO, {"at": size})
+                await line.receive_json(Said.WHOLE)
+                await line.send_json(Said.WHOLE, done)
             return
         coming = self._coming[key] = _Coming(line)
         right, run = UPLOAD, partial(self._receive, coming, name, size)
@@ -316,7 +316,7 @@ class SharedFiles:
                 if len(self._finished) > LISTED_MAX:
                     del self._finished[next(iter(self._finished))]
                 with suppress(ConnectionLostError):
-                    await coming.line.tell(Said.WHOLE, done)
+                    await coming.line.send_json(Said.WHOLE, done)
         finally:
             del self._coming[key]
             coming.over.set()
@@ -336,7 +336,7 @@ class SharedFiles:
             try:
                 await self._take(coming, part, fields)
             except BaseException:
-                part.forget()
+                part.discard()
                 raise
         finally:
             self._promised -= size
@@ -355,10 +355,10 @@ class SharedFiles:
         digest = ""
         while not digest:
             with trio.CancelScope() as coming.scope, suppress(ConnectionLostError):
-                await coming.line.tell(Said.GO, {"at": part.at})
+                await coming.line.send_json(Said.GO, {"at": part.at})
                 digest = await take(coming.line, put, part.at)
             if not digest:
-                await coming.another()
+                await coming.wait_for_resume()
         if (part.at, part.digest()) != (part.size, digest):
             raise FileRefusedError("the file was corrupted in transit: send it again")
         with _said("written"):
@@ -381,7 +381,7 @@ class SharedFiles:
                 if said["version"] not in {"", version} or not 0 <= said["at"] <= size:
                     raise FileRefusedError("the file has changed: download it again")
                 kept = _Kept(file, size)
-                await line.tell(Said.GO, {"at": said["at"], "size": size, "version": version})
+                await line.send_json(Said.GO, {"at": said["at"], "size": size, "version": version})
                 try:
                     fields["digest"] = (await give(line, kept, said["at"]))["digest"]
                 finally:
@@ -429,7 +429,7 @@ class SharedFiles:
             async def watch() -> None:
                 why = await self._permission.refused(node, right)
                 with trio.move_on_after(LAST_WORD_S):
-                    await coming.line.tell(Said.NO, why)
+                    await coming.line.send_json(Said.NO, why)
                 raise FileRefusedError(why)
 
             nursery.start_soon(watch)

@@ -14,7 +14,7 @@ def stay(home: Home, folder: Path, display: str, *, alone: bool = False) -> list
     """End this node's other sessions that share `display`, or with `alone` any display. Return their IDs."""
     display, ended = display.removesuffix(".0"), list[SessionId]()
     (folder / "display").write_text(display)
-    for other in home.journal_folders():
+    for other in home.journal_directories():
         if other == folder or not (other / GUESTS).exists() or not is_recording(other):
             continue
         if alone or word(other / "display") == display:

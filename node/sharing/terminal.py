@@ -40,7 +40,7 @@ class OwnerTerminal:
         is_interactive = sys.stdin.isatty()
         while line := await _read_line():
             try:
-                await self._obey(line.strip().lower(), is_interactive=is_interactive)
+                await self._execute(line.strip().lower(), is_interactive=is_interactive)
             except CommandError as error:
                 self._console.say(f"Failed: {error}.")
 
@@ -53,16 +53,16 @@ class OwnerTerminal:
                 self._console.say("Paused: guests see and do nothing." if was_paused else "The recording continues.")
             await desk.changed.wait()
 
-    async def _obey(self, line: str, *, is_interactive: bool) -> None:
+    async def _execute(self, line: str, *, is_interactive: bool) -> None:
         orders, question = self._orders, self._orders.confirmations.pending
         if line == "who":
             self._list_guests()
         elif order := typed(line):
-            if "confirmation" in await orders.obey(order._replace(interactive=is_interactive)):
+            if "confirmation" in await orders.execute(order._replace(interactive=is_interactive)):
                 self._ask()
         elif question is not None and is_interactive:
             code = question.code if line in {"y", "yes"} and question.number == self._accepts_yes else line
-            await orders.obey(DeskOrder("cancel") if line in {"", "n", "no"} else DeskOrder("confirm", code=code))
+            await orders.execute(DeskOrder("cancel") if line in {"", "n", "no"} else DeskOrder("confirm", code=code))
         elif line:
             self._console.say(HELP if line in {"help", "?"} else f"{HELP}\n“{line[:40]}” is not one of these commands.")
 
@@ -82,8 +82,8 @@ class OwnerTerminal:
         self._console.say(self._status())
         for guest in self._orders.desk.guests:
             since = clock((self._now() - guest.since) / 1000)
-            self._console.say(f"  {guest.title}  since {since}  {guest.line}{'  observer' * guest.watches}")
-        self._console.say(self._orders.rights_sentence())
+            self._console.say(f"  {guest.title}  since {since}  {guest.connection_summary}{'  observer' * guest.watches}")
+        self._console.say(self._orders.describe_rights())
 
 
 async def _read_line() -> str:

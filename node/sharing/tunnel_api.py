@@ -59,14 +59,14 @@ class Visiting:
         self._rendezvous = rendezvous
         self._room = trio.CapacityLimiter(4 * GUESTS_MAX)
         for door, protocol in PROTOCOLS.items():
-            swarm.serve_streams(protocol, partial(self._come, door), STREAMS_A_PEER)
+            swarm.serve_streams(protocol, partial(self._serve_guest, door), STREAMS_A_PEER)
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers used by `connect`, and those for locally shared desktops."""
-        SharedDesks(self._home).offer(control)
+        SharedDesks(self._home).register(control)
         control.register(calls.VISIT, self.visit)
         control.register(calls.CONSENT, self.consent)
-        control.register(calls.SEEN, self.seen)
+        control.register(calls.SEEN, self.sign_receipt)
         control.register(calls.AGREE, self.agree)
 
     async def visit(self, request: Request[VisitArguments]) -> NoFields:
@@ -80,7 +80,7 @@ class Visiting:
         addresses = request.args.get("addresses", [])
         ours = trio.SocketStream(trio.socket.from_stdlib_socket(socket.socket(fileno=request.take_fd())))
         async with ours:
-            self._book.heard(NodeId(node), [bytes.fromhex(one) for one in addresses])
+            self._book.add_reported(NodeId(node), [bytes.fromhex(one) for one in addresses])
             try:
                 stream = await self._reach(NodeId(node), SessionId(session), protocol)
             except (PeerUnreachableError, PeerRejectedError) as error:
@@ -111,7 +111,7 @@ class Visiting:
         said = consent(SessionId(session), policy, Millis(started))
         return {"signature": self._keys.sign("consent", Network(network), said).hex()}
 
-    async def seen(self, request: Request[SeenArguments]) -> NodeSignature:
+    async def sign_receipt(self, request: Request[SeenArguments]) -> NodeSignature:
         """Sign a receipt for frames that this node's owner has seen."""
         session, network, digest = (_id(request, name) for name in ("session", "network", "digest"))
         first = request.args["first"]
@@ -132,7 +132,7 @@ class Visiting:
             raise UsageError("this node only signs agreements in which it is the host or the guest")
         return {"signature": self._keys.sign(DOMAIN, agreement.network, pack(agreement)).hex()}
 
-    async def _come(self, door: str, stream: PeerStream) -> None:
+    async def _serve_guest(self, door: str, stream: PeerStream) -> None:
         """Connect an incoming guest to a local desktop. The `share` process decides whether to admit the guest."""
         session = bytearray()
         with trio.move_on_after(HELLO_S), suppress(PeerUnreachableError):
@@ -140,7 +140,7 @@ class Visiting:
                 session += part
         place = self._home.journals(SessionId(bytes(session))) / door
         if session == ANY:
-            shared = [folder / door for folder in self._home.journal_folders() if is_recording(folder)]
+            shared = [folder / door for folder in self._home.journal_directories() if is_recording(folder)]
             doors = [one for one in shared if one.exists()]
             place = max(doors, key=lambda one: one.stat().st_ctime_ns, default=place)
         try:

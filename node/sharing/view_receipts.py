@@ -52,13 +52,13 @@ class ShownFrames:
         self._number = self._first = self._last = self._frames = 0
         self._digest = blake3()
 
-    def came(self, number: int, frame: bytes) -> None:
+    def record_received(self, number: int, frame: bytes) -> None:
         """Record a frame that is being sent to the page."""
         self._come.append((number, time_of(frame), blake3(frame).digest()))
         if len(self._come) > FRAMES_MAX:
             self._come.popleft()
 
-    def shown(self, number: int) -> SeenFrames | None:
+    def record_shown(self, number: int) -> SeenFrames | None:
         """Record that a frame was shown. If frames were skipped before it, return the run that this ends."""
         while self._come and self._come[0][0] < number:
             self._come.popleft()

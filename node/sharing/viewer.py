@@ -86,7 +86,7 @@ class Visit:
         self._port, self._network = 0, ""
         self._telling = trio.Lock()
         self._page: Page | None = None
-        self._files = GuestFiles(partial(passage, ask, where(invitation)), self._tell_page)
+        self._files = GuestFiles(partial(passage, ask, where(invitation)), self._send_to_page)
         self.name = ""
         """The display name that the owner sees."""
         self._newest, self._one_page = trio.CancelScope(), trio.Lock()
@@ -179,12 +179,12 @@ class Visit:
             await self._leave(DECLINED, page)
         elif kind == Said.HELLO:
             self.name = content.decode(errors="replace")
-            await self._tell(desk, DeskMessage(Said.HELLO, content))
+            await self._send_to_desktop(desk, DeskMessage(Said.HELLO, content))
         elif kind == Said.SHOWN:
-            await self._tell(desk, DeskMessage(Said.SHOWN, content[:4]))
-            return run.shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
+            await self._send_to_desktop(desk, DeskMessage(Said.SHOWN, content[:4]))
+            return run.record_shown(int.from_bytes(content, "big")) if len(content) == 4 else run.end()
         elif kind in FROM_PAGE:
-            await self._tell(desk, DeskMessage(Said(kind), content))
+            await self._send_to_desktop(desk, DeskMessage(Said(kind), content))
         return None
 
     async def _relay(self, page: Page) -> None:
@@ -213,19 +213,19 @@ class Visit:
             nursery.start_soon(up)
             nursery.start_soon(sign)
             with suppress(trio.BrokenResourceError):
-                await self._tell(desk, DeskMessage(Said.HELLO, self._invitation.secret + self.way))
+                await self._send_to_desktop(desk, DeskMessage(Said.HELLO, self._invitation.secret + self.way))
                 async for message in DeskMessages(desk.receive_some, PIECE_BYTES_MAX):
                     if message.kind is Said.FRAME:
-                        run.came(int.from_bytes(message.content[:4], "big"), message.content[4:])
+                        run.record_received(int.from_bytes(message.content[:4], "big"), message.content[4:])
                     if message.kind is Said.AGAIN:
-                        nursery.start_soon(self._come_again, page)
+                        nursery.start_soon(self._accept_reconnect_offer, page)
                     else:
-                        await self._down(message, page, desk)
+                        await self._from_desktop(message, page, desk)
                     if message.kind is Said.NO and (ended := run.end()):
                         await self._sign(ended, desk)
             nursery.cancel_scope.cancel()
 
-    async def _down(self, message: DeskMessage, page: Page, desk: trio.SocketStream) -> None:
+    async def _from_desktop(self, message: DeskMessage, page: Page, desk: trio.SocketStream) -> None:
         match message.kind:
             case Said.TERMS:
                 facts = json.loads(message.content)
@@ -239,14 +239,14 @@ class Visit:
                     await self.consent(words, page)
                     await self.agreed.wait()
                     self._agreed_policy = facts["policy"]
-                signed = await self._asked("consent", facts)
-                await self._tell(desk, DeskMessage(Said.CONSENT, bytes.fromhex(signed["signature"])))
+                signed = await self._call_daemon("consent", facts)
+                await self._send_to_desktop(desk, DeskMessage(Said.CONSENT, bytes.fromhex(signed["signature"])))
                 return
             case Said.WELCOME:
                 self._network = json.loads(message.content)["network"]
                 self._print("Connected. The session is recorded, and your node has signed the notice.")
                 if self.name:
-                    await self._tell(desk, DeskMessage(Said.HELLO, self.name.encode()))
+                    await self._send_to_desktop(desk, DeskMessage(Said.HELLO, self.name.encode()))
             case Said.RIGHTS:
                 self._rights(json.loads(message.content))
             case Said.NO:
@@ -259,7 +259,7 @@ class Visit:
     def _rights(self, facts: dict[str, Any]) -> None:
         """Handle a change of rights. This does nothing here, because the page shows them itself."""
 
-    async def _come_again(self, page: Page) -> None:
+    async def _accept_reconnect_offer(self, page: Page) -> None:
         """Handle the owner's offer of a reconnect agreement."""
         try:
             sentence = await self._agree()
@@ -287,13 +287,13 @@ class Visit:
         await page.send_message(bytes((Said.NO,)) + json.dumps(why).encode())
         self.ended.set()
 
-    async def _tell_page(self, kind: bytes, facts: dict[str, Any]) -> None:
+    async def _send_to_page(self, kind: bytes, facts: dict[str, Any]) -> None:
         """Send a file transfer's status to the current page."""
         with suppress(ConnectionClosed):
             if self._page is not None:
                 await self._page.send_message(kind + json.dumps(facts).encode())
 
-    async def _tell(self, desk: trio.SocketStream, message: DeskMessage) -> None:
+    async def _send_to_desktop(self, desk: trio.SocketStream, message: DeskMessage) -> None:
         async with self._telling:
             await desk.send_all(message.pack())
 
@@ -301,12 +301,12 @@ class Visit:
         """Sign a view receipt and send it to the desktop."""
         of = {"session": seen.session.hex(), "network": self._network}
         facts = {"first": seen.first, "last": seen.last, "frames": seen.frames, "digest": seen.digest.hex()}
-        signature = (await self._asked("seen", of | facts))["signature"]
+        signature = (await self._call_daemon("seen", of | facts))["signature"]
         receipt = DeskMessage(Said.RECEIPT, json.dumps(facts | {"signature": signature}).encode())
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            await self._tell(desk, receipt)
+            await self._send_to_desktop(desk, receipt)
 
-    async def _asked(self, call: str, args: dict[str, Any], fd: int | None = None) -> dict[str, Any]:
+    async def _call_daemon(self, call: str, args: dict[str, Any], fd: int | None = None) -> dict[str, Any]:
         return await trio.to_thread.run_sync(self._ask, call, args, fd, abandon_on_cancel=True)
 
 

@@ -44,13 +44,13 @@ class _Selection(WaylandSession):
     def _begin(self) -> None:
         if not all(self._globals.values()):
             raise NoDisplayError(f"the compositor of {self._name} does not allow access to its clipboard: {X_SESSION}")
-        seat, self._control = (self._bound(name, self._globals[name][0]) for name in (SEAT, CONTROL))
+        seat, self._control = (self._bind_global(name, self._globals[name][0]) for name in (SEAT, CONTROL))
         self._device = self._new()
         self._send(self._control, 1, struct.pack("=II", self._device, seat))
-        self._round()
+        self._round_trip()
         self._copied = 0  # never share what was copied before the session
 
-    def _chosen(self, _portion: Portion) -> int:
+    def _select_output(self, _portion: Portion) -> int:
         """Select no monitor: the clipboard belongs to the whole session."""
         return 0
 
@@ -61,11 +61,11 @@ class _Selection(WaylandSession):
         for name in (*self._offered, OURS):
             self._send(self._source, 0, packed_text(name))
         self._send(self._device, 0, struct.pack("=I", self._source))
-        self._round()  # the paste keystroke comes over another connection and must not overtake this
+        self._round_trip()  # the paste keystroke comes over another connection and must not overtake this
 
-    def news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+    def poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """Return the content copied since the last call, if `is_wanted`."""
-        self._hear(wait=False)
+        self._process_events(wait=False)
         copied, self._copied = self._copied, 0
         kinds = self._offers.get(copied, [])
         kind = next((name for name in (*TEXTS, PICTURE) if name in kinds), None)
@@ -120,8 +120,8 @@ class WaylandClipboard(Clipboard):
         self._selection.own(what)
         self._is_unfetched, self._selection.fetches = True, 0
 
-    def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
-        news = self._selection.news(is_wanted=is_wanted)
+    def _poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+        news = self._selection.poll(is_wanted=is_wanted)
         self.copies = self._selection.copies
         self._is_unfetched &= not self._selection.fetches
         return news

@@ -109,18 +109,18 @@ class _Input(WaylandSession):
     @property
     def size(self) -> tuple[int, int]:
         """The size of the upright monitor in pixels."""
-        self._hear(wait=False)
+        self._process_events(wait=False)
         width, height = self._sizes[self._output]
         return (height, width) if self._outputs[self._output][1] % 2 else (width, height)
 
     def _begin(self) -> None:
         if not all(self._globals.values()):
             raise NoDisplayError(f"the compositor of {self._name} does not support virtual input devices: {X_SESSION}")
-        seat, keyboards, pointers = (self._bound(name, self._globals[name][0]) for name in (SEAT, KEYBOARDS, POINTERS))
+        seat, keyboards, pointers = (self._bind_global(name, self._globals[name][0]) for name in (SEAT, KEYBOARDS, POINTERS))
         self._keyboard, self._pointer = self._new(), self._new()
         self._send(keyboards, 0, struct.pack("=II", seat, self._keyboard))
         self._send(pointers, 2, struct.pack("=III", seat, self._output, self._pointer))
-        self._round()
+        self._round_trip()
 
     def _event(self, thing: int, opcode: int, body: bytes) -> None:
         super()._event(thing, opcode, body)
@@ -149,7 +149,7 @@ class _Input(WaylandSession):
             self._strokes.clear()
         super()._send(thing, opcode, body, *fds)
 
-    def held(self, modifiers: int) -> None:
+    def set_modifiers(self, modifiers: int) -> None:
         """Set exactly these modifiers as pressed."""
         self._send(self._keyboard, 2, struct.pack("=IIII", modifiers, 0, 0, 0))
 
@@ -160,7 +160,7 @@ class _Input(WaylandSession):
 
     def sync(self) -> None:
         """Wait until the compositor has processed all requests."""
-        self._round()
+        self._round_trip()
 
 
 class WaylandHands(Hands):
@@ -227,12 +227,12 @@ class WaylandHands(Hands):
                 self._input.pointer(7, struct.pack("=Iii", axis, count * STEP, count))
 
     def _button(self, number: int, modifiers: str, *, down: bool) -> None:
-        self._input.held(_bits(modifiers))
+        self._input.set_modifiers(_bits(modifiers))
         if number in BUTTONS:
             self._input.pointer(2, struct.pack("=II", BUTTONS[number], down))
         elif down:
             self._roll(*WHEEL[number])
-        self._input.held(0)
+        self._input.set_modifiers(0)
 
     def _stroke(self, keysym: int, modifiers: str) -> bool:
         code, shift = PLACES.get(keysym, (0, 0))

@@ -76,7 +76,7 @@ class Clipboard:
 
     async def offer(self, what: Mapping[str, bytes]) -> None:
         """Offer this content for pasting, under all equivalent type names."""
-        await self._apart(lambda: self._own(what))
+        await self._in_thread(lambda: self._own(what))
 
     async def wait_until_pasted(self) -> None:
         """Wait until a program has fetched the offer. GTK pastes asynchronously, so later keys could overtake it."""
@@ -99,7 +99,7 @@ class Clipboard:
         grown, whether or not the content may be shared.
         """
         while True:
-            before, news = self.copies, await self._apart(lambda: self._news(is_wanted=may_leave()))
+            before, news = self.copies, await self._in_thread(lambda: self._poll(is_wanted=may_leave()))
             if self.copies != before:
                 changed()
             for kind, data in news:
@@ -116,7 +116,7 @@ class Clipboard:
         """Close the connection, which gives up the selection."""
         self._display.close()
 
-    async def _apart(self, act: Callable[[], Any]) -> Any:
+    async def _in_thread(self, act: Callable[[], Any]) -> Any:
         """Run a call in a thread, so that a stalled X server blocks nothing else."""
         return await trio.to_thread.run_sync(act, limiter=self._one_at_a_time, abandon_on_cancel=True)
 
@@ -126,23 +126,23 @@ class Clipboard:
         self._window.set_selection_owner(self._clipboard, X.CurrentTime)
         self._display.sync()  # the paste keystroke comes over another connection and must not overtake this
 
-    def _news(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
+    def _poll(self, *, is_wanted: bool) -> list[tuple[str, bytes | None]]:
         """Process pending events and return the newly copied content. Its data is None if it is too large."""
         found, is_new = list[tuple[str, bytes | None]](), False
         while self._has_events() or is_new:
             if not self._display.pending_events():
                 time.sleep(SETTLE_S)
                 if not self._display.pending_events():
-                    self._ask(self._targets)
+                    self._request(self._targets)
                     is_new = False
                 continue
             happened = self._display.next_event()
             if happened.type == X.SelectionRequest:
                 self._answer(happened)
             elif happened.type == X.SelectionNotify:
-                found += self._told(happened)
+                found += self._handle_reply(happened)
             elif happened.type == X.PropertyNotify:
-                found += self._go_on(happened)
+                found += self._continue_transfer(happened)
             elif happened.type == self._display.extension_event.SetSelectionOwnerNotify[0]:
                 owner = getattr(happened.owner, "id", happened.owner)
                 self.copies += owner not in {X.NONE, self._window.id}
@@ -155,17 +155,17 @@ class Clipboard:
 
     # ------------------------------------------------------------------ copying from the desktop
 
-    def _ask(self, kind: int) -> None:
+    def _request(self, kind: int) -> None:
         self._here, self._coming = next(self._places), None
         self._window.delete_property(self._here)
         self._window.convert_selection(self._clipboard, kind, self._here, X.CurrentTime)
 
-    def _told(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
+    def _handle_reply(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
         """Handle the reply to our request, which is either the list of targets or the content."""
         if happened.target == self._targets:
             reply = self._window.get_full_property(self._here, X.AnyPropertyType) if happened.property else None
             has_picture = reply is not None and self._picture in reply.value and self._text not in reply.value
-            self._ask(self._picture if has_picture else self._text)
+            self._request(self._picture if has_picture else self._text)
             return ()
         if not happened.property:
             return ()
@@ -183,11 +183,11 @@ class Clipboard:
         data = bytes(reply.value)
         return [(kind, data if len(data) <= most(kind) and not reply.bytes_after else None)]
 
-    def _go_on(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
+    def _continue_transfer(self, happened: Any) -> Sequence[tuple[str, bytes | None]]:
         """Continue an incoming or outgoing INCR transfer."""
         if happened.window.id != self._window.id:
             if happened.state == X.PropertyDelete:
-                self._give((happened.window.id, happened.atom))
+                self._send_piece((happened.window.id, happened.atom))
             return ()
         if self._coming is None or happened.atom != self._here or happened.state != X.PropertyNewValue:
             return ()
@@ -231,7 +231,7 @@ class Clipboard:
             self._display.sync()  # the next key comes over another connection
             self._is_unfetched = False
 
-    def _give(self, where: tuple[int, int]) -> None:
+    def _send_piece(self, where: tuple[int, int]) -> None:
         """Send the next piece of an INCR transfer, or an empty one at the end."""
         if where not in self._going:
             return

@@ -3,7 +3,7 @@
 Unlike in `node.store.lmdb`, keys are raw bytes (mostly hashes), and a commit blocks until it is on disk.
 
 Pruning copies the rows to keep into a successor database while commits continue: `begin_successor` creates it,
-`succeed_with` adds rows in batches, and `end_successor` replaces the current database with it.
+`add_to_successor` adds rows in batches, and `end_successor` replaces the current database with it.
 """
 
 import errno
@@ -78,14 +78,14 @@ class LmdbRows:
         self._next = _environment(successor_of(self._path), self._options | {"sync": False})
         return True
 
-    def succeed_with(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
+    def add_to_successor(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
         """Add rows to the successor. Raises OSError already when space is low, because other writers need the rest."""
         assert self._next is not None
         if not has_room(self._path, 0):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
         _write(self._next, rows, self._options)
 
-    def has_succeeded(self, key: bytes) -> bool:
+    def is_in_successor(self, key: bytes) -> bool:
         """Return whether a row is in the successor."""
         assert self._next is not None
         with self._next.begin() as txn:

@@ -48,7 +48,7 @@ class PatientStore(LoggedStore):
     _is_full = False
 
     @classmethod
-    async def patient(
+    async def open_with_ballast(
         cls, store: Store, redo: Path, ballast: Path, on_full: Callable[[str], None] | None = None
     ) -> Self:
         """Open the store and bring it up to date from the redo log.

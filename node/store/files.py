@@ -85,11 +85,11 @@ class ChunkFiles:
                     path.parent.mkdir(mode=0o700)
                     self._folders.discard(path.parent)
             if not present:
-                with self._admitted(len(data), reserve):
+                with self._reserve_space(len(data), reserve):
                     self._write(path, data)
             # Sync even if the file was present: the writer that renamed it may have died or not reached this line yet.
             sync(path.parent)
-            self._keep_folder(path.parent)
+            self._sync_directory_entry(path.parent)
 
     def read(self, digest: Digest) -> bytes:
         """Return a chunk's bytes. Raises KeyError if it is absent, and OSError if the disk fails."""
@@ -98,11 +98,11 @@ class ChunkFiles:
         except FileNotFoundError:
             raise KeyError(digest) from None
 
-    def opened(self, digest: Digest) -> BinaryIO:
+    def open_chunk_file(self, digest: Digest) -> BinaryIO:
         """Open a chunk for reading. Raises FileNotFoundError if it is absent."""
         return self.path(digest).open("rb", buffering=0)
 
-    def written(self, digest: Digest) -> float:
+    def write_time(self, digest: Digest) -> float:
         """Return the time in seconds when a chunk was written. Raises FileNotFoundError if it is absent."""
         return self.path(digest).stat().st_mtime
 
@@ -142,7 +142,7 @@ class ChunkFiles:
         with self._lock:
             return self._usage()
 
-    def room(self) -> tuple[int, str]:
+    def available_space(self) -> tuple[int, str]:
         """Return the bytes that can be stored without the reserve (negative if over), and the limit: "disk" or
         "quota".
         """
@@ -207,7 +207,7 @@ class ChunkFiles:
             self._used = fanout.total_bytes(self._root)
         return self._used
 
-    def _keep_folder(self, folder: Path) -> None:
+    def _sync_directory_entry(self, folder: Path) -> None:
         """Make a subdirectory's entry durable, once per process even if it existed, since its creator may have died
         first.
 
@@ -221,7 +221,7 @@ class ChunkFiles:
             self._folders.add(folder)
 
     @contextlib.contextmanager
-    def _admitted(self, size: int, reserve: bool) -> Iterator[None]:
+    def _reserve_space(self, size: int, reserve: bool) -> Iterator[None]:
         """Reserve space for a write in progress. Raises NoSpaceError if the quota or the disk has too little."""
         with self._lock:
             taken = self._usage() + self._pending if self._quota_bytes else 0

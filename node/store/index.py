@@ -118,7 +118,7 @@ class Index:
 
     # Merging
 
-    def take(self, body: bytes) -> bool:
+    def merge(self, body: bytes) -> bool:
         """Merge a body, now or once its dependencies have arrived. Return False for another kind or an unknown key.
 
         Raises MalformedError for a body that the owner's devices did not seal, or that was modified.
@@ -188,7 +188,7 @@ class Index:
             self._heads.pop(one, None)
         self._merged[name] = self._heads[name] = None
 
-    def merged(self, body: bytes) -> bool:
+    def is_merged(self, body: bytes) -> bool:
         """Return whether a body has been merged. One that is waiting for its dependencies has not."""
         return named(body) in self._merged
 
@@ -325,9 +325,9 @@ class Index:
     def _transaction(self) -> Iterator[Callable[[], Body | None]]:
         self._updates.clear()  # discard the updates caused by merged bodies
         with self._doc.transaction():
-            yield self._said
+            yield self._transaction_body
 
-    def _said(self) -> Body | None:
+    def _transaction_body(self) -> Body | None:
         """Return the body of the transaction that has just ended, or None if it changed nothing."""
         if not self._updates:
             return None
@@ -338,7 +338,7 @@ class Index:
 
     def _seal(self, said: "_Said") -> Body:
         head = KIND + self._newest[0]
-        return Body(head + self._newest[1].seal(said.spell(), LABEL + head))
+        return Body(head + self._newest[1].seal(said.to_bytes(), LABEL + head))
 
 
 def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
@@ -352,7 +352,7 @@ def read(masters: Sequence[bytes], bodies: Iterable[bytes]) -> Index:
 def taken(index: Index, body: bytes) -> bool:
     """Merge a body if it is the owner's, and return whether it is."""
     try:
-        return index.take(body)
+        return index.merge(body)
     except MalformedError:
         return False
 
@@ -365,7 +365,7 @@ class _Said:
     covers: frozenset[bytes] | None
     update: bytes
 
-    def spell(self) -> bytes:
+    def to_bytes(self) -> bytes:
         return encode([_listed(self.heads), None if self.covers is None else _listed(self.covers), self.update])
 
     @classmethod

@@ -104,7 +104,7 @@ class LmdbStore:
                         with contextlib.suppress(
                             NoSpaceError
                         ):  # a store on a full disk must still open; counting is then slower
-                            await store._growing(store._update_counts)
+                            await store._run_transaction(store._update_counts)
                         yield store
                     finally:
                         await store.aclose()
@@ -198,7 +198,7 @@ class LmdbStore:
                 if counts is not None:
                     store_counts(txn, counts)
 
-        await self._growing(write)
+        await self._run_transaction(write)
 
     async def backup(self, dest: Path) -> None:
         """Write a compact copy as `Store.backup` specifies. Commits continue unless the map has to grow meanwhile."""
@@ -260,11 +260,11 @@ class LmdbStore:
         """Write a batch, and return for each commit its number or the exception for its caller."""
         try:
             await self._prepare()
-            return await self._growing(partial(self._transact, batch))
+            return await self._run_transaction(partial(self._transact, batch))
         except (NoSpaceError, OSError) as error:
             return [error for _ in batch]
 
-    async def _growing(self, write: Callable[[], T]) -> T:
+    async def _run_transaction(self, write: Callable[[], T]) -> T:
         """Run a transaction in a thread, retrying with a larger map if it is full. Raises NoSpaceError, OSError."""
         full = False
         while True:
@@ -302,13 +302,13 @@ class LmdbStore:
                 txn.put(SEQUENCE, sequence.to_bytes(8, "big"))
                 if counts is not None:
                     store_counts(txn, counts)
-                self._agree(last, sequence, rows, total_rows(txn))
+                self._before_commit(last, sequence, rows, total_rows(txn))
         return outcomes
 
     async def _prepare(self) -> None:
         """Run before each transaction, as a hook for subclasses. An exception fails all of its commits."""
 
-    def _agree(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
+    def _before_commit(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
         """Run in the thread before a transaction is committed, as a hook for subclasses. An exception aborts it.
 
         `rows` contains the transaction's changes, and `total` is the new number of rows.

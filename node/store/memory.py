@@ -25,7 +25,7 @@ class MemoryStore:
         self._closed = False
 
     @classmethod
-    def restored(cls, copy: Path) -> Self:
+    def from_backup(cls, copy: Path) -> Self:
         """Load a store from a file that `backup` wrote."""
         store = cls()
         lines = iter(copy.read_text(encoding="ascii").splitlines())

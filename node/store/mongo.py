@@ -170,7 +170,7 @@ class MongoStore(LmdbStore):
         if self._sent != self.commits():
             await self._catch_up()
 
-    def _agree(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
+    def _before_commit(self, last: int, sequence: int, rows: Mapping[bytes, bytes | None], total: int) -> None:
         needed = sum(_LEAF + len(value or b"") for value in rows.values())
         if free_bytes(self._path) < _LEAST + needed:  # check first: once MongoDB has committed, it is too late
             raise NoSpaceError(f"the disk that holds {self._path} is full: free some space on it")

@@ -158,7 +158,7 @@ class MongoRows:
         rows = cls(client, f"MongoDB at {hosts}/{database}", database)
         with ExitStack() as stack:
             stack.callback(client.close)
-            with rows.told():
+            with rows.translating_errors():
                 _check(first_hello(url, patience_s), rows.title)
             stack.pop_all()
         return rows
@@ -169,7 +169,7 @@ class MongoRows:
         self._client.close()
 
     @contextmanager
-    def told(self, *, is_bulk: bool = False) -> Iterator[None]:
+    def translating_errors(self, *, is_bulk: bool = False) -> Iterator[None]:
         """Translate PyMongo's exceptions into OSError with a readable message."""
         try:
             with pymongo.timeout(BULK_PATIENCE_S) if is_bulk else nullcontext():
@@ -187,7 +187,7 @@ class MongoRows:
 
     def head(self) -> MongoHead | None:
         """Return the head, or None if the database has never held a store."""
-        with self.told():
+        with self.translating_errors():
             found = self._heads.find_one(_HEAD)
         return None if found is None else _read(found)
 
@@ -195,21 +195,21 @@ class MongoRows:
         """Become the only writer of a store, ending the previous writer's session. Return None if the head names
         another.
         """
-        with self.told():
-            return self._taken({**_HEAD, "store": store}, {})
+        with self.translating_errors():
+            return self._acquire({**_HEAD, "store": store}, {})
 
     def adopt(self, former: bytes) -> bytes:
         """Give a store a new ID, which locks out its previous writer. Raises OtherWriterError if the ID has changed."""
         store = os.urandom(STORE_ID_BYTES)
-        with self.told():
-            if self._taken({**_HEAD, "store": former}, {"store": store}) is None:
+        with self.translating_errors():
+            if self._acquire({**_HEAD, "store": former}, {"store": store}) is None:
                 raise self._changed()
         return store
 
     def _changed(self) -> OtherWriterError:
         return OtherWriterError(0, f"{self.title} was changed by another machine meanwhile: run the command again")
 
-    def _taken(self, which: Mapping[str, Any], new: Mapping[str, Any]) -> MongoHead | None:
+    def _acquire(self, which: Mapping[str, Any], new: Mapping[str, Any]) -> MongoHead | None:
         found = self._heads.find_one(which)
         if found is None:
             return None
@@ -256,7 +256,7 @@ class MongoRows:
             return self._heads.find_one({**_HEAD, "store": store, "sum": head["sum"]}, session=own) is not None
 
         is_bulk = len(rows) > _BULK_ROWS or sum(len(value or b"") for value in rows.values()) > _BULK_BYTES
-        with self.told(is_bulk=is_bulk):
+        with self.translating_errors(is_bulk=is_bulk):
             # A transaction ignores the collection's settings, and would take those of the URL.
             kept = session.with_transaction(write, write_concern=_DURABLE, read_preference=ReadPreference.PRIMARY)
         if not kept:
@@ -265,7 +265,7 @@ class MongoRows:
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """Return the values of rows, with None for those that do not exist."""
         found: dict[bytes, bytes | None] = dict.fromkeys(keys)
-        with self.told(is_bulk=True):
+        with self.translating_errors(is_bulk=True):
             for one in self._rows.find({"_id": {"$in": list(keys)}}):
                 found[bytes(one["_id"])] = bytes(one["value"])
         return found
@@ -276,7 +276,7 @@ class MongoRows:
         """
         found, room = dict[bytes, bytes](), PAGE_BYTES
         query = self._rows.find({"_id": {"$gt": after}}, sort=[("_id", 1)], limit=PAGE_ROWS)
-        with self.told(is_bulk=True), query as cursor:
+        with self.translating_errors(is_bulk=True), query as cursor:
             for one in cursor:
                 key = one["_id"]
                 if not isinstance(key, bytes) or not isinstance(one.get("value"), bytes) or b"\0\0" not in key:
@@ -291,7 +291,7 @@ class MongoRows:
 
     def count(self) -> int:
         """Return the exact number of documents among the rows."""
-        with self.told(is_bulk=True):
+        with self.translating_errors(is_bulk=True):
             return self._rows.count_documents({}, hint="_id_")
 
     def missing(self) -> int:
@@ -308,7 +308,7 @@ class MongoRows:
 
     def fill(self, rows: Rows) -> None:
         """Set rows that no head counts yet."""
-        with self.told(is_bulk=True):
+        with self.translating_errors(is_bulk=True):
             self._rows.bulk_write(_changes(rows), ordered=False)
 
     def insert(self, rows: Mapping[bytes, bytes]) -> None:
@@ -316,12 +316,12 @@ class MongoRows:
         for key, value in rows.items():
             if len(value) > VALUE_BYTES_MAX:
                 check_size(str(decode(key)[0]), value)
-        with self.told(is_bulk=True):
+        with self.translating_errors(is_bulk=True):
             self._rows.insert_many([{"_id": key, "value": value} for key, value in rows.items()], ordered=False)
 
     def begin(self, store: bytes, commits: int, total: int | None = None) -> None:
         """Write a head that makes the rows a store with this ID, commit number and row count."""
-        with self.told():
+        with self.translating_errors():
             self._heads.replace_one(_HEAD, _new_head(store, commits, total), upsert=True)
 
     def replace(self, seen: MongoHead | None, store: bytes, commits: int = 0, total: int | None = None) -> None:
@@ -329,7 +329,7 @@ class MongoRows:
         self._swap(seen, _new_head(store, commits, total))
 
     def _swap(self, seen: MongoHead | None, head: Mapping[str, Any]) -> None:
-        with self.told():
+        with self.translating_errors():
             if seen is None:
                 is_ours = not self._heads.update_one(_HEAD, {"$setOnInsert": head}, upsert=True).matched_count
             else:
@@ -340,33 +340,33 @@ class MongoRows:
 
     def mark_released(self, store: bytes, commits: int) -> None:
         """Record that a node has moved these rows back and no longer needs them, unless they have changed since."""
-        with self.told():
+        with self.translating_errors():
             same = {**_HEAD, "store": store, "commits": commits}
             self._heads.update_one(same, {"$set": {"released": _version(store, commits)}})
 
-    def spread(self) -> None:
+    def shard(self) -> None:
         """Shard the rows by hashed key. The keys of one session share a prefix, so hashing spreads them over all
         shards.
         """
         name = self._rows.database.name
-        with self.told():
+        with self.translating_errors():
             self._client.admin.command("enableSharding", name)
             self._rows.create_index([("_id", "hashed")])
             self._client.admin.command("shardCollection", self._rows.full_name, key={"_id": "hashed"})
 
     def clear(self) -> None:
         """Remove all rows, but keep the collection and its configuration."""
-        with self.told():
+        with self.translating_errors():
             self._rows.delete_many({})
 
-    def condemn(self, seen: MongoHead | None) -> None:
+    def prepare_drop(self, seen: MongoHead | None) -> None:
         """Prepare `drop`: no one can write or adopt the rows afterwards, and an interrupted drop can be repeated."""
         nobody = os.urandom(STORE_ID_BYTES)
         self._swap(seen, {**_new_head(nobody, 0, None), "released": _version(nobody, 0)})
 
     def drop(self) -> None:
         """Remove the rows and the head."""
-        with self.told(is_bulk=True):
+        with self.translating_errors(is_bulk=True):
             self._rows.drop()
             self._heads.drop()
 

@@ -102,12 +102,12 @@ class Reader:
         with self._begin() as txn, _told():
             return total_rows(txn)
 
-    def room(self) -> tuple[int, int]:
+    def file_usage(self) -> tuple[int, int]:
         """Return the size of the store's file, and how many of its bytes are unused."""
         info, stat = self._env.info(), self._env.stat()
         return (info["last_pgno"] + 1) * stat["psize"], free_bytes(self._env)
 
-    def moment(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
+    def snapshot_rows(self, tables: Sequence[str]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the encoded rows of some tables from one snapshot. Until it ends, the store grows by every write."""
         with self._begin() as txn, _told():
             for table in tables:

@@ -38,13 +38,13 @@ class ReplicaFiles:
         """Return the free bytes beyond the reserve; a negative number is the shortfall."""
         return free_bytes(self._folder) - RESERVE_BYTES
 
-    def room(self) -> int:
+    def available_space(self) -> int:
         """Return the number of bytes available for further replicas."""
         return max(0, self.spare())
 
     def disk(self) -> dict[str, int]:
         """Return the free disk space, and the part of it available for replicas, for `status`."""
-        return {"disk_free": free_bytes(self._folder), "replica_room": self.room()}
+        return {"disk_free": free_bytes(self._folder), "replica_room": self.available_space()}
 
     def is_reachable(self) -> bool:
         """Return False if the directory cannot be opened, as with a link to an unmounted disk or no free
@@ -58,9 +58,9 @@ class ReplicaFiles:
             return False
         return True
 
-    def has_room(self, size: int) -> bool:
+    def has_space(self, size: int) -> bool:
         """Return whether there is space for `size` more bytes."""
-        return size < self.room()
+        return size < self.available_space()
 
     def _path(self, name: Digest, kind: str) -> Path:
         text = name.hex()
@@ -110,7 +110,7 @@ class ReplicaFiles:
 
     # Downloads
 
-    def arrived(self, name: Digest) -> int:
+    def partial_size(self, name: Digest) -> int:
         """Return the number of bytes of a partial download."""
         try:
             return self._path(name, "part").stat().st_size
@@ -119,7 +119,7 @@ class ReplicaFiles:
 
     def append(self, name: Digest, offset: int, data: bytes) -> None:
         """Write received data at its offset. Raises NoSpaceError if the disk is nearly full, and OSError."""
-        if not self.has_room(len(data)):
+        if not self.has_space(len(data)):
             raise NoSpaceError(f"the disk that holds {self._folder} is nearly full, so no replicas are accepted")
         path = self._path(name, "part")
         for place in (self._folder, path.parent):

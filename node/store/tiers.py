@@ -100,7 +100,7 @@ class TieredChunks(ChunkFiles):
         text = digest.hex()
         return self._moved / text[:2] / (text + suffix)
 
-    def moved(self, digest: Digest) -> MovedChunk | None:
+    def offload_note(self, digest: Digest) -> MovedChunk | None:
         """Return the note of an offloaded chunk, or None if it is not offloaded. Raises DamagedNoteError."""
         return _read_note(self._note(digest))
 
@@ -117,7 +117,7 @@ class TieredChunks(ChunkFiles):
         try:
             return super().read(digest)
         except KeyError:
-            if (noted := self.moved(digest)) is None:
+            if (noted := self.offload_note(digest)) is None:
                 raise
         with self._fetching:
             if digest in self._recent:
@@ -156,10 +156,10 @@ class TieredChunks(ChunkFiles):
         except KeyError:
             return False
 
-    def opened(self, digest: Digest) -> BinaryIO:
+    def open_chunk_file(self, digest: Digest) -> BinaryIO:
         """Open a local or offloaded chunk for reading. Raises FileNotFoundError, ChunksUnavailableError."""
         try:
-            return super().opened(digest)
+            return super().open_chunk_file(digest)
         except FileNotFoundError:
             with suppress(KeyError):
                 return io.BytesIO(self.read(digest))
@@ -178,11 +178,11 @@ class TieredChunks(ChunkFiles):
         """Return the stored size of a chunk. Raises KeyError if it is absent."""
         if (here := file_size(self.path(digest))) is not None:
             return here
-        if (noted := self.moved(digest)) is None:
+        if (noted := self.offload_note(digest)) is None:
             raise KeyError(digest)
         return noted.size
 
-    def written(self, digest: Digest) -> float:
+    def write_time(self, digest: Digest) -> float:
         """Return the time in seconds when a local or offloaded chunk was written."""
         here = self.path(digest)
         return (here if here.exists() else self._note(digest)).stat().st_mtime
@@ -195,9 +195,9 @@ class TieredChunks(ChunkFiles):
 
     def digests(self) -> Iterator[Digest]:
         """Iterate over the local and offloaded chunks in ascending order."""
-        return (digest for digest, _ in groupby(heapq.merge(super().digests(), self.noted())))
+        return (digest for digest, _ in groupby(heapq.merge(super().digests(), self.offloaded_digests())))
 
-    def noted(self) -> Iterator[Digest]:
+    def offloaded_digests(self) -> Iterator[Digest]:
         """Iterate over the offloaded chunks in ascending order."""
         return (digest for folder in fanout.folders(self._moved) for digest in fanout.digests_in(folder))
 
@@ -211,7 +211,7 @@ class TieredChunks(ChunkFiles):
         """
         yield from super().scrub(progress)
         self.unreached = 0
-        for digest in self.noted():
+        for digest in self.offloaded_digests():
             if self.is_local(digest):
                 continue
             try:
@@ -309,7 +309,7 @@ class TieredChunks(ChunkFiles):
             for digest in fanout.digests_in(folder, _GONE):
                 note = self._note(digest, _GONE)
                 try:
-                    gone, live = _read_note(note), self.moved(digest)
+                    gone, live = _read_note(note), self.offload_note(digest)
                 except DamagedNoteError:
                     deferred += 1
                     continue

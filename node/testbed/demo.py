@@ -139,7 +139,7 @@ def _tamper(stage: Demonstration, bundle: Path, session: SessionId) -> tuple[Pat
 
 async def _connected(net: Devnet, console: Console) -> None:
     while net.connected_s is None:
-        await net.look()
+        await net.refresh()
         await trio.sleep(LOOK_S)
     console.say(f"All {len(net.nodes)} nodes are connected after {net.connected_s:.0f} s.")
 

@@ -70,7 +70,7 @@ class Devnet:
         self.connected_s: float | None = None
         """The time until every node was connected and knew every other."""
 
-    async def look(self) -> None:
+    async def refresh(self) -> None:
         """Query every node's status. Raises UnavailableError if one has exited."""
         for one in self.nodes:
             if one.running.process.poll() is not None:

@@ -79,7 +79,7 @@ class UpkeepDrill:
         self._began = began
         self.took = dict[str, float]()
 
-    def typed(self, *words: str, root: bool = False, code: int = DONE) -> dict[str, Any]:
+    def run_command(self, *words: str, root: bool = False, code: int = DONE) -> dict[str, Any]:
         """Run lucid-node in the container, as the owner or as root, and return its result."""
         self._console.say(f"             {'#' if root else '$'} lucid-node {shlex.join(words)}")
         command = [*(() if root else _OWNER), "/usr/bin/lucid-node", *words, "--home", HOME, "--json"]
@@ -91,7 +91,7 @@ class UpkeepDrill:
         self.took[step] = round(time.monotonic() - self._began, 1)
         self._console.say(f"{self.took[step]:>7.1f} s  {sentence}")
 
-    def reached(self) -> dict[str, Any]:
+    def wait_for_tor(self) -> dict[str, Any]:
         """Wait until the node is connected to Tor, and return its status."""
         home, facts = Path(f"/proc/{self._machine.pid}/root{HOME}"), dict[str, Any]()
 
@@ -109,31 +109,31 @@ class UpkeepDrill:
         self._machine.run("sh", "-euc", 'dpkg -i "$1" >/run/dpkg 2>&1 || { cat /run/dpkg; exit 1; }', "sh", package)
         self._machine.run("sh", "-euc", _OF_THE_OWNER, "sh", secrets.token_hex(16), str(SAMPLE_BYTES))
         self.done("installed_s", f"{package.name} is installed with dpkg in a container with systemd.")
-        self.typed("init", "--passphrase-file", PHRASE)
+        self.run_command("init", "--passphrase-file", PHRASE)
         self._write("torrc", self._torrc)
         self._write("config.toml", f'[alerts]\nwebhook = "{self._receiver}"\n')
-        self.typed("network", "create", "drill", "--mode", "devnet", "--out", FILE, "--passphrase-file", PHRASE)
-        self.typed("network", "join", FILE)
-        self.typed("service", "install", "--passphrase-file", PHRASE, root=True)
-        self.reached()
+        self.run_command("network", "create", "drill", "--mode", "devnet", "--out", FILE, "--passphrase-file", PHRASE)
+        self.run_command("network", "join", FILE)
+        self.run_command("service", "install", "--passphrase-file", PHRASE, root=True)
+        self.wait_for_tor()
         self.done("running_s", "The service is running, and the node is connected to Tor.")
-        made = self.typed("record", "--input", SAMPLE, "--passphrase-file", PHRASE)
-        self.typed("backup", "--to", BACKUP, "--chunks", "--chain", "--passphrase-file", PHRASE)
+        made = self.run_command("record", "--input", SAMPLE, "--passphrase-file", PHRASE)
+        self.run_command("backup", "--to", BACKUP, "--chunks", "--chain", "--passphrase-file", PHRASE)
         self.done("backed_up_s", f"A recording of {size(SAMPLE_BYTES)} is sealed and backed up to another disk.")
         return made
 
     def follow(self, source: str, root: Path) -> None:
         """Turn on updates from a source, which installs its newest release."""
-        self.typed("update", "follow", source, "--root", str(root), "--health-period", f"{WELL_S}s", root=True)
-        self.reached()
+        self.run_command("update", "follow", source, "--root", str(root), "--health-period", f"{WELL_S}s", root=True)
+        self.wait_for_tor()
 
-    def look(self) -> dict[str, Any]:
+    def check_for_updates(self) -> dict[str, Any]:
         """Run the hourly update check now, and return the update status."""
         # blocks until the service ends; the running version shows any failure
         self._machine.run("systemctl", "start", _UPDATER)
-        return self.typed("update", "status")
+        return self.run_command("update", "status")
 
-    def look_and_be_killed(self) -> tuple[dict[str, Any], bool]:
+    def update_with_crash(self) -> tuple[dict[str, Any], bool]:
         """Run the update check and kill the updater during the switch; return the status and whether the kill was in
         time.
         """
@@ -144,7 +144,7 @@ class UpkeepDrill:
         killed = pid != "0" and self._machine.run("sh", "-c", 'kill -KILL "$1" && echo yes || true', "sh", pid) != ""
         self._machine.until(lambda: not self._state().trial)
         self._machine.until(lambda: self._machine.show(_UPDATER)["ActiveState"] in {"inactive", "failed"})
-        return self.typed("update", "status"), killed
+        return self.run_command("update", "status"), killed
 
     def lose(self) -> None:
         """Simulate a disk failure: kill the node and delete its data directory."""
@@ -152,14 +152,14 @@ class UpkeepDrill:
         self._machine.run("systemctl", "stop", NAME)
         self._machine.run("rm", "-rf", HOME)
 
-    def come_back(self, session: str) -> dict[str, Any]:
+    def restore(self, session: str) -> dict[str, Any]:
         """Restore the data directory from the backup, start the service, check the recording, and return the status."""
         opened = ("--passphrase-file", PHRASE)
-        self.typed("backup", "restore", HOME, "--from", BACKUP, *opened)
+        self.run_command("backup", "restore", HOME, "--from", BACKUP, *opened)
         self._machine.run("systemctl", "start", NAME)
-        facts = self.reached()
-        self.typed("verify", session)
-        self.typed("play", session, "--out", PLAYED, *opened)
+        facts = self.wait_for_tor()
+        self.run_command("verify", session)
+        self.run_command("play", session, "--out", PLAYED, *opened)
         self._machine.run("cmp", SAMPLE, PLAYED)
         return facts
 
@@ -173,7 +173,7 @@ class UpkeepDrill:
                 f"{facts['running']} is running instead of {version}: {facts['history'] or facts['trouble']}"
             )
 
-    def told(self, *names: str) -> None:
+    def wait_for_alerts(self, *names: str) -> None:
         """Wait until the owner's webhook receiver has these alerts."""
         self._machine.until(lambda: set(names) <= {one["labels"]["alertname"] for one in self._alerts})
 
@@ -294,7 +294,7 @@ def _play(
 
     began = time.monotonic()
     publisher.publish(good, renamed(own, good), packages)
-    facts, killed = drill.look_and_be_killed()
+    facts, killed = drill.update_with_crash()
     drill.expect(facts, good)
     drill.took["release_to_running_s"] = round(time.monotonic() - began, 1)
     drill.done(
@@ -303,20 +303,20 @@ def _play(
         + " The updater was killed during the update." * killed,
     )
     publisher.publish(bad, renamed(own, bad, crashes=True), packages)
-    drill.expect(drill.look(), good)
+    drill.expect(drill.check_for_updates(), good)
     drill.done("rolled_back_s", f"{bad} crashed on start, and the node rolled back to {good} automatically.")
 
-    node = drill.reached()["node"]
-    drill.told("ReleaseRuns", "ReleaseFailed")
+    node = drill.wait_for_tor()["node"]
+    drill.wait_for_alerts("ReleaseRuns", "ReleaseFailed")
     drill.lose()
     drill.done("lost_s", "The disk with the node's data directory has failed.")
-    if drill.come_back(made["session"])["node"] != node:
+    if drill.restore(made["session"])["node"] != node:
         raise CheckFailedError("the restored node has a different ID")
     drill.done(
         "restored_s",
         "The same node is restored from its backup. The recording verifies and is identical to the original.",
     )
-    drill.told("HomeRestored")
+    drill.wait_for_alerts("HomeRestored")
     drill.remove()
     return drill.end({"first": build.version_of(ROOT), "good": good, "bad": bad})
 

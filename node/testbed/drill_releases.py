@@ -52,7 +52,7 @@ class DrillPublisher:
         people = {role: [signer(os.urandom(32)) for _ in range(count)] for role, (count, _) in KEYS.items()}
         online = signer(os.urandom(32))
         self._signers = [*(one for each in people.values() for one in each), online]
-        self.folder.begin({role: [one.public_key for one in each] for role, each in people.items()}, online.public_key)
+        self.folder.create({role: [one.public_key for one in each] for role, each in people.items()}, online.public_key)
         self.folder.sign(self._signers)
         self.root = folder / "metadata" / "1.root.json"
 

@@ -75,25 +75,25 @@ class Faucet:
         self.address = address_of(secret)
         self._count = 0
 
-    async def does(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
+    async def execute(self, operation: Operation, fee_limit: int = 1_000 * TRX) -> bytes:
         """Send an operation, wait until it is solid, and return its raw data."""
         self._count += 1
         key: Key = ("faucet", self._count)
         newest = await self._tron.newest()
         raw = draft(operation, newest.ref, newest.time, newest.time + 600_000, fee_limit)
         await self.outbox.put({key: SignedTransaction(raw, (sign_digest(self._secret, txid(raw)),))})
-        (row,) = await self.outbox.over([key])
+        (row,) = await self.outbox.wait_all([key])
         if row.state is not OutcomeState.SOLID:
             raise UnavailableError(f"the sandbox rejected {operation}: {row.reason}")
         return raw
 
     async def usdt(self) -> Address:
         """Deploy a test token, whose whole supply belongs to the faucet."""
-        return deployed_at(await self.does(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address)
+        return deployed_at(await self.execute(Deploy(self.address, routers.worthless_usdt(10**15), "USDT")), self.address)
 
-    async def pays(self, usdt: Address, to: Address, amount: int) -> None:
+    async def pay(self, usdt: Address, to: Address, amount: int) -> None:
         """Transfer test tokens to an account."""
-        await self.does(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
+        await self.execute(ContractCall(self.address, usdt, routers.call("transfer(address,uint256)", to, amount)))
 
 
 @asynccontextmanager
@@ -115,33 +115,33 @@ class Payday:
         ]
         self.accounts = [open_vault(home.vault.read_bytes(), None).address for home in self._homes]
 
-    async def _typed(self, at: int, *words: str) -> dict[str, Any]:
+    async def _run_command(self, at: int, *words: str) -> dict[str, Any]:
         self._console.say(f"  node {at}$ lucid-node {shlex.join(words)}")
         return await trio.to_thread.run_sync(typed, self._homes[at].path, words)
 
-    async def found(self) -> tuple[Address, Address]:
+    async def set_up(self) -> tuple[Address, Address]:
         """Set up payouts as the founder and update every node's network file; return the token and the treasury."""
         usdt, file = await self._faucet.usdt(), self._root / "payouts.network"
-        await self._faucet.does(TrxTransfer(self._faucet.address, self.accounts[0], 2_000 * TRX))
+        await self._faucet.execute(TrxTransfer(self._faucet.address, self.accounts[0], 2_000 * TRX))
         for home in self._homes:
             text = home.settings.read_text()
             home.settings.write_text(text.replace('# nodes = ""', f'nodes = "{self._box.url}"'))
         file.unlink(missing_ok=True)
         signers = map(written, self.accounts[:3])
         async with started(self._homes[0]):
-            await self._patiently(self._homes[0], "status", {})
+            await self._retry_call(self._homes[0], "status", {})
             words = ["payout", "setup", "--usdt", written(usdt), "--signer", *signers]
-            await self._typed(0, *words, "--compliance", written(self.accounts[4]), "--out", str(file))
+            await self._run_command(0, *words, "--compliance", written(self.accounts[4]), "--out", str(file))
         for at in range(NODES):
-            await self._typed(at, "network", "update", str(file))
+            await self._run_command(at, "network", "update", str(file))
         durable.replace(self._root / "devnet.network", file.read_bytes())
         terms = joined(self._homes[0])
         payouts = None if terms is None else payouts_of(terms)
         assert payouts is not None, "the founder's node has just set up payouts"
-        await self._faucet.does(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
+        await self._faucet.execute(TrxTransfer(self._faucet.address, payouts.treasury, 1_000 * TRX))
         return usdt, payouts.treasury
 
-    async def _patiently(self, home: Home, call: str, asked: dict[str, Any], progress: Progress | None = None) -> None:
+    async def _retry_call(self, home: Home, call: str, asked: dict[str, Any], progress: Progress | None = None) -> None:
         """Retry a daemon call until it succeeds."""
         until = trio.current_time() + PATIENCE_S
         while True:
@@ -151,7 +151,7 @@ class Payday:
                 if trio.current_time() > until:
                     raise
                 if progress is not None:
-                    progress.tell(str(error))
+                    progress.show(str(error))
                 await trio.sleep(LOOK_S)
             else:
                 return
@@ -159,27 +159,27 @@ class Payday:
     async def month(self, net: Devnet, usdt: Address, treasury: Address) -> int:
         """Pay income into the treasury, wait until its payout period is closed, and return the period's number."""
         while net.connected_s is None:
-            await net.look()
+            await net.refresh()
             await trio.sleep(LOOK_S)
-        await self._earned()
+        await self._wait_for_rewards()
         self._console.say(f"Every node has earned LUCID. A customer pays {INCOME // USDT:,} USDT into the treasury.")
-        await self._faucet.pays(usdt, treasury, INCOME)
-        await net.look()
+        await self._faucet.pay(usdt, treasury, INCOME)
+        await net.refresh()
         month = int(net.said[0]["hour"]) // TIMING.month_hours
         progress = self._console.progress(f"payout period {month}")
         for home in self._homes:
-            await self._patiently(home, "payroll", {"month": month}, progress)
+            await self._retry_call(home, "payroll", {"month": month}, progress)
         progress.end()
         return month
 
-    async def _earned(self) -> None:
+    async def _wait_for_rewards(self) -> None:
         """Wait until each node has earned a reward for publishing a slot."""
         until, progress = trio.current_time() + PATIENCE_S, self._console.progress("LUCID")
         for at, home in enumerate(self._homes):
             while not (await trio.to_thread.run_sync(ask, home.path, "rewards", {"first": 0}))["rewards"]:
                 if trio.current_time() > until:
                     raise UnavailableError(f"node {at} has earned nothing: see {home.log}")
-                progress.tell(f"{at} of {NODES} nodes have published a slot")
+                progress.show(f"{at} of {NODES} nodes have published a slot")
                 await trio.sleep(LOOK_S)
         progress.end()
 
@@ -189,15 +189,15 @@ class Payday:
         batch.unlink(missing_ok=True)
         rows = [f"{written(one)},passport seen {at}" for at, one in enumerate(self.accounts)]
         seen.write_text("\n".join(["account,papers", *rows, ""]))
-        await self._typed(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
-        await self._typed(1, "payout", "distribute", str(batch))  # from here on the batch travels over the nodes' own network
-        await self._typed(4, "payout", "attest", "--approved", str(seen))
+        await self._run_command(1, "payout", "prepare", str(month), "--trx-price", PRICE, "--out", str(batch))
+        await self._run_command(1, "payout", "distribute", str(batch))  # from here on the batch travels over the nodes' own network
+        await self._run_command(4, "payout", "attest", "--approved", str(seen))
         for signer in (1, 2):
-            await self._typed(signer, "payout", "sign", "--yes")
-        sent = await self._typed(0, "payout", "send")
+            await self._run_command(signer, "payout", "sign", "--yes")
+        sent = await self._run_command(0, "payout", "send")
         return [one for one in sent["transactions"] if one["account"] is not None]
 
-    async def told(self, month: int) -> dict[str, int]:
+    async def reported_payments(self, month: int) -> dict[str, int]:
         """Return the payments for a period that the volunteers' own nodes report, by account."""
         # Nodes scan for payments only up to the end of the period that their final blocks are in, and periods are short
         # here.
@@ -207,12 +207,12 @@ class Payday:
                 if trio.current_time() > until:
                     raise UnavailableError(f"a node is not scanning for its payments: see {home.log}")
                 await trio.sleep(LOOK_S)
-        said = [(await self._typed(at, "earnings"))["payouts"] for at in range(NODES)]
+        said = [(await self._run_command(at, "earnings"))["payouts"] for at in range(NODES)]
         return {one["account"]: one["paid"] for rows in said for one in rows if one["month"] == month and one["txid"]}
 
-    async def lists(self, month: int) -> set[str]:
+    async def payroll_roots(self, month: int) -> set[str]:
         """Return the Merkle roots of the payrolls that the nodes calculated independently."""
-        return {(await self._typed(at, "payroll", "show", str(month)))["root"] for at in range(NODES)}
+        return {(await self._run_command(at, "payroll", "show", str(month)))["root"] for at in range(NODES)}
 
 
 async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
@@ -220,16 +220,16 @@ async def _payday(root: Path, reader: Sequence[str], console: Console) -> int:
     console.say("Starting a TRON sandbox on this machine. Nothing on it has any value.")
     async with sandbox(root / "tron", BLOCK_MS, LAG) as box, _faucet(box) as faucet:
         day = Payday(root, box, faucet, console)
-        usdt, treasury = await day.found()
+        usdt, treasury = await day.set_up()
         console.say(f"{NODES} nodes run a chain and take turns publishing blocks.")
         async with devnet(root, NODES, Carrier.LOOPBACK, TIMING) as net:
             month = await day.month(net, usdt, treasury)
-            if len(roots := await day.lists(month)) != 1:
+            if len(roots := await day.payroll_roots(month)) != 1:
                 raise CheckFailedError(f"the nodes disagree about payout period {month}: {', '.join(sorted(roots))}")
             console.say(f"All {NODES} nodes calculated the same payroll.")
             payments = await day.pay(month)
             paid = {one["account"]: one["amount"] for one in payments if one["done"]}
-            if (told := await day.told(month)) != paid:
+            if (told := await day.reported_payments(month)) != paid:
                 raise CheckFailedError(f"the volunteers' nodes report different payments than were made: {told}")
         accounts = [written(one) for one in day.accounts]
         found = await _read(reader, box.url, written(usdt), accounts)

@@ -38,7 +38,7 @@ async def _visit(root: Path, carrier: Carrier, options: argparse.Namespace, cons
     )
     async with devnet(root, 2, carrier) as net, virtual_display(*SCREEN) as display:
         while net.connected_s is None:
-            await net.look()
+            await net.refresh()
             await trio.sleep(LOOK_S)
         owner, guest = (one.home.path for one in net.nodes)
         terminal = ["xterm", "-display", display, "-fa", "Monospace", "-fs", "12", "-geometry", "110x34+40+40"]

@@ -43,13 +43,13 @@ class OnionDials:
         self._dialled.move_to_end(onion)
         if len(self._dialled) > self._limits.dialled_most:
             self._dialled.popitem(last=False)
-        return await self._raced(onion, port, isolation, began + self._limits.dial_s)
+        return await self._race(onion, port, isolation, began + self._limits.dial_s)
 
     async def dial_once(self, onion: Onion, port: int, isolation: str) -> trio.SocketStream:
         """Dial once, without refreshing the descriptor."""
         return await self._once(onion, port, isolation, trio.current_time() + self._limits.dial_s)
 
-    async def _raced(self, onion: Onion, port: int, isolation: str, deadline: float) -> trio.SocketStream:
+    async def _race(self, onion: Onion, port: int, isolation: str, deadline: float) -> trio.SocketStream:
         """Return the first stream to connect, adding attempts with a refreshed descriptor while the dial is slow.
 
         tor may be waiting on introduction points from before the peer's tor restarted. It keeps waiting even after it

@@ -82,7 +82,7 @@ class ExternalTor:
 
     async def changed(self, since: TorStatus) -> TorStatus:
         """Implement `Tor.changed`."""
-        return await self._status.other_than(since)
+        return await self._status.wait_for_change(since)
 
     async def supervise(self) -> None:
         """Probe the onion service periodically until cancelled."""
@@ -100,7 +100,7 @@ class ExternalTor:
         try:
             await trio.aclose_forcefully(await connect(mode.socks, self._limits.answer_s))
         except OSError as error:
-            return self._judge(
+            return self._set_state(
                 TorState.DOWN, f"cannot connect to tor's SOCKS port {spelled(mode.socks)} ({error.strerror})"
             )
         try:
@@ -108,17 +108,17 @@ class ExternalTor:
         except DialFailedError as failed:
             if failed.code != BACKEND_REFUSED:
                 state = TorState.DEGRADED if self._reached.is_set() else TorState.PUBLISHING
-                return self._judge(state, f"this node's onion service could not be reached: {failed}")
+                return self._set_state(state, f"this node's onion service could not be reached: {failed}")
             self._reached.set()
             if self._served:
-                return self._judge(
+                return self._set_state(
                     TorState.DEGRADED,
                     f"nothing is listening at {spelled(mode.backend)}, the target of this node's onion service",
                 )
         self._reached.set()
-        return self._judge(TorState.UP, "")
+        return self._set_state(TorState.UP, "")
 
-    def _judge(self, state: TorState, why: str) -> bool:
+    def _set_state(self, state: TorState, why: str) -> bool:
         reached = state in {TorState.UP, TorState.DEGRADED}
         onions = (self._mode.onion,) if self._served and reached else ()
         self._status.set(TorStatus(state, why, progress=100 if reached else 0, onions=onions))

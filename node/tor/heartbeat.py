@@ -42,7 +42,7 @@ class Heartbeat:
         """Whether all relays have been silent for longer than the padding interval."""
         return trio.current_time() - self._heard >= self._limits.quiet_s
 
-    async def answers(self, control: TorControl) -> bool:
+    async def check_responsive(self, control: TorControl) -> bool:
         """Return whether tor replies in time, and clear any problems that have been resolved."""
         with trio.move_on_after(self._limits.answer_s) as patience:
             liveness, read = await control.infos("network-liveness", "traffic/read")
@@ -55,7 +55,7 @@ class Heartbeat:
         if self._received or int(read) - self._bytes - self._sent >= _CELL_BYTES:
             self._heard = trio.current_time()
         self._bytes, self._sent, self._received = int(read), 0, 0
-        if self._skew and self._was_set():
+        if self._skew and self._is_clock_corrected():
             self._skew = 0
             self._judge(CLOCK, "")
         return True
@@ -68,7 +68,7 @@ class Heartbeat:
                 self._received += int(fields.get("READ", 0))
                 self._sent += int(fields.get("WRITTEN", 0))
 
-    async def is_heard(self, control: TorControl) -> bool:
+    async def probe_relays(self, control: TorControl) -> bool:
         """Return whether any connected relay completes a one-hop circuit."""
         lines = (await control.info("orconn-status")).splitlines()
         relays = [line.split()[0].partition("~")[0] for line in lines if line.endswith(" CONNECTED")]
@@ -86,7 +86,7 @@ class Heartbeat:
                 await control.close_circuit(circuit)
         return heard
 
-    def skewed(self, seconds: int) -> None:
+    def record_skew(self, seconds: int) -> None:
         """Record tor's report that the local clock is `seconds` ahead of the network."""
         self._skew, self._skewed_at = seconds, _set_to()
         self._judge(
@@ -95,7 +95,7 @@ class Heartbeat:
             "set the clock",
         )
 
-    def _was_set(self) -> bool:
+    def _is_clock_corrected(self) -> bool:
         """Return whether the clock has been corrected. tor reports skew once and never reports recovery.
 
         tor's reference may be the latest consensus, which can be up to three hours old.

@@ -70,7 +70,7 @@ class LatestStatus:
             self._change.set()
             self._change = trio.Event()
 
-    async def other_than(self, since: TorStatus) -> TorStatus:
+    async def wait_for_change(self, since: TorStatus) -> TorStatus:
         """Return the status as soon as it differs from `since`. Intermediate values may be missed."""
         while self.now == since:
             await self._change.wait()

@@ -69,7 +69,7 @@ class LoopbackTor:
         await trio.lowlevel.checkpoint()
         onion = onion_of(service.seed)
         self._onions.known[onion] = _Known(service, self)
-        self._tell()
+        self._update_status()
         return onion
 
     async def withdraw(self, onion: Onion) -> None:
@@ -78,7 +78,7 @@ class LoopbackTor:
         known = self._onions.known.get(onion)
         if known is not None and known.owner is self:
             del self._onions.known[onion]
-            self._tell()
+            self._update_status()
 
     async def add_reader(self, onion: Onion, secret: bytes) -> None:
         """Implement `Tor.add_reader`."""
@@ -93,9 +93,9 @@ class LoopbackTor:
 
     async def changed(self, since: TorStatus) -> TorStatus:
         """Implement `Tor.changed`."""
-        return await self._status.other_than(since)
+        return await self._status.wait_for_change(since)
 
-    def _tell(self) -> None:
+    def _update_status(self) -> None:
         ours = sorted(onion for onion, known in self._onions.known.items() if known.owner is self)
         self._status.set(TorStatus(TorState.UP, "", 100, VERSION, tuple(ours)))
 

@@ -237,7 +237,7 @@ class TorNetwork:
                     raise _MissedVoteError(self.authority.name)
         async with bare_nursery() as nursery:
             for relay in self.relays:
-                nursery.start_soon(self._cached, relay)
+                nursery.start_soon(self._wait_for_directory_info, relay)
         await self._exercise()
 
     def _node(self, name: str, host: int) -> TorNode:
@@ -299,7 +299,7 @@ class TorNetwork:
             if entry is None or not {"HSDir", "Guard", "Running", "Valid"} <= set(entry[1].split()):
                 raise _MissedVoteError(relay.name)
 
-    async def _cached(self, relay: TorNode) -> None:
+    async def _wait_for_directory_info(self, relay: TorNode) -> None:
         with _stage(f"{relay.name} did not fetch the consensus", relay):
             async with _reached(relay) as control:
                 while await control.info("status/enough-dir-info") != "1":

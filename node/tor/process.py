@@ -66,7 +66,7 @@ class TorProcess:
         """
         if self.pid is not None:
             return ""
-        said = self._last_words() if self._child is not None else ""
+        said = self._last_output() if self._child is not None else ""
         await self._end()
         self._prepare()
         command = ["tor", *OWN_TORRC_ONLY, "-f", str(self._folder / "torrc")]
@@ -108,7 +108,7 @@ class TorProcess:
         # A killed tor leaves a stale socket.
         self.control.unlink(missing_ok=True)
 
-    def _last_words(self) -> str:
+    def _last_output(self) -> str:
         log = self._folder / "log"
         try:
             lines = log.read_text(errors="replace").splitlines()

@@ -155,12 +155,12 @@ class RotatingOnion:
             if self.keys.old is not None:
                 await self._forget(self.keys.old)
             if self.keys.next is None:
-                self._keep(replace(self.keys, next=self._seed()))
+                self._commit(replace(self.keys, next=self._seed()))
             seed = self.keys.next
             assert seed is not None
             await self._serve(seed)
             await self._reach(onion_of(seed))
-            self._keep(
+            self._commit(
                 _moved(self.keys, seed, identity, network, self.now(), 0 if emergency else overlap_ms, emergency)
             )
             if emergency and self.keys.old is not None:
@@ -195,7 +195,7 @@ class RotatingOnion:
             self.keys = keys
             self.recheck()
 
-    def _keep(self, keys: OnionKeys) -> None:
+    def _commit(self, keys: OnionKeys) -> None:
         self._save(keys)
         self.keys = keys
         self.recheck()

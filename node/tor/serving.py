@@ -64,7 +64,7 @@ class OurOnions:
         return tuple(sorted(onion for onion, served in self._served.items() if served.published.is_set()))
 
     @property
-    def awaited(self) -> bool:
+    def has_unpublished(self) -> bool:
         """Whether any service is still waiting to be published."""
         return len(self.published) < len(self._served)
 
@@ -84,28 +84,28 @@ class OurOnions:
             self._judge(f"{what} {onion}", "")
         return True
 
-    def doubt(self) -> None:
+    def probe_now(self) -> None:
         """Probe all services immediately."""
         self._doubt.set()
 
-    def renew(self) -> None:
+    def republish(self) -> None:
         """Republish all services."""
         for served in self._served.values():
             served.again.set()
 
-    def lose(self) -> None:
+    def mark_unpublished(self) -> None:
         """Mark all services as unpublished, because the control connection has closed."""
         for served in self._served.values():
             if served.published.is_set():
                 served.published = trio.Event()
 
-    def keep_all(self, control: TorControl, nursery: trio.Nursery) -> None:
+    def publish_all(self, control: TorControl, nursery: trio.Nursery) -> None:
         """Publish all services on a new control connection and start probing them."""
         for served in self._served.values():
-            nursery.start_soon(self.keep, control, served)
+            nursery.start_soon(self.keep_published, control, served)
         nursery.start_soon(self._probe_all, control)
 
-    async def keep(self, control: TorControl, served: Served) -> None:
+    async def keep_published(self, control: TorControl, served: Served) -> None:
         """Publish a service, and republish it when needed, until it is removed or the connection closes."""
         onion, pause = onion_of(served.service.seed), self._limits.retry_first_s
         if self._served.get(onion) is not served:
@@ -116,7 +116,7 @@ class OurOnions:
                 served.again = trio.Event()
                 try:
                     async with self._publishing:
-                        await publish(control, served.service, self._limits, reader=await self._own(control, served))
+                        await publish(control, served.service, self._limits, reader=await self._add_probe_key(control, served))
                 except (NotPublishedError, TorCommandError) as error:
                     self._judge(f"publish {onion}", str(error))
                     await trio.sleep(pause)
@@ -127,7 +127,7 @@ class OurOnions:
                 self._judge(f"publish {onion}", "")
                 await served.again.wait()
 
-    async def _own(self, control: TorControl, served: Served) -> str | None:
+    async def _add_probe_key(self, control: TorControl, served: Served) -> str | None:
         """Register a client key for probing a restricted service, and return its public key."""
         if not served.service.readers:
             return None

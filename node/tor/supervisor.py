@@ -73,9 +73,9 @@ class SupervisedTor:
             self._control_at, socks = process.control, process.socks
         self._descriptors = DescriptorSearch(limits.dialled_most)
         self._dials = OnionDials(socks, limits, partial(self._find, limits.fetch_s))
-        self._ours = OurOnions(limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._judge)
+        self._ours = OurOnions(limits, self._dials.dial_once, partial(self._find, limits.dial_s), self._set_problem)
         self._secrets: dict[Onion, bytes] = {}
-        self._heart = Heartbeat(limits, self._judge)
+        self._heart = Heartbeat(limits, self._set_problem)
         self._woken = trio.Event()
         """Set after a suspend to trigger an immediate heartbeat."""
         self._cut_off = False
@@ -102,8 +102,8 @@ class SupervisedTor:
         served = self._ours.add(service)
         if self._session is not None:
             control, nursery = self._session
-            nursery.start_soon(self._ours.keep, control, served)
-        self._tell()
+            nursery.start_soon(self._ours.keep_published, control, served)
+        self._update_status()
         await served.published.wait()
         return onion
 
@@ -129,7 +129,7 @@ class SupervisedTor:
 
     async def changed(self, since: TorStatus) -> TorStatus:
         """Implement `Tor.changed`."""
-        return await self._status.other_than(since)
+        return await self._status.wait_for_change(since)
 
     async def _find(self, deadline_s: float, onion: Onion) -> bool | None:
         """Refresh a service's descriptor. Return whether an HSDir has it, or None if that is unknown."""
@@ -153,9 +153,9 @@ class SupervisedTor:
                 if isinstance(error, TorUnreachableError) and self._process is not None and self._process.pid:
                     # tor has only just started. Retry until it has created its socket.
                     why = str(error) if self._process.control.exists() else "tor is starting"
-                    self._become(TorState.CONNECTING, self._ended or why)
+                    self._set_state(TorState.CONNECTING, self._ended or why)
                 else:
-                    self._become(TorState.DOWN, str(error))
+                    self._set_state(TorState.DOWN, str(error))
             self._wrong.clear()
             if self._progress == 100:
                 pause = self._limits.retry_first_s
@@ -166,7 +166,7 @@ class SupervisedTor:
         if self._process is not None and (said := await self._process.ensure_running()):
             self._ended = f"tor exited and was restarted; its last output was: {said}"
         waiting = f"waiting for a response from tor's control port {spelled(self._control_at)}"
-        self._become(TorState.CONNECTING, self._ended or waiting)
+        self._set_state(TorState.CONNECTING, self._ended or waiting)
         async with open_control(self._control_at, answer_s=3 * self._limits.answer_s) as control:
             self._ended = ""
             version = await control.version()
@@ -186,27 +186,27 @@ class SupervisedTor:
                 await control.add_reader(onion, secret)
             self._session = control, nursery
             try:
-                self._ours.keep_all(control, nursery)
-                self._tell()
+                self._ours.publish_all(control, nursery)
+                self._update_status()
                 async for event in events:
                     self._note(event)
                 raise TorClosedError(await control.wait_closed())
             finally:
                 self._session = None
-                self._ours.lose()
+                self._ours.mark_unpublished()
 
     async def _bootstrap(self, control: TorControl, events: trio.MemoryReceiveChannel[TorEvent]) -> None:
-        if self._arrived(await control.bootstrap()):
+        if self._record_phase(await control.bootstrap()):
             return
         async for event in events:
             if event.name == "STATUS_CLIENT" and event.words[1:2] == ["BOOTSTRAP"]:
-                if self._arrived(event.pairs):
+                if self._record_phase(event.pairs):
                     return
             else:
                 self._note(event)
         raise TorClosedError(await control.wait_closed())
 
-    def _arrived(self, phase: dict[str, str]) -> bool:
+    def _record_phase(self, phase: dict[str, str]) -> bool:
         """Record a bootstrap phase in the status and return whether bootstrapping is complete."""
         self._progress = int(phase.get("PROGRESS", "0"))
         self._phase = f"{phase.get('SUMMARY', 'connecting to the network')} ({phase.get('TAG', 'starting')})"
@@ -214,20 +214,20 @@ class SupervisedTor:
             self._phase += (
                 f": {warning}; check this machine's network connection and clock, and set tor.bridges if Tor is blocked"
             )
-        self._tell()
+        self._update_status()
         return self._progress == 100
 
     def _note(self, event: TorEvent) -> None:
         """Update the status from tor's network and clock events."""
         match event.name, event.words:
             case "NETWORK_LIVENESS", [liveness]:
-                self._judge(NETWORK, "" if liveness == "UP" else "tor reports that the network is down")
+                self._set_problem(NETWORK, "" if liveness == "UP" else "tor reports that the network is down")
             case "STATUS_GENERAL", [_, "CLOCK_SKEW", *_]:
                 with suppress(KeyError, ValueError):  # the event may omit the amount
-                    self._heart.skewed(int(event.pairs["SKEW"]))
+                    self._heart.record_skew(int(event.pairs["SKEW"]))
             case "STATUS_GENERAL", [_, "CLOCK_JUMPED", *_]:  # the machine was suspended
                 self._woken.set()
-                self._ours.doubt()
+                self._ours.probe_now()
             case _:
                 pass
 
@@ -235,10 +235,10 @@ class SupervisedTor:
         """Send heartbeats. An unresponsive managed tor is killed, and a system tor is left to recover."""
         silences = 0
         while True:
-            if await self._heart.answers(control):
+            if await self._heart.check_responsive(control):
                 silences = 0
                 if self._ours.published and (self._cut_off or self._heart.quiet or self._woken.is_set()):
-                    await self._listen(control)
+                    await self._check_relays(control)
                 self._woken = trio.Event()
                 with trio.move_on_after(self._limits.heartbeat_s):
                     await self._woken.wait()
@@ -248,19 +248,19 @@ class SupervisedTor:
                 self._process.kill()
                 raise TorUnresponsiveError("tor was frozen and has been killed: restarting it")
 
-    async def _listen(self, control: TorControl) -> None:
+    async def _check_relays(self, control: TorControl) -> None:
         """Probe the relays and reconnect if none responds, as after a network change, a suspend or an outage."""
         try:
-            is_heard = await self._heart.is_heard(control)
+            is_heard = await self._heart.probe_relays(control)
         except TorUnresponsiveError:
             return  # the next heartbeat reports it
         cut_off, self._cut_off = self._cut_off, not is_heard
         if not self._cut_off:
-            self._judge(RELAYS, "")
+            self._set_problem(RELAYS, "")
             if cut_off and self._process is None:
-                self._ours.renew()  # tor has reconnected but still relies on its old introduction points
+                self._ours.republish()  # tor has reconnected but still relies on its old introduction points
             return
-        self._judge(
+        self._set_problem(
             RELAYS, "no relay responds to tor, so this node is unreachable: check this machine's network connection"
         )
         if self._process is not None:
@@ -269,15 +269,15 @@ class SupervisedTor:
 
     # --- Status
 
-    def _judge(self, what: str, why: str) -> None:
+    def _set_problem(self, what: str, why: str) -> None:
         """Record a problem under the subject `what`, or clear it if `why` is empty."""
         if why:
             self._wrong[what] = why
         else:
             self._wrong.pop(what, None)
-        self._tell()
+        self._update_status()
 
-    def _tell(self) -> None:
+    def _update_status(self) -> None:
         """Recompute the status from bootstrap progress, publications and current problems."""
         if self._progress < 0:
             return
@@ -285,13 +285,13 @@ class SupervisedTor:
             state, why = TorState.DEGRADED, "; ".join(self._wrong.values())
         elif self._session is None:
             state, why = TorState.BOOTSTRAPPING, self._phase
-        elif self._ours.awaited:
+        elif self._ours.has_unpublished:
             state, why = TorState.PUBLISHING, ""
         else:
             state, why = TorState.UP, ""
         self._status.set(TorStatus(state, why, self._progress, self._version, self._ours.published))
 
-    def _become(self, state: TorState, reason: str) -> None:
+    def _set_state(self, state: TorState, reason: str) -> None:
         self._status.set(TorStatus(state, reason, version=self._version))
 
 

@@ -106,7 +106,7 @@ class TronOutbox:
         """Return the transaction under a key, or None."""
         return self._rows.get(key)
 
-    def beginning(self, prefix: Key) -> dict[Key, TronSending]:
+    def with_prefix(self, prefix: Key) -> dict[Key, TronSending]:
         """Return the transactions whose keys start with a prefix."""
         return {key: row for key, row in self._rows.items() if key[: len(prefix)] == prefix}
 
@@ -145,21 +145,21 @@ class TronOutbox:
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
-    async def over(self, keys: Sequence[Key]) -> list[TronSending]:
+    async def wait_all(self, keys: Sequence[Key]) -> list[TronSending]:
         """Wait until none of the given transactions is pending, and return them."""
         while any(self._rows[key].state is OutcomeState.WAITING for key in keys):
-            await self.moved()
+            await self.wait_changed()
         return [self._rows[key] for key in keys]
 
-    async def settled(self, key: Key) -> TronSending:
+    async def wait_settled(self, key: Key) -> TronSending:
         """Wait for one transaction's outcome. Raises BroadcastRefusedError as soon as TRON rejects it."""
         while (row := self._rows[key]).state is OutcomeState.WAITING:
             if (why := self.refusals.get(key)) is not None:
                 raise BroadcastRefusedError(why)
-            await self.moved()
+            await self.wait_changed()
         return row
 
-    async def moved(self) -> None:
+    async def wait_changed(self) -> None:
         """Wait until a transaction is added, rejected or finished."""
         await self._changed.wait()
 
@@ -180,14 +180,14 @@ class TronOutbox:
 
         async def in_turn() -> None:
             while self._due:
-                await self._look(self._due.popleft())
+                await self._poll(self._due.popleft())
 
         async with trio.open_nursery() as nursery:
             for _ in range(AT_ONCE):
                 nursery.start_soon(in_turn)
         return sum(row.state is OutcomeState.WAITING for row in self._rows.values())
 
-    async def _look(self, key: Key) -> None:
+    async def _poll(self, key: Key) -> None:
         row = self._rows[key]
         try:
             is_new = row.txid not in self._sent  # broadcast a new one without querying first

@@ -37,7 +37,7 @@ class TronNodes:
     def __init__(self, nodes: "Sequence[TronNode]") -> None:
         self._nodes = nodes
 
-    async def _asked(self, ask: "Callable[[TronNode], Awaitable[Found]]") -> "list[tuple[TronNode, Found]]":
+    async def _collect(self, ask: "Callable[[TronNode], Awaitable[Found]]") -> "list[tuple[TronNode, Found]]":
         """Return the first responses, as many as are compared. Raises UnavailableError with the other nodes' errors."""
         found: list[tuple[TronNode, Found]] = []
         failed: list[str] = []
@@ -58,7 +58,7 @@ class TronNodes:
             raise UnavailableError("; ".join(failed))
         return found[:wanted]
 
-    async def _agreed(
+    async def _require_agreement(
         self,
         what: str,
         ask: "Callable[[TronNode], Awaitable[Found]]",
@@ -69,7 +69,7 @@ class TronNodes:
         disagreeing.
         """
         while True:
-            (first, one), *others = await self._asked(ask)
+            (first, one), *others = await self._collect(ask)
             differing = [(node, other) for node, other in others if compared(other) != compared(one)]
             if not differing:
                 return one
@@ -85,7 +85,7 @@ class TronNodes:
 
     async def head(self) -> BlockAt:
         """Return the newest block that both nodes consider solid."""
-        solid = [found for _, found in await self._asked(lambda node: node.solid())]
+        solid = [found for _, found in await self._collect(lambda node: node.solid())]
         if len(solid) == 1:
             return solid[0]
         number = min(one.ref.number for one in solid)
@@ -93,7 +93,7 @@ class TronNodes:
 
     async def block(self, number: int) -> BlockAt:
         """Return the block with a number."""
-        return await self._agreed(f"block {number}", lambda node: node.block(number), tries=1)
+        return await self._require_agreement(f"block {number}", lambda node: node.block(number), tries=1)
 
     async def genesis(self) -> Digest:
         """Return the ID of the first block, which identifies the TRON network."""
@@ -101,7 +101,7 @@ class TronNodes:
 
     async def account(self, address: Address) -> TronAccount:
         """Return an account's state. Remaining resources change every second, so they come from one node only."""
-        return await self._agreed(
+        return await self._require_agreement(
             "an account",
             lambda node: node.account(address),
             lambda one: (one.sun, one.staked, one.lent, one.unfreezing, one.owner_permission, one.actives),
@@ -109,11 +109,11 @@ class TronNodes:
 
     async def view(self, contract: Address | None, data: bytes, caller: Address, value: int = 0) -> Viewed:
         """Simulate a call."""
-        return await self._agreed("a contract", lambda node: node.view(contract, data, caller, value))
+        return await self._require_agreement("a contract", lambda node: node.view(contract, data, caller, value))
 
     async def prices(self) -> Prices:
         """Return TRON's current prices."""
-        return await self._agreed("prices", lambda node: node.prices())
+        return await self._require_agreement("prices", lambda node: node.prices())
 
     async def logs(
         self, contract: Address, topics: Sequence[bytes | None], since: Millis, until: Millis
@@ -125,7 +125,7 @@ class TronNodes:
             first, end = await node.first_since(since, solid), await node.first_since(until, solid)
             return await node.logs(contract, topics, first, end - 1)
 
-        return await self._agreed("events", ask, tries=1)
+        return await self._require_agreement("events", ask, tries=1)
 
     async def send(self, signed: SignedTransaction) -> None:
         """Broadcast to all nodes. Raises BroadcastRefusedError or UnavailableError if none accepts the transaction."""
@@ -156,10 +156,10 @@ class TronNodes:
 
     async def outcome(self, name: Digest, expires_ms: int) -> Outcome:
         """Return a transaction's outcome, which is WAITING until both nodes report a final one."""
-        found = [one for _, one in await self._asked(lambda node: node.outcome(name, expires_ms))]
+        found = [one for _, one in await self._collect(lambda node: node.outcome(name, expires_ms))]
         if any(one.state is OutcomeState.WAITING for one in found):
             return Outcome(OutcomeState.WAITING)
-        return await self._agreed("a transaction", lambda node: node.outcome(name, expires_ms), tries=1)
+        return await self._require_agreement("a transaction", lambda node: node.outcome(name, expires_ms), tries=1)
 
 
 def _shown(what: Any) -> str:

@@ -54,21 +54,21 @@ class Tron(Questions):
             await super().run()
         except UnavailableError as error:
             for number in tuple(self._waiting):
-                self._take([number, VerbFault.UNAVAILABLE, str(error)])
+                self._handle_response([number, VerbFault.UNAVAILABLE, str(error)])
             raise
 
     async def _ask(self, verb: str, *arguments: Any) -> Any:
         self._wanted.set()
         if self._genesis is not None:
-            if (found := await self._told("genesis")) != self._genesis:
+            if (found := await self._request("genesis")) != self._genesis:
                 raise UsageError(
                     "the nodes in tron.nodes belong to another TRON network, "
                     f"whose genesis block is {found.hex()[:24]}…"
                 )
             self._genesis = None
-        return await self._told(verb, *arguments)
+        return await self._request(verb, *arguments)
 
-    async def _told(self, verb: str, *arguments: Any) -> Any:
+    async def _request(self, verb: str, *arguments: Any) -> Any:
         fault, result = await self.put(verb, *arguments)
         match fault:
             case VerbFault.NONE:
@@ -86,7 +86,7 @@ class Tron(Questions):
         """Return the block with a number, and its time."""
         return _block(await self._ask("block", number))
 
-    async def standing(self, address: Address) -> tuple[TronAccount, Prices, BlockAt]:
+    async def fetch_context(self, address: Address) -> tuple[TronAccount, Prices, BlockAt]:
         """Fetch the inputs for building a transaction concurrently: the account, the prices and the reference block."""
         account, prices, newest = await together(partial(self.account, address), self.prices, self.newest)
         return account, prices, newest

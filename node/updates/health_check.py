@@ -39,9 +39,9 @@ class ServedNode(ProgramAlone):
             service.run("systemctl", "reset-failed", NAME)  # do not count the previous version's crashes
         service.run("systemctl", "--no-block", "start", NAME)
 
-    def trouble(self, version: str) -> str:
+    def check_health(self, version: str) -> str:
         """Check the program on its own, then the running node. Return the problem, or an empty string."""
-        return super().trouble(version) or watched(
+        return super().check_health(version) or watched(
             service.state, self._answer, self._well_s, self._tor_s, time.monotonic, time.sleep
         )
 

@@ -24,7 +24,7 @@ class JudgedNode(Protocol):
     def restart(self) -> None:
         """Restart the node with the current version."""
 
-    def trouble(self, version: str) -> str:
+    def check_health(self, version: str) -> str:
         """Wait for the result of the health check; return an empty string if it passed, else the reason."""
 
 
@@ -32,7 +32,7 @@ def switch(versions: Versions, node: JudgedNode, wanted: str, number: int, now: 
     """Switch to an installed version, and return whether the node runs it afterwards."""
     state = versions.state()
     before = versions.running
-    versions.keep(replace(state, trial=Trial(now, before, wanted, number, (), ""), waits="", waits_since=NEVER))
+    versions.store_state(replace(state, trial=Trial(now, before, wanted, number, (), ""), waits="", waits_since=NEVER))
     settle(versions, node, now)
     return versions.running == wanted
 
@@ -48,7 +48,7 @@ def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
         trouble = _tried(versions, node, left[0])
         if trouble:
             failed = (*trial.failed, left[0])
-            versions.keep(replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX])))
+            versions.store_state(replace(state, trial=replace(trial, failed=failed, why=trial.why or trouble[:WHY_MAX])))
             continue
         versions.point(versions.proven, left[0])
         tries = 1 + sum(trial.wanted in one.failed for one in state.history)
@@ -57,7 +57,7 @@ def settle(versions: Versions, node: JudgedNode, now: Millis) -> None:
         done = Switch(now, trial.before, left[0], trial.failed, trial.why)
         number = trial.number if left[0] == trial.wanted else state.number
         bad = dict.fromkeys([*(one for one in state.bad if one != left[0]), *blamed])
-        versions.keep(
+        versions.store_state(
             replace(
                 state,
                 trial=None,
@@ -73,7 +73,7 @@ def _tried(versions: Versions, node: JudgedNode, version: str) -> str:
     """Run the node with a version; return an empty string if it is healthy, else the reason."""
     versions.point(versions.current, version)
     node.restart()
-    return node.trouble(version)
+    return node.check_health(version)
 
 
 def _give_up(versions: Versions, node: JudgedNode, trial: Trial, now: Millis) -> None:
@@ -87,7 +87,7 @@ def _give_up(versions: Versions, node: JudgedNode, trial: Trial, now: Millis) ->
     done = Switch(
         now, trial.before, back, (), f"no version passes the health check on this machine: {trial.why}"[:WHY_MAX]
     )
-    versions.keep(replace(state, trial=None, history=(done, *state.history)[:HISTORY_MAX]))
+    versions.store_state(replace(state, trial=None, history=(done, *state.history)[:HISTORY_MAX]))
 
 
 class ProgramAlone:
@@ -99,7 +99,7 @@ class ProgramAlone:
     def restart(self) -> None:
         """Do nothing: there is no service to restart."""
 
-    def trouble(self, version: str) -> str:
+    def check_health(self, version: str) -> str:
         """Check that the version starts and can manage updates."""
         command = [str(self._versions.program(version)), "update", "status", "--json"]
         try:

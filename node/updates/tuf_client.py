@@ -158,14 +158,14 @@ class ReleaseSource:
 
         Raises CheckFailedError if verification fails, and UnavailableError if the source is unreachable.
         """
-        return self._taken(lambda: unpack(Releases, self._file(LISTED).read_bytes()).releases)
+        return self._translate_errors(lambda: unpack(Releases, self._file(LISTED).read_bytes()).releases)
 
     def wheels(self, names: Sequence[str], tell: Callable[[int, int], None] = lambda _done, _all: None) -> list[Path]:
         """Return the named wheels, downloading those that are not cached. Raises like `releases`."""
         found = []
         for done, name in enumerate(names):
             tell(done, len(names))
-            found.append(self._taken(lambda name=name: self._file(name)))  # type: ignore[misc]
+            found.append(self._translate_errors(lambda name=name: self._file(name)))  # type: ignore[misc]
         return found
 
     def forget(self, needed: frozenset[str]) -> None:
@@ -180,7 +180,7 @@ class ReleaseSource:
             raise RepositoryError(f"it does not list {name}")
         return Path(self._updater.find_cached_target(target) or self._updater.download_target(target))
 
-    def _taken(self, take: Callable[[], Found]) -> Found:
+    def _translate_errors(self, take: Callable[[], Found]) -> Found:
         try:
             return take()
         except RepositoryError as error:

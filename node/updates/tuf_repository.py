@@ -53,7 +53,7 @@ class ReleaseFolder:
         self.path, self._now = folder, now
         self._metadata, self._targets, self._staged = folder / "metadata", folder / "targets", folder / "staged"
 
-    def begin(self, people: Mapping[str, Sequence[SSlibKey]], online: SSlibKey) -> None:
+    def create(self, people: Mapping[str, Sequence[SSlibKey]], online: SSlibKey) -> None:
         """Create the repository, and stage its first root and an empty list of releases.
 
         Raises UsageError or UnavailableError.
@@ -87,7 +87,7 @@ class ReleaseFolder:
         target = self._next(Targets.type).signed.targets.get(LISTED)
         return () if target is None else unpack(Releases, self._file(target).read_bytes()).releases
 
-    def had(self, version: str) -> bool:
+    def was_released(self, version: str) -> bool:
         """Return whether this version was ever released here."""
         return any(self._targets.glob(f"*.lucid_node-{version}-*.whl"))
 
@@ -138,10 +138,10 @@ class ReleaseFolder:
                 self._sign_staged(role, signers)
         root = self._newest(Root.type)
         if root is not None:
-            self._vouch(root.signed, signers)
-        return self.lacks()
+            self._sign_timestamp(root.signed, signers)
+        return self.missing_signatures()
 
-    def lacks(self) -> dict[str, int]:
+    def missing_signatures(self) -> dict[str, int]:
         """Return the number of missing signatures by role; `timestamp` appears when the online key still has to
         sign.
         """
@@ -149,7 +149,7 @@ class ReleaseFolder:
         for role in SIGNED:
             if (self._staged / f"{role}.json").exists():
                 made = self._next(role)
-                found[role] = max(_lacking(made, root, role) for root in self._judges(made, role))
+                found[role] = max(_lacking(made, root, role) for root in self._deciding_roots(made, role))
         listed, shown = self._newest(Targets.type), self._newest(Snapshot.type)
         if listed and (shown is None or shown.signed.meta["targets.json"].version != listed.signed.version):
             found[Timestamp.type] = 1
@@ -162,7 +162,7 @@ class ReleaseFolder:
 
     def _sign_staged(self, role: str, signers: Sequence[CryptoSigner]) -> None:
         made = self._next(role)
-        judges = self._judges(made, role)
+        judges = self._deciding_roots(made, role)
         allowed = {one for root in judges for one in root.roles[role].keyids}
         for one in signers:
             if one.public_key.keyid in allowed:
@@ -178,14 +178,14 @@ class ReleaseFolder:
             ):
                 self._stage(listed)  # one of its signatures is no longer valid
 
-    def _judges(self, made: "Metadata[Any]", role: str) -> list[Root]:
+    def _deciding_roots(self, made: "Metadata[Any]", role: str) -> list[Root]:
         """Return the roots whose thresholds apply. A new root must satisfy both its own and the previous root's."""
         before = self._newest(Root.type)
         return [one for one in (before and before.signed, made.signed if role == Root.type else None) if one] or [
             self.root
         ]
 
-    def _vouch(self, root: Root, signers: Sequence[CryptoSigner]) -> None:
+    def _sign_timestamp(self, root: Root, signers: Sequence[CryptoSigner]) -> None:
         """Sign a new snapshot and timestamp, if the online key is among the signers."""
         online = next((one for one in signers if one.public_key.keyid in root.roles[Timestamp.type].keyids), None)
         listed, before, last = self._newest(Targets.type), self._newest(Snapshot.type), self._newest(Timestamp.type)

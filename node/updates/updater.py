@@ -68,10 +68,10 @@ class Updating:
     name: Callable[[], bytes]
     """Returns the node ID; empty while it is unknown."""
 
-    def look(self, now: Millis) -> tuple[Release, ...]:
+    def check(self, now: Millis) -> tuple[Release, ...]:
         """Check for releases and record the result. Raises CommandError, which is also recorded."""
-        with self._noting(now):
-            return self._seen()
+        with self._record_outcome(now):
+            return self._fetch_releases()
 
     def run(self, now: Millis, tell: Tell = lambda _done, _all: None) -> bool:
         """Finish an interrupted switch, check for releases and apply the one that is due.
@@ -88,15 +88,15 @@ class Updating:
 
     def _run(self, now: Millis, tell: Tell) -> None:
         before = self.versions.running
-        with self._noting(now):
+        with self._record_outcome(now):
             settle(self.versions, self.node, now)
-            releases, wish = self._seen(), wished(self.home)
+            releases, wish = self._fetch_releases(), wished(self.home)
             state = self.versions.state()
             wanted = choose(state, wish, releases, now)
             if wanted is not None:
                 self._install(wanted, tell)
-                if waits := self._waits(wanted.version, now, at_once=wish.now > state.asked):
-                    self.versions.keep(replace(state, waits=waits, waits_since=min(state.waits_since or now, now)))
+                if waits := self._reason_to_wait(wanted.version, now, at_once=wish.now > state.asked):
+                    self.versions.store_state(replace(state, waits=waits, waits_since=min(state.waits_since or now, now)))
                     return
                 switch(self.versions, self.node, wanted.version, wanted.number, now)
                 self._forget(releases)
@@ -104,26 +104,26 @@ class Updating:
                 raise CheckFailedError(
                     f"{wish.pinned} is pinned, but there is no such release: run `lucid-node update unpin`"
                 )
-            self.versions.keep(replace(self.versions.state(), asked=wish.now))
+            self.versions.store_state(replace(self.versions.state(), asked=wish.now))
 
     @contextmanager
-    def _noting(self, now: Millis) -> Iterator[None]:
+    def _record_outcome(self, now: Millis) -> Iterator[None]:
         """Record the time of a check and any error in the state, where a user without root can read them."""
         state = self.versions.state()
-        self.versions.keep(replace(state, looked=now, waits="", trouble=""))
+        self.versions.store_state(replace(state, looked=now, waits="", trouble=""))
         try:
             yield
         except CommandError as error:
-            self.versions.keep(replace(self.versions.state(), trouble=str(error)[:1000]))
+            self.versions.store_state(replace(self.versions.state(), trouble=str(error)[:1000]))
             raise
 
-    def _seen(self) -> tuple[Release, ...]:
+    def _fetch_releases(self) -> tuple[Release, ...]:
         state = self.versions.state()
         node = self.name() or state.node or os.urandom(32)
         found = self._source(state).releases()
         newest = max((one for one in found if one.wheels(here())), key=lambda one: one.number, default=None)
         turn = None if newest is None else newest.turn(node)
-        self.versions.keep(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
+        self.versions.store_state(replace(state, node=node, newest="" if newest is None else newest.version, turn=turn))
         return found
 
     def _install(self, wanted: Release, tell: Tell) -> None:
@@ -136,14 +136,14 @@ class Updating:
             wheels = self._source(self.versions.state()).wheels(names, tell)
             self.versions.install(wanted.version, wheels)
 
-    def _waits(self, wanted: str, now: Millis, *, at_once: bool) -> str:
+    def _reason_to_wait(self, wanted: str, now: Millis, *, at_once: bool) -> str:
         """Return why the switch must wait, or an empty string."""
         state = self.versions.state()
         last = state.history[0] if state.history else None
         is_again = last is not None and (wanted in last.failed or not last.failed)
         if last and last.why and is_again and 0 <= now - last.at < PAUSE_MS and not at_once:
             return f"{last.why}; the update will be retried after {moment(last.at + PAUSE_MS)}"
-        session = next((one.name for one in self.home.journal_folders() if is_recording(one)), None)
+        session = next((one.name for one in self.home.journal_directories() if is_recording(one)), None)
         end = (state.waits_since or now) + PATIENCE_MS
         if session is None or now >= end:
             return ""

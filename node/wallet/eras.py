@@ -60,7 +60,7 @@ class EraKeyFiles:
         self._is_saved = not self.is_new
         self.secrets = EraSecrets(era, os.urandom(32), drawn, bool(drawn)) if self.is_new else self._load()
         for one in self.secrets.drawn:
-            self._know(one.era, EraKeys(KeyPair.from_seed(one.seeds[:32]), one.seeds[32:]))
+            self._remember(one.era, EraKeys(KeyPair.from_seed(one.seeds[:32]), one.seeds[32:]))
         self._save()
 
     @property
@@ -76,9 +76,9 @@ class EraKeyFiles:
         if public in self._keys or public in self._lost:
             return self._keys.get(public)
         for era, seed in _seeds(self.secrets, self._newest):
-            made = self._made(seed)
+            made = self._derive(seed)
             if made.signing.public == public:
-                return self._know(era, made)
+                return self._remember(era, made)
         self._lost.add(public)
         return None
 
@@ -92,7 +92,7 @@ class EraKeyFiles:
         if drawn is not None:
             return self._keys[drawn]
         *_, (_, seed) = _seeds(self.secrets, era)
-        return self._know(era, self._made(seed))
+        return self._remember(era, self._derive(seed))
 
     def retire(self, named: Collection[bytes]) -> None:
         """Erase the keys and seeds of the eras before those of the `named` keys, which the chain still refers to."""
@@ -112,14 +112,14 @@ class EraKeyFiles:
         for old in [file for file in self._drawn_files() if int(file.name) < oldest]:
             _erase(old)
 
-    def brings_back(self, exported: EraSecrets | None) -> bool:
+    def is_restorable_from(self, exported: EraSecrets | None) -> bool:
         """Return whether these keys can be derived from an export's era secrets."""
         if exported is None or exported.era > self.secrets.era or not {*self.secrets.drawn} <= {*exported.drawn}:
             return False
         *_, last = _seeds(exported, self.secrets.era)
         return last == (self.secrets.era, self.secrets.seed)
 
-    def _made(self, seed: bytes) -> EraKeys:
+    def _derive(self, seed: bytes) -> EraKeys:
         both = blake3(self._network + seed, derive_key_context="lucid/era keys/v1").digest(64)
         return EraKeys(KeyPair.from_seed(both[:32]), both[32:])
 
@@ -164,7 +164,7 @@ class EraKeyFiles:
             (file for file in self._folder.iterdir() if file.name.isdecimal()), key=lambda file: int(file.name)
         )
 
-    def _know(self, era: int, keys: EraKeys) -> EraKeys:
+    def _remember(self, era: int, keys: EraKeys) -> EraKeys:
         self._keys[keys.signing.public], self._era_of[keys.signing.public] = keys, era
         return keys
 

@@ -94,13 +94,13 @@ class Accounts:
 
     def all(self) -> list[dict[str, str]]:
         """Return the name and role of each account."""
-        return [{"name": name, "role": facts["role"]} for name, facts in self._each("accounts")]
+        return [{"name": name, "role": facts["role"]} for name, facts in self._entries("accounts")]
 
-    def link(self, role: str) -> str:
+    def create_link(self, role: str) -> str:
         """Create the secret of a link that signs in one browser, once, within 15 minutes."""
         return self._issue("links", {"role": role, "until": self._now() + LINK_S})
 
-    def follow(self, link: str) -> str:
+    def redeem_link(self, link: str) -> str:
         """Exchange the secret of a link for a login. Raises CheckFailedError."""
         facts = self._read("links", _digest(link))
         with suppress(FileNotFoundError):
@@ -115,7 +115,7 @@ class Accounts:
         """Create the secret of a link that gives access to one session's proof for a week."""
         return self._issue("proofs", {"session": session, "until": self._now() + PROOF_LINK_S})
 
-    def linked_proof(self, link: str) -> str:
+    def session_of_link(self, link: str) -> str:
         """Return the session that a proof link belongs to. Raises CheckFailedError."""
         facts = self._read("proofs", _digest(link))
         if facts is None or facts["until"] <= self._now():
@@ -124,7 +124,7 @@ class Accounts:
 
     def proof_links(self, session: str) -> list[str]:
         """Return the hashes of a session's valid proof links."""
-        return [key for key, one in self._each("proofs") if one["session"] == session and one["until"] > self._now()]
+        return [key for key, one in self._entries("proofs") if one["session"] == session and one["until"] > self._now()]
 
     def unlink_proof(self, session: str) -> None:
         """Revoke all of a session's proof links."""
@@ -145,7 +145,7 @@ class Accounts:
             is_right = facts is not None
         except nacl.exceptions.InvalidkeyError:
             is_right = False
-        if facts is None or not is_right or not self._takes(name, facts["secret"], code):
+        if facts is None or not is_right or not self._consume_code(name, facts["secret"], code):
             raise CheckFailedError("wrong name, passphrase or TOTP code; each code works only once")
         until = self._now() + LOGIN_S
         return self._issue("logins", {"name": name, "of": _digest(facts["secret"]), "until": until})
@@ -157,7 +157,7 @@ class Accounts:
             raise CheckFailedError(
                 "this requires a TOTP code, and therefore an account: create one with `lucid-node web account add NAME`"
             )
-        if not self._takes(visitor.name, facts["secret"], code):
+        if not self._consume_code(visitor.name, facts["secret"], code):
             raise CheckFailedError(
                 "this TOTP code is wrong or was already used: enter the next code that your app shows"
             )
@@ -185,25 +185,25 @@ class Accounts:
 
     def issue_token(self, name: str, scopes: frozenset[Scope]) -> str:
         """Create an API token. Only its hash is stored. Raises UsageError."""
-        if any(facts["name"] == _named(name) for _, facts in self._each("tokens")):
+        if any(facts["name"] == _named(name) for _, facts in self._entries("tokens")):
             raise UsageError(f"token {name} already exists: revoke it first with `lucid-node web token revoke {name}`")
         return self._issue("tokens", {"name": _named(name), "scopes": sorted(scopes), "made": int(self._now())})
 
     def revoke(self, name: str) -> None:
         """Revoke an API token. Raises UsageError."""
-        found = next((key for key, facts in self._each("tokens") if facts["name"] == _named(name)), "-")
+        found = next((key for key, facts in self._entries("tokens") if facts["name"] == _named(name)), "-")
         self._remove("tokens", found, f"there is no token {name}: list the tokens with `lucid-node web token list`")
 
     def tokens(self) -> list[dict[str, Any]]:
         """Return the name, scopes and creation time of each token."""
-        return [facts for _, facts in self._each("tokens")]
+        return [facts for _, facts in self._entries("tokens")]
 
     def program(self, token: str) -> Visitor | None:
         """Return the program that an API token identifies, or None if the token is invalid."""
         facts = self._read("tokens", _digest(token))
         return None if facts is None else Visitor(facts["name"], frozenset(map(Scope, facts["scopes"])))
 
-    def _takes(self, name: str, secret: str, code: str) -> bool:
+    def _consume_code(self, name: str, secret: str, code: str) -> bool:
         """Return whether a TOTP code is current and unused, and mark it as used."""
         now, digits = int(self._now()) // STEP_S, re.sub(r"[\s-]", "", code)
         for step in (now - 1, now, now + 1):
@@ -220,7 +220,7 @@ class Accounts:
 
     def _issue(self, kind: str, facts: Mapping[str, Any]) -> str:
         secret = secrets.token_urlsafe(32)
-        for old, known in self._each(kind):
+        for old, known in self._entries(kind):
             if known.get("until", math.inf) < self._now():
                 (self._folder / kind / old).unlink(missing_ok=True)
         self._write(kind, _digest(secret), facts)
@@ -241,7 +241,7 @@ class Accounts:
             return None
         return found
 
-    def _each(self, kind: str) -> Iterator[tuple[str, dict[str, Any]]]:
+    def _entries(self, kind: str) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the key and content of each stored entry. Hidden files are skipped: they are still being written."""
         for path in sorted((self._folder / kind).glob("[!.]*")):
             if (facts := self._read(kind, path.name)) is not None:

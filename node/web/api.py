@@ -142,7 +142,7 @@ async def proof(
     try:
         name, parts = await trio.to_thread.run_sync(partial(bundled, ask.home, session, with_chunks=chunks))
     except UnavailableError as error:
-        if await ask.gathered(_is_unknown, session):  # 503 would tell the client to retry
+        if await ask.run_in_thread(_is_unknown, session):  # 503 would tell the client to retry
             return JSONResponse({"error": str(error)}, 404)
         raise
     if page:
@@ -187,5 +187,5 @@ async def events(
     kinds = frozenset(only.split(",")) if only else KINDS
     if not kinds <= KINDS:
         raise UsageError(f"the parameter only accepts these kinds of events: {', '.join(sorted(KINDS))}")
-    stream = changes.told(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
+    stream = changes.stream(last, lambda: still_may(request, Scope.READ_SESSIONS), kinds)
     return EventStream(stream, changes.watching, named(who))

@@ -56,7 +56,7 @@ class Asking:
 
         return await trio.to_thread.run_sync(asked, abandon_on_cancel=True, limiter=self._limit)
 
-    async def gathered(self, facts: Callable[..., _Found], *arguments: Any) -> _Found:
+    async def run_in_thread(self, facts: Callable[..., _Found], *arguments: Any) -> _Found:
         """Run a blocking function of the data directory in a thread, and return its result."""
         return await trio.to_thread.run_sync(partial(facts, self.home, *arguments), abandon_on_cancel=True)
 

@@ -50,7 +50,7 @@ class _Look:
         self._rests_until = -float("inf")
         self._one = trio.Lock()
 
-    async def take(self, look: Callable[[], Awaitable[None]], rest_s: float, rest: int = 0) -> None:
+    async def run(self, look: Callable[[], Awaitable[None]], rest_s: float, rest: int = 0) -> None:
         """Poll unless the last result is fresh: younger than `rest_s`, or than `rest` times the poll's duration."""
         async with self._one:
             began = trio.current_time()
@@ -90,14 +90,14 @@ class Changes:
         self.watching = Counter[str]()
         """The number of open streams, by account or token."""
 
-    async def told(self, last: str, may: Callable[[], bool], kinds: frozenset[str] = KINDS) -> AsyncIterator[str]:
+    async def stream(self, last: str, may: Callable[[], bool], kinds: frozenset[str] = KINDS) -> AsyncIterator[str]:
         """Yield the events after the ID `last`, for as long as `may` returns true.
 
         If `last` is "now", yield only future changes. If it is unknown, start with the current state of everything.
         """
         life, _, number = last.partition("-")
         seen = int(number) if life == self._life and number.isdecimal() else 0
-        await self._look(kinds)
+        await self._poll(kinds)
         if last == "now":
             seen = self._number
         yield f"retry: {int(1_000 * self._look_s)}\n\n"
@@ -124,7 +124,7 @@ class Changes:
                 quiet_since = trio.current_time()
                 yield ":\n\n"
             await trio.sleep(self._look_s / 2 if "desk" in kinds else self._look_s)
-            await self._look(kinds)
+            await self._poll(kinds)
 
     def _event(self, number: int, kind: str, facts: Any) -> str:
         return f"id: {self._life}-{number}\nevent: {kind}\ndata: {json.dumps(facts, ensure_ascii=False)}\n\n"
@@ -142,20 +142,20 @@ class Changes:
                 return
             page = {"limit": PAGE, "before": rows[0]["session"]}
 
-    async def _look(self, kinds: frozenset[str]) -> None:
+    async def _poll(self, kinds: frozenset[str]) -> None:
         """Poll for changes, unless another stream just did."""
         if "desk" in kinds:
-            await self._desks.take(self._look_at_desks, self._look_s / 4)
+            await self._desks.run(self._poll_desktops, self._look_s / 4)
         if kinds - {"desk"}:
-            await self._node.take(self._look_at_node, self._look_s / 2, REST)
+            await self._node.run(self._poll_node, self._look_s / 2, REST)
         if "session" in kinds and self._oldest_new is not None:
-            await self._older.take(self._look_at_older, self._look_s / 2, ROTATION_REST)
+            await self._older.run(self._poll_older_sessions, self._look_s / 2, ROTATION_REST)
 
-    async def _look_at_desks(self) -> None:
+    async def _poll_desktops(self) -> None:
         with suppress(CommandError):  # the node poll reports this error
             self._note_all("desk", {one["session"]: _steady(one) for one in (await self._ask(DESKS))["desks"]})
 
-    async def _look_at_node(self) -> None:
+    async def _poll_node(self) -> None:
         try:
             rows = (await self._ask(SESSIONS, SessionsArguments(limit=PAGE)))["sessions"]
             status = await self._ask(STATUS)
@@ -172,7 +172,7 @@ class Changes:
             self._knows_all = True
             self._note_all("session", {row["session"]: row for row in rows})
 
-    async def _look_at_older(self) -> None:
+    async def _poll_older_sessions(self) -> None:
         page: SessionsArguments = {"limit": PAGE}
         if before := self._rotated_to or self._oldest_new:
             page["before"] = before

@@ -41,7 +41,7 @@ async def show_link(request: Request, secret: str) -> Response:
 @router.post("/link/{secret}")
 async def follow(request: Request, secret: str) -> Response:
     """Sign in with a one-time link."""
-    return _let_in(request, accounts(request).follow(secret))
+    return _let_in(request, accounts(request).redeem_link(secret))
 
 
 @router.post("/logout")

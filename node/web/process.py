@@ -49,7 +49,7 @@ class PageProcess:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises UnavailableError if the socket cannot be opened."""
-        with self._listening() as listener:
+        with self._listen() as listener:
             place = spelled(self._endpoint)
             self.address = place if isinstance(self._endpoint, Path) else f"http://{place}/"
             self._log.info("web.up", address=self.address)
@@ -66,11 +66,11 @@ class PageProcess:
                 raise UnavailableError(f"the web UI process exited with status {status}")
 
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._parts.keep, "web", live)
+                nursery.start_soon(self._parts.supervise, "web", live)
                 if self._tor is not None and self._reader:
-                    nursery.start_soon(self._parts.keep, "web onion", partial(self._publish, self._tor))
+                    nursery.start_soon(self._parts.supervise, "web onion", partial(self._publish, self._tor))
 
-    def _listening(self) -> socket.socket:
+    def _listen(self) -> socket.socket:
         """Open the listening socket, on the next free port if the configured one is in use. Raises UnavailableError."""
         wanted, places = self._endpoint, [self._endpoint]
         if not isinstance(wanted, Path):

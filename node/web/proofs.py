@@ -51,16 +51,16 @@ def _closed(home: Home, wanted: str) -> str:
 @router.post("/sessions/{wanted}/link", dependencies=[needs(Scope.OPERATE), needs(Scope.READ_PROOFS)])
 async def hand_on(request: Request, ask: Asked, wanted: str) -> Response:
     """Create a link to a session's proof and show it once."""
-    session = await ask.gathered(_closed, wanted)
+    session = await ask.run_in_thread(_closed, wanted)
     secret = accounts(request).link_proof(session)
-    *_, place = await ask.gathered(places, str(request.base_url))
+    *_, place = await ask.run_in_thread(places, str(request.base_url))
     return page(request, "proof_link.html", session=session, url=f"{place}proof/{secret}")
 
 
 @router.post("/sessions/{wanted}/unlink", dependencies=[needs(Scope.OPERATE)])
 async def take_back(request: Request, ask: Asked, wanted: str) -> Response:
     """Revoke all links to a session's proof."""
-    session = await ask.gathered(_closed, wanted)
+    session = await ask.run_in_thread(_closed, wanted)
     accounts(request).unlink_proof(session)
     return see_other(f"/sessions/{session}")
 
@@ -68,8 +68,8 @@ async def take_back(request: Request, ask: Asked, wanted: str) -> Response:
 @router.get("/proof/{secret}")
 async def show(request: Request, ask: Asked, secret: str) -> Response:
     """Serve the self-verifying proof page that a link points to."""
-    session = accounts(request).linked_proof(secret)
+    session = accounts(request).session_of_link(secret)
     request.app.state.pace.take(f"proof {session}")
-    _, parts = await ask.gathered(partial(bundled, with_chunks=False), session)
+    _, parts = await ask.run_in_thread(partial(bundled, with_chunks=False), session)
     # The page has its own policy, which allows its one script and no connections. Only a header can forbid framing.
     return HTMLResponse(page_with(parts), headers={"content-security-policy": "frame-ancestors 'none'"})

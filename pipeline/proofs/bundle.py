@@ -171,14 +171,14 @@ class _Findings:
 
     faults: list[Fault] = field(default_factory=list)
 
-    def say(self, part: str, reason: str, chunk: str | None = None) -> None:
+    def add(self, part: str, reason: str, chunk: str | None = None) -> None:
         self.faults.append(Fault(part, reason, chunk))
 
-    def parsed(self, part: str, reader: Callable[[], Found]) -> Found | None:
+    def try_parse(self, part: str, reader: Callable[[], Found]) -> Found | None:
         try:
             return reader()
         except MalformedError as error:
-            self.say(part, f"the {part} was changed or is damaged: {error}")
+            self.add(part, f"the {part} was changed or is damaged: {error}")
             return None
 
 
@@ -190,25 +190,25 @@ def in_turn(check: Callable[[Chunk], Fault | None], chunks: Iterable[Chunk]) -> 
 def verify(evidence: Evidence, spread: Spread = in_turn) -> Verdict:
     """Verify a session. `spread` may check chunks in parallel. The cost is one BLAKE3 pass over the sealed bytes."""
     findings = _Findings()
-    signed = findings.parsed("opening", lambda: unpack(Signed, evidence.opening))
-    opening = findings.parsed("opening", lambda: open_opening(signed)) if signed else None
-    listing = findings.parsed("listing", lambda: unpack(Listing, evidence.listing))
-    heads = findings.parsed("heads", lambda: unpack_heads(decode(evidence.heads)))
-    closing = findings.parsed("manifest", lambda: unpack(Signed, evidence.manifest))
-    manifest = findings.parsed("manifest", lambda: unpack(Manifest, closing.body)) if closing else None
+    signed = findings.try_parse("opening", lambda: unpack(Signed, evidence.opening))
+    opening = findings.try_parse("opening", lambda: open_opening(signed)) if signed else None
+    listing = findings.try_parse("listing", lambda: unpack(Listing, evidence.listing))
+    heads = findings.try_parse("heads", lambda: unpack_heads(decode(evidence.heads)))
+    closing = findings.try_parse("manifest", lambda: unpack(Signed, evidence.manifest))
+    manifest = findings.try_parse("manifest", lambda: unpack(Manifest, closing.body)) if closing else None
     chunks = listing.chunks if listing else ()
     if signed and opening:
         _check_opening(findings, signed, opening)
     policy = None
     if opening and closing and manifest:
         _check_manifest(findings, opening, closing, manifest)
-        policy = findings.parsed("policy", lambda: _policy_of(opening, manifest))
+        policy = findings.try_parse("policy", lambda: _policy_of(opening, manifest))
         if listing:
             _check_listing(findings, opening, manifest, listing)
         if listing and heads is not None:
             _check_heads(findings, opening, manifest, heads, chunks)
         if evidence.rendered is not None and evidence.rendered != render(opening, manifest).encode():
-            findings.say("manifest.json", "manifest.json does not match the signed manifest")
+            findings.add("manifest.json", "manifest.json does not match the signed manifest")
         if evidence.proofs is not None and listing:
             _check_proofs(findings, manifest, chunks, evidence.proofs)
     if opening and evidence.read is not None:
@@ -228,19 +228,19 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     try:
         for entry in entries(archive):
             if entry.name in found:
-                findings.say("bundle", f"{entry.name} is in the bundle twice")
+                findings.add("bundle", f"{entry.name} is in the bundle twice")
             found[entry.name] = entry.data
     except MalformedError as error:
-        findings.say("bundle", str(error))
+        findings.add("bundle", str(error))
     version = bytes(found.get(VERSION_NAME, b""))
     added = added_by(version)
     if added is None:
         unknown = f"of an unsupported layout ({version!r}): use a newer version of Lucid" if version else "missing"
-        findings.say("bundle", f"this is not a readable proof bundle: {VERSION_NAME} is {unknown}")
+        findings.add("bundle", f"this is not a readable proof bundle: {VERSION_NAME} is {unknown}")
         return Verdict(tuple(findings.faults))
     for name in (*RECORDS, *added):
         if name not in found:
-            findings.say("bundle", f"{name} is missing from the bundle")
+            findings.add("bundle", f"{name} is missing from the bundle")
     parts = [bytes(found.get(name, b"")) for name in RECORDS]
     opening, heads, listing, proofs, manifest, rendered = parts
     with_chunks = any(name.startswith(CHUNKS) for name in found)
@@ -248,12 +248,12 @@ def verify_bundle(archive: memoryview, spread: Spread = in_turn) -> Verdict:
     verdict = verify(Evidence(opening, heads, listing, manifest, read, rendered, proofs), spread)
     expected = [VERSION_NAME, *RECORDS, *added, *(map(chunk_name, verdict.chunks) if with_chunks else ())]
     if [name for name in found if name not in expected] or not _in_order(list(found), expected):
-        findings.say("bundle", "the bundle contains unexpected files, or its files are out of order")
+        findings.add("bundle", "the bundle contains unexpected files, or its files are out of order")
     more = {name: bytes(found[name]) for name in added if name in found}
     if DELETION in more:
         verdict = with_deletion(verdict, more[DELETION])
     if (of := verdict.opening) and HANDOVER in more:
-        handover = findings.parsed(HANDOVER, lambda: read_handover(more[HANDOVER], of))
+        handover = findings.try_parse(HANDOVER, lambda: read_handover(more[HANDOVER], of))
         verdict = replace(verdict, handover=handover)
     return replace(verdict, faults=(*findings.faults, *verdict.faults), anchors=more.get(ANCHORS))
 
@@ -263,7 +263,7 @@ def with_deletion(verdict: Verdict, signed: bytes) -> Verdict:
     findings, opening, manifest = _Findings(), verdict.opening, verdict.manifest
     if opening is None or manifest is None:
         return verdict  # already has faults
-    deletion = findings.parsed("deletion", lambda: checked_deletion(signed, opening, manifest))
+    deletion = findings.try_parse("deletion", lambda: checked_deletion(signed, opening, manifest))
     return replace(verdict, faults=(*verdict.faults, *findings.faults), deletion=deletion)
 
 
@@ -274,33 +274,33 @@ def _in_order(found: list[str], expected: list[str]) -> bool:
 
 def _check_opening(findings: _Findings, signed: Signed, opening: Opening) -> None:
     if not signed_by(signed, Opening, opening.identity, opening.network):
-        findings.say("opening", "the signature of the opening does not match the signer's key")
+        findings.add("opening", "the signature of the opening does not match the signer's key")
     if session_id(opening.owner, opening.uuid, opening.ephemeral) != opening.session:
-        findings.say("opening", "the session ID does not match the owner, UUID and ephemeral key")
+        findings.add("opening", "the session ID does not match the owner, UUID and ephemeral key")
     if not opening.streams or sorted(set(opening.streams)) != list(opening.streams):
-        findings.say("opening", "the list of streams is empty, out of order or has duplicates")
+        findings.add("opening", "the list of streams is empty, out of order or has duplicates")
 
 
 def _check_manifest(findings: _Findings, opening: Opening, closing: Signed, manifest: Manifest) -> None:
     key = opening.ephemeral if manifest.closer is Closer.EPHEMERAL else opening.identity
     if not signed_by(closing, Manifest, key, opening.network):
-        findings.say("manifest", "the signature of the manifest does not match its key")
+        findings.add("manifest", "the signature of the manifest does not match its key")
     if manifest.complete and manifest.closer is not Closer.EPHEMERAL:
-        findings.say(
+        findings.add(
             "manifest", "the session is marked as complete, but was not closed with the recorder's ephemeral key"
         )
     if manifest.session != opening.session or manifest.opening != identity(opening, opening.network):
-        findings.say("manifest", "the manifest belongs to another session")
+        findings.add("manifest", "the manifest belongs to another session")
     for gap in manifest.gaps:
         if gap.stream not in opening.streams:
-            findings.say("manifest", "a gap refers to a stream that the session does not have")
+            findings.add("manifest", "a gap refers to a stream that the session does not have")
     for incident in manifest.incidents:
         if incident.damaging:
-            findings.say("incident", incident.what)
+            findings.add("incident", incident.what)
     for participant in manifest.participants:
         said = consent(opening.session, opening.policy, opening.started)
         if not verify_signature(participant.key, participant.signature, "consent", opening.network, said):
-            findings.say("manifest", f"the {participant.role.name.lower()}'s signature does not match")
+            findings.add("manifest", f"the {participant.role.name.lower()}'s signature does not match")
 
 
 def _policy_of(opening: Opening, manifest: Manifest) -> Policy | None:
@@ -316,25 +316,25 @@ def _policy_of(opening: Opening, manifest: Manifest) -> Policy | None:
 def _check_listing(findings: _Findings, opening: Opening, manifest: Manifest, listing: Listing) -> None:
     chunks = listing.chunks
     if identity(listing, opening.network) != manifest.listing:
-        findings.say("listing", "the listing does not match the signed manifest")
+        findings.add("listing", "the listing does not match the signed manifest")
     if len(chunks) != manifest.chunk_count or merkle.root([chunk.leaf() for chunk in chunks]) != manifest.root:
-        findings.say("listing", "the listed chunks do not match the Merkle root in the manifest")
+        findings.add("listing", "the listed chunks do not match the Merkle root in the manifest")
     if list(order(chunks)) != list(chunks):
-        findings.say("listing", "the chunks are not in order")
+        findings.add("listing", "the chunks are not in order")
     for stream in opening.streams:
         line = [chunk for chunk in chunks if chunk.stream is stream]
         if [chunk.index for chunk in line] != list(range(len(line))):
-            findings.say("listing", f"the {stream.name.lower()} stream has a missing or duplicate chunk")
+            findings.add("listing", f"the {stream.name.lower()} stream has a missing or duplicate chunk")
         if any(chunk.flags & Flags.LAST for chunk in line[:-1]) or not (line and line[-1].flags & Flags.LAST):
-            findings.say("listing", f"the {stream.name.lower()} stream does not end with its last chunk")
+            findings.add("listing", f"the {stream.name.lower()} stream does not end with its last chunk")
         counts = [chunk.gaps for chunk in line]
         noted = sum(gap.stream is stream for gap in manifest.gaps)
         if counts != sorted(counts) or (counts and counts[-1] != noted):
-            findings.say(
+            findings.add(
                 "listing", f"the gaps of the {stream.name.lower()} stream do not match the gap counts of its chunks"
             )
     if any(chunk.stream not in opening.streams for chunk in chunks):
-        findings.say("listing", "a chunk belongs to a stream that the session does not have")
+        findings.add("listing", "a chunk belongs to a stream that the session does not have")
 
 
 def _check_heads(
@@ -345,38 +345,38 @@ def _check_heads(
     plain = {(chunk.stream, chunk.index): chunk.plain for chunk in chunks}
     headed: dict[int, int] = {}
     if len(heads) != manifest.heads:
-        findings.say("heads", f"there are {len(heads)} heads, but the signed manifest states {manifest.heads}")
+        findings.add("heads", f"there are {len(heads)} heads, but the signed manifest states {manifest.heads}")
     for number, signed in enumerate(heads):
-        head = findings.parsed(f"head {number}", lambda signed=signed: unpack(Head, signed.body))  # type: ignore[misc]
+        head = findings.try_parse(f"head {number}", lambda signed=signed: unpack(Head, signed.body))  # type: ignore[misc]
         if head is None:
             return
         part = f"head {number}"
         if not signed_by(signed, Head, opening.ephemeral, opening.network):
-            findings.say(part, f"the signature of head {number} does not match the session's key")
+            findings.add(part, f"the signature of head {number} does not match the session's key")
         if head.number != number or head.previous != previous or head.session != opening.session or head.at < at:
-            findings.say(part, f"head {number} does not follow from the previous record")
+            findings.add(part, f"head {number} does not follow from the previous record")
         for leaf in head.leaves:
             chunk = by_leaf.get(leaf)
             if chunk is None or chunk.index != headed.get(chunk.stream, 0):
-                findings.say(part, f"head {number} refers to a chunk that is missing from the listing or out of order")
+                findings.add(part, f"head {number} refers to a chunk that is missing from the listing or out of order")
             else:
                 headed[chunk.stream] = chunk.index + 1
         for tail in head.tails:
             held = plain.get((tail.stream, tail.index), 0)
             if held < tail.size:
                 name = f"{tail.stream.name.lower()}/{tail.index}"
-                findings.say(part, f"head {number} attests {tail.size} bytes of {name}, which has only {held}", name)
+                findings.add(part, f"head {number} attests {tail.size} bytes of {name}, which has only {held}", name)
         previous, at = identity(head, opening.network), head.at
     if previous != manifest.last_head:
-        findings.say("heads", "the last head does not match the signed manifest")
+        findings.add("heads", "the last head does not match the signed manifest")
     if manifest.closer is Closer.EPHEMERAL and sum(headed.values()) != len(chunks):
-        findings.say("heads", "the heads do not cover every chunk")
+        findings.add("heads", "the heads do not cover every chunk")
 
 
 def _check_proofs(findings: _Findings, manifest: Manifest, chunks: tuple[Chunk, ...], proofs: bytes) -> None:
     expected = encode([list(proof) for proof in merkle.prove_all([chunk.leaf() for chunk in chunks])])
     if proofs != expected or len(chunks) != manifest.chunk_count:
-        findings.say("proofs", "the inclusion proofs do not match the listed chunks")
+        findings.add("proofs", "the inclusion proofs do not match the listed chunks")
 
 
 def _check_chunk(opening: Opening, chunk: Chunk, read: Read) -> Fault | None:

@@ -91,11 +91,11 @@ class Bench:
         self._outs = [sealing_buffer(bounds.high) for _ in range(workers)]
         self._plains: list[memoryview] = []
 
-    def take_plain(self) -> memoryview:
+    def acquire_buffer(self) -> memoryview:
         """Take a buffer for an open chunk when its first byte arrives. Return it with `release_buffer`."""
         return self._plains.pop() if self._plains else memoryview(mmap.mmap(-1, self.bounds.high))
 
-    def leave_plain(self, buffer: memoryview) -> None:
+    def release_buffer(self, buffer: memoryview) -> None:
         """Return a buffer to the pool."""
         self._plains.append(buffer)
 
@@ -186,9 +186,9 @@ class Writer:
                         break
                 match piece:
                     case Fragment():
-                        await self._take(piece)
+                        await self._add_fragment(piece)
                     case Gap():
-                        self._note(piece)
+                        self._add_gap(piece)
                     case None:
                         pass
                 if trio.current_time() >= self._due():
@@ -216,7 +216,7 @@ class Writer:
         await self._submit(last=True, plain=self._rest)
         await self._before.wait()
 
-    async def _take(self, fragment: Fragment) -> None:
+    async def _add_fragment(self, fragment: Fragment) -> None:
         data = memoryview(fragment.data)
         while data:
             if self.exact and self.cutter.size == self.cutter.target:
@@ -226,7 +226,7 @@ class Writer:
             opened = self._open
             if taken:
                 if opened.plain is None:
-                    opened.plain = self.desk.bench.take_plain()
+                    opened.plain = self.desk.bench.acquire_buffer()
                 if not opened.size:
                     opened.first, opened.since = fragment.first, trio.current_time()
                 opened.plain[opened.size : opened.size + taken] = data[:taken]
@@ -237,7 +237,7 @@ class Writer:
             if cut and not self.exact:
                 await self._submit(last=False)
 
-    def _note(self, gap: Gap) -> None:
+    def _add_gap(self, gap: Gap) -> None:
         if len(self.gaps) >= GAPS_MAX:
             raise TooManyGapsError(
                 f"{GAPS_MAX} gaps in the {self.stream.name.lower()}, the limit of a session: start a new one"
@@ -267,9 +267,9 @@ class Writer:
         if opened.size and trio.current_time() >= opened.since + self.desk.bounds.age_ms / 1000:
             await self._submit(last=False)
             return
-        await self._keep(sync=trio.current_time() >= self._synced + SYNC_SECONDS)
+        await self._write_journal(sync=trio.current_time() >= self._synced + SYNC_SECONDS)
 
-    async def _keep(self, *, sync: bool) -> None:
+    async def _write_journal(self, *, sync: bool) -> None:
         try:
             await trio.to_thread.run_sync(self._flush, self._open, sync)
         except OSError as error:
@@ -303,7 +303,7 @@ class Writer:
     async def _submit(self, *, last: bool, plain: Plain | None = None) -> None:
         """Pass the open chunk to the next free worker and start a new one. Give `plain` if it is not in memory."""
         if self._journal is not None and self._journalling:
-            await self._keep(sync=True)
+            await self._write_journal(sync=True)
         self._whole = self._journal is not None and self._journalling
         await self.desk.bench.places.acquire()
         opened, book, before, done = self._open, self._journal, self._before, trio.Event()
@@ -321,10 +321,10 @@ class Writer:
     ) -> None:
         try:
             try:
-                chunk = await self._sealed(seal, before)
+                chunk = await self._run_seal_job(seal, before)
             finally:
                 if opened.plain is not None:
-                    self.desk.bench.leave_plain(opened.plain)
+                    self.desk.bench.release_buffer(opened.plain)
                     opened.plain = None
                 self.desk.bench.places.release()
             await before.wait()
@@ -352,7 +352,7 @@ class Writer:
         except OSError as error:  # the chunk is stored, so recovery ignores this journal
             self.desk.failed(error)
 
-    async def _sealed(self, seal: "_Seal", before: trio.Event) -> Chunk:
+    async def _run_seal_job(self, seal: "_Seal", before: trio.Event) -> Chunk:
         try:
             return await self.desk.bench.work(seal)
         except NoSpaceError as error:

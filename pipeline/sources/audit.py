@@ -119,7 +119,7 @@ class Log:
             if held:
                 with_modifier[what] += 1
 
-    def tell(self, kind: str, **fields: object) -> None:
+    def add(self, kind: str, **fields: object) -> None:
         """Add a separate line with the current time."""
         with self._lock:
             if len(self._lines) >= LINES_MAX:
@@ -210,14 +210,14 @@ class _Hearing:
         self._lost: tuple[Millis, str] | None = None
         self._beat = time.monotonic(), now()
 
-    def answered(self) -> None:
+    def note_response(self) -> None:
         """Note that the server has just responded. Called from a thread."""
         self._beat = time.monotonic(), self._now()
 
     async def begin(self) -> None:
         """Note that all events are subscribed, initially or after a reconnect."""
-        self.answered()
-        await self.look()
+        self.note_response()
+        await self.check_server()
         self._start()
 
     def _start(self) -> None:
@@ -230,27 +230,27 @@ class _Hearing:
         first = self._now() if since is None else since
         self._lost = (self._lost[0] if self._lost else first), reason
 
-    async def look(self) -> None:
+    async def check_server(self) -> None:
         """Start a gap if the server has stalled, or send the open gap if it responds again."""
         at, when = self._beat
         if time.monotonic() - at > SILENT_S:
             self.lose("the X server did not answer", when)
         elif self._lost:
-            await self._missed(when)
+            await self._send_gap(when)
 
-    async def tell(self, *, everything: bool) -> None:
+    async def flush(self, *, everything: bool) -> None:
         """Send the lines of all finished windows."""
         if (fragment := self.log.take(everything=everything)) is not None:
             await self._send.send(fragment)
 
     async def end(self) -> None:
         """Send the remaining lines and any open gap."""
-        await self.tell(everything=True)
+        await self.flush(everything=True)
         if self._lost:
-            await self._missed(self._now())
+            await self._send_gap(self._now())
         self._start()
 
-    async def _missed(self, last: Millis) -> None:
+    async def _send_gap(self, last: Millis) -> None:
         assert self._lost is not None
         first, reason = self._lost
         self._lost = None
@@ -325,8 +325,8 @@ async def _listen(connections: _Connections, hearing: _Hearing, stop: trio.Event
                     with trio.move_on_after(hearing.log.left_s()):
                         await over.wait()
                     if all(event.is_set() for event in heard):
-                        await hearing.look()
-                    await hearing.tell(everything=over.is_set())
+                        await hearing.check_server()
+                    await hearing.flush(everything=over.is_set())
             finally:
                 nursery.cancel_scope.cancel()
                 for connection in connections:
@@ -363,7 +363,7 @@ def _until_lost(watching: Callable[[], None]) -> str | None:
 def _watch_keys(control: Any, keys: Any, log: Log, ready: Callable[[], None]) -> None:
     """Count key and button presses until the connection is closed. RECORD reports them for all clients."""
     if not control.has_extension("RECORD"):
-        log.tell("gap", source="keys", reason="the X server has no RECORD extension: keys and buttons are not recorded")
+        log.add("gap", source="keys", reason="the X server has no RECORD extension: keys and buttons are not recorded")
         return
     classes = {code: key_class(control.keycode_to_keysym(code, 0)) for code in range(8, 256)}
     nothing = (0, 0)
@@ -411,7 +411,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
         for atom in selections:
             view.xfixes_select_selection_input(root, atom, _OWNER_CHANGED)
     else:
-        log.tell(
+        log.add(
             "gap", source="clipboard", reason="the X server has no XFIXES extension: clipboard owners are not recorded"
         )
     shown = 0
@@ -422,7 +422,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
         if window != shown:
             shown = window
             title = {"title": _title(view, window, tracker, titles.only)} if titles else {}
-            log.tell("focus", **_owner(view, window), **title)
+            log.add("focus", **_owner(view, window), **title)
 
     look()
     view.sync()
@@ -432,7 +432,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
         while not view.pending_events():
             if not select.select([view.fileno()], [], [], BEAT_S)[0]:
                 view.sync()
-            hearing.answered()
+            hearing.note_response()
         event = view.next_event()
         if tracker is not None:
             tracker.update(event)
@@ -440,7 +440,7 @@ def _watch_windows(view: Any, hearing: _Hearing, ready: Callable[[], None], *, t
             look()
         elif clipboard and event.type == view.extension_event.SetSelectionOwnerNotify[0]:
             owner = getattr(event.owner, "id", event.owner)
-            log.tell("clipboard", selection=selections.get(event.selection, "other"), **_owner(view, owner))
+            log.add("clipboard", selection=selections.get(event.selection, "other"), **_owner(view, owner))
 
 
 def _owner(view: Any, window: int) -> dict[str, object]:

@@ -72,20 +72,20 @@ class Steering:
 
     def keyframe(self) -> None:
         """Request an immediate keyframe."""
-        self._ask(KEYFRAME)
+        self._request(KEYFRAME)
 
     def pace(self, fps: int) -> None:
         """Limit the frame rate to `fps`, from 1 to 60. The limit also applies to later screen processes."""
         self._fps = fps
-        self._ask(fps)
+        self._request(fps)
 
     def connect(self, fd: int | None) -> None:
         """Set the pipe to which requests are written. Called by `capture`."""
         self._fd = fd
         if self._fps is not None:
-            self._ask(self._fps)
+            self._request(self._fps)
 
-    def _ask(self, wish: int) -> None:
+    def _request(self, wish: int) -> None:
         if self._fd is not None:
             with suppress(BrokenPipeError, BlockingIOError):  # the process has exited, or its pipe is full
                 os.write(self._fd, bytes((wish,)))
@@ -215,7 +215,7 @@ async def capture(
     while True:
         sent = outlet.sent
         reason = await _run(command, outlet, stop, steered, bounds, on_start)
-        outlet.lost(reason, away=outlet.away)
+        outlet.start_gap(reason, away=outlet.away)
         if stop.is_set():
             break
         if outlet.sent > sent:
@@ -254,20 +254,20 @@ class _Outlet:
         self.sent, self.seen = 0, trio.current_time()
         """The number of frames sent, and the time of the last one."""
 
-    def lost(self, reason: str, *, away: bool = False) -> None:
+    def start_gap(self, reason: str, *, away: bool = False) -> None:
         """Note that frames are missing, unless `reason` is empty. The gap reports the last of several reasons."""
         if reason:
             self.reason, self.away = reason, away
             self._view.missing(reason)
 
-    async def take(self, message: ScreenMessage) -> None:
+    async def handle(self, message: ScreenMessage) -> None:
         """Handle a message from the screen process."""
         match message.kind:
             case MessageKind.EPOCH:
                 self._beginning, self._number = message.body, 0
             case MessageKind.LOST:
                 self.patient |= Flag.SEEN in message.flags  # a frame still in the encoder counts as a successful start
-                self.lost(message.body.decode(errors="replace"), away=True)
+                self.start_gap(message.body.decode(errors="replace"), away=True)
             case MessageKind.PICTURE:
                 ago = time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000 - message.at
                 at = Millis(max(self._last + 1, self._now() - ago))
@@ -343,7 +343,7 @@ async def _read(stdout: trio.abc.ReceiveStream, inbox: Inbox, outlet: _Outlet, b
             return ""
         try:
             for message in inbox.feed(bytes(data)):
-                await outlet.take(message)
+                await outlet.handle(message)
         except MalformedVideoError as problem:
             return str(problem)
         if outlet.away and not outlet.sent and not outlet.patient:

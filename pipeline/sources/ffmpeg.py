@@ -68,13 +68,13 @@ class Program:
                 try:
                     left = left[os.write(self._in, left) :]
                 except BrokenPipeError as error:
-                    raise FfmpegError(self._complaint()) from error
+                    raise FfmpegError(self._last_error()) from error
             if readable:
                 data = os.read(self._out, READ_BYTES)
                 if not data:
-                    raise FfmpegError(self._complaint())
+                    raise FfmpegError(self._last_error())
                 self._pending += data
-                ready += [(self._times.popleft(), stream) for stream in self._pictures()]
+                ready += [(self._times.popleft(), stream) for stream in self._take_frames()]
             if not (left or readable):
                 break
         return ready
@@ -85,7 +85,7 @@ class Program:
         self._process.communicate()
         os.close(self._said)
 
-    def _pictures(self) -> list[bytes]:
+    def _take_frames(self) -> list[bytes]:
         """Return the complete frames received, with start codes instead of length prefixes."""
         found = list[bytes]()
         while len(self._pending) >= self._skip + _TAG:
@@ -104,7 +104,7 @@ class Program:
             self._skip = 0
         return found
 
-    def _complaint(self) -> str:
+    def _last_error(self) -> str:
         self._process.wait()
         said = os.pread(self._said, READ_BYTES, 0).decode(errors="replace")
         lines = [line.strip() for line in said.splitlines() if line.strip()]

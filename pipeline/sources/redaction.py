@@ -34,7 +34,7 @@ class Shield:
         self._windows = WindowTracker(self._connection, hidden)
         self._covered, self._lingering = set[Rect](), dict[Rect, int]()
         """The areas covered now, and previously covered areas with their expiry times."""
-        self._lay(0)
+        self._update_layout(0)
 
     def close(self) -> None:
         """Close the connection."""
@@ -44,25 +44,25 @@ class Shield:
     def cover(self, grab: Callable[[], Any], x: int, y: int) -> Any:
         """Grab a frame whose top left corner is at x, y on the screen, and cover everything that must be hidden."""
         try:
-            self._listen()
+            self._process_events()
             picture = grab()
-            self._listen()
+            self._process_events()
         except (error.ConnectionClosedError, OSError) as problem:
             raise NoXServerError(f"the X server of {self._name} has gone") from problem
         zones = [Rect(left, top, left + width, top + height) for left, top, width, height in self._hidden.zones]
         paint(picture, [place.moved(-x, -y) for place in (*self._covered, *self._lingering, *zones)])
         return picture
 
-    def _listen(self) -> None:
+    def _process_events(self) -> None:
         """Process all pending events, recording each intermediate layout."""
         self._connection.sync()
         now = time.monotonic_ns() // 1_000_000
         self._lingering = {place: until for place, until in self._lingering.items() if until > now}
         while self._connection.pending_events():
             if self._windows.update(self._connection.next_event()):
-                self._lay(now)
+                self._update_layout(now)
 
-    def _lay(self, now: int) -> None:
+    def _update_layout(self, now: int) -> None:
         covered = {*self._windows.stack.covers(SCREEN)}
         self._lingering |= {place.rounded(): now + LINGER_MS for place in self._covered - covered}
         self._covered = covered

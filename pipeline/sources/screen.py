@@ -160,7 +160,7 @@ class WaylandScreen(Compositor):
     def __init__(self, path: str, part: Portion) -> None:
         super().__init__(path, part)
         self._taken = _copied(self.pixels())
-        self.again()
+        self.request_frame()
 
     def grabber(self, _area: Area) -> "WaylandScreen":
         """Return this object, which grabs its own frames."""
@@ -171,7 +171,7 @@ class WaylandScreen(Compositor):
         while self.changed() or (self._taken.width, self._taken.height) != (self.area().width, self.area().height):
             self.wait()
             self._taken = _copied(self.pixels())
-            self.again()
+            self.request_frame()
         return self._taken
 
     def is_dark(self, _area: Area) -> bool:
@@ -278,7 +278,7 @@ class Reel:
         """Whether nothing of this segment has been sent yet."""
         return not self._parameters
 
-    def look(self) -> bool:
+    def grab(self) -> bool:
         """Grab a frame and return whether it differs from the previous one."""
         frame = self._grabber.grab()
         last, self._last = self._last, frame
@@ -293,7 +293,7 @@ class Reel:
         """Encode and send the last frame, grabbed at time `at`, preceded by a segment header if it needs one."""
         if self._picture is None:
             assert self._last is not None
-            self._picture = self._converted(self._last)
+            self._picture = self._convert(self._last)
         overdue = at - self._keyed >= KEY_MS or self._since_key >= KEY_PICTURES
         key = not self._parameters or overdue or Flag.KEY in flags
         for ms, stream in self._encoder.encode(self._picture, at - self._begun, key=key):
@@ -316,7 +316,7 @@ class Reel:
         self._light = at
         return False
 
-    def _converted(self, frame: av.VideoFrame) -> av.VideoFrame:
+    def _convert(self, frame: av.VideoFrame) -> av.VideoFrame:
         if (frame.width, frame.height) != self._size:
             frame = filtered(frame, f"pad={self._size[0]}:{self._size[1]}")
         return frame.reformat(format="yuv420p", dst_colorspace="ITU709", dst_color_range="MPEG", threads=1)
@@ -357,7 +357,7 @@ class Camera:
                     self._watch(view)
             except (NoDisplayError, FfmpegError, av.FFmpegError) as problem:
                 # If the server is already known to be gone, keep the original reason.
-                self._lose(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
+                self._report_gap(self._why if self._lost and isinstance(problem, NoXServerError) else str(problem))
                 wait = BACKOFF_S[0] if self._at > before else min(2 * wait, BACKOFF_S[1])
                 self._wishes.wait(wait)
 
@@ -377,16 +377,16 @@ class Camera:
                         reel = Reel(view, self._encoder, self._wishes.fps)
                     fresh = reel.is_fresh
                     due = fresh or last or self._wishes.key or begun + again - self._at >= STILL_MS
-                    new = (changed or due or begun < doubtful) and reel.look()
+                    new = (changed or due or begun < doubtful) and reel.grab()
                     at = clock()  # the frame shows nothing later than this
                     if view.area() != area:
                         continue  # the size of that frame is unknown
-                if self._missed(at):
+                if self._detect_gap(at):
                     continue
                 if new and not changed and not fresh:
                     doubtful = at + DOUBT_MS
                 if new or due:
-                    self._take(reel, at, new=new, last=last)
+                    self._send_frame(reel, at, new=new, last=last)
                 if last:
                     return
                 if not new and reel.has_been_dark(at):
@@ -402,35 +402,35 @@ class Camera:
         """Wait for the next change, as far as the frame rate allows, or until the next poll is due."""
         if (early := self._paced - AHEAD * interval - clock()) > 0:
             self._wishes.wait(early / 1000)
-        if (news := view.news()) is not None:
+        if (news := view.change_fd()) is not None:
             self._wishes.wait((until - DRAWN_MS - clock()) / 1000, news)
         self._wishes.wait(DRAWN_MS / 1000)
 
-    def _take(self, reel: Reel, at: int, *, new: bool, last: bool) -> None:
+    def _send_frame(self, reel: Reel, at: int, *, new: bool, last: bool) -> None:
         wanted = Flag(Flag.CHANGED * new | Flag.KEY * self._wishes.key | Flag.LAST * last)
         self._wishes.key = self._lost = False
         with self._during("the recorder did not take its pictures"):
             reel.encode(at, wanted, self._tell)
         self._at, self._awake, self._slowest = at, clock(time.CLOCK_MONOTONIC), (0, "")
 
-    def _missed(self, at: int) -> bool:
+    def _detect_gap(self, at: int) -> bool:
         """Report a gap if too much time has passed since the last frame, and return whether there was one."""
         if self._lost or not self._at or at - self._at < MISSING_MS:
             return False
         asleep = at - self._at - (clock(time.CLOCK_MONOTONIC) - self._awake)
         busy = self._slowest[1] or "the machine was too busy to look at the screen"
-        self._lose("the machine was suspended" if asleep >= MISSING_MS else busy)
+        self._report_gap("the machine was suspended" if asleep >= MISSING_MS else busy)
         return True
 
     def _wait_for_light(self, view: XScreen | WaylandScreen, reel: Reel) -> None:
         """Report a gap instead of sending frames while the screen is black."""
         while (
-            not self._wishes.stopped and view.area() == reel.area and not (reel.look() and not view.is_dark(reel.area))
+            not self._wishes.stopped and view.area() == reel.area and not (reel.grab() and not view.is_dark(reel.area))
         ):
-            self._lose("the screen is all black: switched off, locked, or hidden from X programs")
+            self._report_gap("the screen is all black: switched off, locked, or hidden from X programs")
             self._wishes.wait(STILL_MS / 1000)
 
-    def _lose(self, reason: str) -> None:
+    def _report_gap(self, reason: str) -> None:
         self._lost, self._why = True, reason
         self._tell(ScreenMessage(MessageKind.LOST, clock(), reason.encode(), Flag(Flag.SEEN * bool(self._at))))
 

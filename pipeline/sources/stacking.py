@@ -112,7 +112,7 @@ class WindowTracker:
 
     def update(self, event: Any) -> bool:
         """Process an event, and return whether the stack may have changed."""
-        self._hear(event)
+        self._handle_event(event)
         if self._examine() or event.type in {X.DestroyNotify, X.ReparentNotify}:
             self._decide()
             return True
@@ -120,7 +120,7 @@ class WindowTracker:
 
     def visible_title(self, window: int) -> str | None:
         """Read the current title of a window; None if it has none, is covered or is unknown."""
-        self._doubt(window, _Doubt.ALL)
+        self._mark_stale(window, _Doubt.ALL)
         self._examine()
         self._decide()
         one = self.stack.windows.get(self._within.get(window, window))
@@ -130,7 +130,7 @@ class WindowTracker:
 
     # ------------------------------------------------------------------ X events
 
-    def _hear(self, event: Any) -> None:
+    def _handle_event(self, event: Any) -> None:
         windows, here = self.stack.windows, getattr(event, "event", None) == self._root
         number = int(getattr(getattr(event, "window", None), "id", 0))
         if event.type == X.DestroyNotify:
@@ -142,7 +142,7 @@ class WindowTracker:
         elif event.type in {X.DestroyNotify, X.ReparentNotify} and here:
             windows.pop(number, None)
             if event.type == X.ReparentNotify:
-                self._doubt(int(event.parent.id), _Doubt.ALL)
+                self._mark_stale(int(event.parent.id), _Doubt.ALL)
         elif event.type == X.ConfigureNotify and here and number in windows:
             former, place = windows[number].place, _outer(event)
             windows[number].place = place
@@ -154,11 +154,11 @@ class WindowTracker:
         elif event.type in {X.MapNotify, X.UnmapNotify} and here and number in windows:
             self._show(windows[number], shown=event.type == X.MapNotify)
         elif event.type == X.PropertyNotify:
-            self._doubt(number, self._telling.get(event.atom, _Doubt(0)))
+            self._mark_stale(number, self._telling.get(event.atom, _Doubt(0)))
         elif event.type in {X.CreateNotify, X.DestroyNotify, X.ReparentNotify} and not here:
-            self._doubt(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Doubt.ALL)
+            self._mark_stale(int(event.event.id if event.type != X.CreateNotify else event.parent.id), _Doubt.ALL)
         elif (shaped := getattr(event, "affected_window", None)) is not None:
-            self._doubt(int(shaped.id), _Doubt.SHAPE)
+            self._mark_stale(int(shaped.id), _Doubt.SHAPE)
 
     def _show(self, one: _Window, *, shown: bool) -> None:
         one.is_shown = shown
@@ -166,7 +166,7 @@ class WindowTracker:
         if shown and one.facts.is_popup:  # programs reuse these for other owners
             one.inherited, one.focus = False, 0
 
-    def _doubt(self, window: int, what: _Doubt) -> None:
+    def _mark_stale(self, window: int, what: _Doubt) -> None:
         """Mark a window, or the top-level window that contains it, to be queried again."""
         if (one := self.stack.windows.get(self._within.get(window, window))) is not None:
             one.doubt |= what

@@ -68,10 +68,10 @@ class Viewport:
         try:
             self._screen = self._connection.screen()
             self._root = self._screen.root
-            self._visible()
+            self._check_depth()
             self._window = self._chosen_window()
             self._drawn = self._root if self._window is None else self._window
-            self._listen()
+            self._subscribe()
         except error.XError as problem:
             self.close()
             raise NoDisplayError(f"what {display} shows cannot be looked at: {problem}") from problem
@@ -92,24 +92,24 @@ class Viewport:
     def area(self) -> Area:
         """Return the current geometry of the recorded part."""
         if self._part.window or self._part.monitor:
-            with self._explaining():
+            with self._translate_errors():
                 self._connection.sync()  # a frame that was just grabbed may already show whatever replaced it
-        self._hear()
+        self._process_events()
         if self._area is None:
-            with self._explaining():
+            with self._translate_errors():
                 self._area = self._measure()
         return self._area
 
     def whole(self) -> Area:
         """Return the area of the whole screen."""
-        with self._explaining():
+        with self._translate_errors():
             shape = self._root.get_geometry()
             return Area(0, 0, shape.width, shape.height)
 
     def changed(self) -> bool:
         """Return whether the content may have changed since the last call. Always True without damage reports."""
-        self._hear()
-        with self._explaining():
+        self._process_events()
+        with self._translate_errors():
             was_damaged, self._damaged = self._damaged, self._damage is None
             if was_damaged and self._damage is not None:
                 self._connection.damage_subtract(self._damage)
@@ -119,12 +119,12 @@ class Viewport:
             moved, self._pointer = place != self._pointer, place
         return was_damaged or moved
 
-    def news(self) -> int | None:
+    def change_fd(self) -> int | None:
         """Return a descriptor that becomes readable on the next change, or None if a change is already pending."""
-        self._hear()
+        self._process_events()
         return None if self._damaged else int(self._connection.fileno())
 
-    def _explaining(self) -> "Explaining":
+    def _translate_errors(self) -> "Explaining":
         return Explaining(self.name)
 
     def belongs_to_wayland(self) -> bool:
@@ -133,7 +133,7 @@ class Viewport:
             name.startswith("XWAYLAND") for name in self._outputs()
         )
 
-    def _visible(self) -> None:
+    def _check_depth(self) -> None:
         """Raise NoDisplayError if the colour depth cannot be captured."""
         screen = self._screen
         if screen.root_depth not in DEPTHS:
@@ -149,7 +149,7 @@ class Viewport:
             for output in found.outputs:
                 yield self._connection.xrandr_get_output_info(output, found.config_timestamp).name
 
-    def _listen(self) -> None:
+    def _subscribe(self) -> None:
         """Subscribe to changes of size, monitors and content."""
         connection = self._connection
         self._root.change_attributes(event_mask=X.StructureNotifyMask)
@@ -159,10 +159,10 @@ class Viewport:
             connection.damage_query_version()
             self._damage = self._drawn.damage_create(damage.DamageReportNonEmpty)
 
-    def _hear(self) -> None:
+    def _process_events(self) -> None:
         """Process pending X events."""
         connection = self._connection
-        with self._explaining():
+        with self._translate_errors():
             while connection.pending_events():
                 event = connection.next_event()
                 if self._damage is not None and event.type == connection.extension_event.DamageNotify:
@@ -179,9 +179,9 @@ class Viewport:
         window = 0 if self._window is None else int(self._window.id)
         if window and self._window.get_attributes().map_state != X.IsViewable:
             raise NoDisplayError(f"the window “{self._part.window}” is hidden or minimised: bring it back")
-        return self._sized(Area(0, 0, shape.width, shape.height, window))
+        return self._check_size(Area(0, 0, shape.width, shape.height, window))
 
-    def _sized(self, area: Area) -> Area:
+    def _check_size(self, area: Area) -> Area:
         if min(area.width, area.height) < SIDE_MIN:
             raise NoDisplayError(
                 f"{self.name} shows {area.width}×{area.height} pixels, which is no picture: "
@@ -195,7 +195,7 @@ class Viewport:
         self._identity = self._identity or chosen(known, self._part.monitor, self.name).name
         for one in known:
             if one.name == self._identity:
-                return self._sized(Area(one.x, one.y, one.width, one.height))
+                return self._check_size(Area(one.x, one.y, one.width, one.height))
         raise NoDisplayError(f"the monitor {self._identity} is disconnected or switched off")
 
     def _chosen_window(self) -> Any:

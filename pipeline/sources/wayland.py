@@ -75,12 +75,12 @@ class WaylandSession:
         try:
             self._socket.connect(path)
             self._send(_DISPLAY, 1, struct.pack("=I", _REGISTRY))
-            self._round()
+            self._round_trip()
             self._bind()
             for number in self._globals.get(OUTPUT, ()):
-                self._outputs[self._bound(OUTPUT, number)] = ("", 0)
-            self._round()
-            self._output = self._chosen(portion)
+                self._outputs[self._bind_global(OUTPUT, number)] = ("", 0)
+            self._round_trip()
+            self._output = self._select_output(portion)
             self._begin()
         except OSError as problem:
             self.close()
@@ -107,13 +107,13 @@ class WaylandSession:
     def _begin(self) -> None:
         """Start work once the globals are bound and the monitor is selected. A hook for subclasses."""
 
-    def _bound(self, interface: str, number: int) -> int:
+    def _bind_global(self, interface: str, number: int) -> int:
         new = self._new()
         wanted = packed_text(interface) + struct.pack("=II", self.wanted[interface], new)
         self._send(_REGISTRY, 0, struct.pack("=I", number) + wanted)
         return new
 
-    def _chosen(self, portion: Portion) -> int:
+    def _select_output(self, portion: Portion) -> int:
         if portion.window:
             raise NoDisplayError("a single window cannot be recorded in a Wayland session: record a monitor")
         outputs = {name or str(number): new for number, (new, (name, _)) in enumerate(self._outputs.items(), 1)}
@@ -134,19 +134,19 @@ class WaylandSession:
         self._objects += 1
         return self._objects
 
-    def _round(self) -> None:
+    def _round_trip(self) -> None:
         """Wait until the compositor has processed all requests (a round trip)."""
         asked = self._new()
         self._send(_DISPLAY, 0, struct.pack("=I", asked))
         self._awaited = asked
         while self._awaited:
-            self._hear(wait=True)
+            self._process_events(wait=True)
 
     def _send(self, thing: int, opcode: int, body: bytes = b"", *fds: int) -> None:
         message = struct.pack("=II", thing, (8 + len(body)) << 16 | opcode) + body
         socket.send_fds(self._socket, [message], fds)
 
-    def _hear(self, *, wait: bool) -> None:
+    def _process_events(self, *, wait: bool) -> None:
         """Process the compositor's events. With `wait`, block until at least some data arrives."""
         while wait or select.select([self._socket], [], [], 0)[0]:
             try:
@@ -195,24 +195,24 @@ class Compositor(WaylandSession):
 
     def area(self) -> Area:
         """Return the size of the upright frame."""
-        self._hear(wait=False)
+        self._process_events(wait=False)
         _, width, height, _ = self._shape
         turned = self._outputs[self._output][1] % 2
         return Area(0, 0, *((height, width) if turned else (width, height)))
 
     def changed(self) -> bool:
         """Return whether the compositor has made a new copy."""
-        self._hear(wait=False)
+        self._process_events(wait=False)
         return self._ready
 
-    def news(self) -> int | None:
+    def change_fd(self) -> int | None:
         """Return a descriptor that becomes readable with the next copy, or None if one is ready."""
         return None if self._ready else self._socket.fileno()
 
     def wait(self) -> None:
         """Wait until a copy is ready."""
         while not self._ready:
-            self._hear(wait=True)
+            self._process_events(wait=True)
 
     def pixels(self) -> Pixels:
         """Return the current copy. It is valid until the next one is requested."""
@@ -223,22 +223,22 @@ class Compositor(WaylandSession):
         filters += [TURNS[transform]] if transform else []
         return Pixels(memoryview(self._memory), width, height, stride, FORMATS[form], ",".join(filters))
 
-    def again(self) -> None:
+    def request_frame(self) -> None:
         """Request another copy as soon as something changes."""
-        self._ask()
+        self._request_copy()
 
     def _bind(self) -> None:
         if not self._globals[SCREENCOPY]:
             raise ScreencopyUnavailableError(
                 f"the compositor of {self._name} does not support screen capture: {X_SESSION}"
             )
-        self._shm, self._manager = (self._bound(name, self._globals[name][0]) for name in (SHM, SCREENCOPY))
+        self._shm, self._manager = (self._bind_global(name, self._globals[name][0]) for name in (SHM, SCREENCOPY))
 
     def _begin(self) -> None:
-        self._ask()
+        self._request_copy()
         self.wait()
 
-    def _ask(self) -> None:
+    def _request_copy(self) -> None:
         self._ready, self._flipped, self._frame = False, False, self._new()
         self._send(self._manager, 0, struct.pack("=IiI", self._frame, 1, self._output))
 
@@ -279,7 +279,7 @@ class Compositor(WaylandSession):
             if self._failures > FAILURES:
                 raise NoDisplayError(f"the monitor of {self._name} shows nothing: it is switched off")
             if self._failures:  # the output may have been resized
-                self._ask()
+                self._request_copy()
 
 
 def packed_text(text: str) -> bytes:

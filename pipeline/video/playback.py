@@ -190,9 +190,9 @@ class _Track:
         """The parameter sets to insert before each keyframe, by sample number."""
         self.entries = list(dict.fromkeys(epoch.entry for epoch in samples.epochs))
         if len(self.entries) > 1 and all(entry[4:8] in H264 for entry in self.entries):
-            self._bring_sets()
+            self._inline_parameter_sets()
 
-    def _bring_sets(self) -> None:
+    def _inline_parameter_sets(self) -> None:
         """Put the parameter sets before every keyframe and keep one sample entry. Decoders need nothing else."""
         samples = self.samples
         for epoch, after in itertools.zip_longest(samples.epochs, samples.epochs[1:]):
@@ -229,7 +229,7 @@ class _Track:
             return part[place - begins : place - begins + size]
 
         for first, after in self._bounds():
-            yield self._joined(first, after, piece)
+            yield self._read_samples(first, after, piece)
 
     def source(self) -> Callable[[int, int], memoryview]:
         """Return a random-access reader that caches its last part, so that each concurrent viewer has its own cache."""
@@ -248,9 +248,9 @@ class _Track:
         """Return the bytes of one chunk, using a reader from `source`."""
         chunks = self.samples.chunks
         after = chunks[number + 1] if number + 1 < len(chunks) else len(self.samples.sizes)
-        return self._joined(chunks[number], after, piece)
+        return self._read_samples(chunks[number], after, piece)
 
-    def _joined(self, first: int, after: int, piece: Callable[[int, int], bytes | memoryview]) -> bytes:
+    def _read_samples(self, first: int, after: int, piece: Callable[[int, int], bytes | memoryview]) -> bytes:
         """Return a range of samples as stored in the MP4. `piece` reads the recording by offset and maximum size."""
         samples, pieces = self.samples, list[bytes | memoryview]()
         for number in range(first, after):
@@ -267,7 +267,7 @@ class _Track:
                 place, size = place + len(some), size - len(some)
         return b"".join(pieces)
 
-    def spelled(self, number: int, begins: int, before: int) -> bytes:
+    def encode(self, number: int, begins: int, before: int) -> bytes:
         """Encode the `trak` box. `begins` is the movie's start in ms, and `before` is the offset of the first chunk."""
         samples, is_video = self.samples, self.samples.handler == _VIDEO
         delay, lasts = self.ms(samples.begins) - begins, self.ms(samples.ends - samples.begins)
@@ -330,7 +330,7 @@ class _Track:
 def _moov(tracks: Sequence[_Track], begins: int, before: int, marks: bytes) -> bytes:
     lasts = struct.pack(">Q", _lasts(tracks, begins))
     head = box(b"mvhd", 1 << 24, bytes(16), MS, lasts, 0x10000, 0x1000000, bytes(8), MATRIX, bytes(24), len(tracks) + 1)
-    return box(b"moov", head, *(track.spelled(number, begins, before) for number, track in enumerate(tracks, 1)), marks)
+    return box(b"moov", head, *(track.encode(number, begins, before) for number, track in enumerate(tracks, 1)), marks)
 
 
 def _marks(chapters: Mapping[int, str]) -> bytes:

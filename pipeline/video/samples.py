@@ -199,7 +199,7 @@ class Samples:
         if self.silence and each and missing * MS > _GAP_MS * self.scale:
             left = min((missing + each // 2) // each, -(-(time - self.ends) // each))
             while left > 0:
-                self.make_room(1)
+                self.reserve(1)
                 count = min(left, SAMPLES_MAX - len(self.sizes))
                 left -= count
                 self._last = self.ends + (count - 1) * each
@@ -210,7 +210,7 @@ class Samples:
                 self.places.extend([NOWHERE] * count)
         self.durations[-1] = time - self._last
 
-    def make_room(self, count: int) -> None:
+    def reserve(self, count: int) -> None:
         """Free space for `count` samples by dropping those before the requested part. Raises MalformedVideoError."""
         if len(self.sizes) + count > SAMPLES_MAX and self._part is not None and self.sizes:
             since, until = self._part
@@ -364,7 +364,7 @@ def read(parts: Iterable[bytes], starts: Mapping[int, int], part: tuple[int, int
                 for time, run, at in _runs(moof[1], moof[0], began, samples.epochs[-1].defaults):
                     if at < place or at + sum(run.sizes) > place + size:
                         raise MalformedVideoError("a fragment refers to bytes outside its mdat box")
-                    samples.make_room(len(run.sizes))
+                    samples.reserve(len(run.sizes))
                     samples.add(time, run, at)
                 moof = 0, b""
             elif name == b"ftyp":

@@ -173,12 +173,12 @@ async def _lateness(folder: Path) -> list[float]:
             )
             made = [] if slot == 1 else _openings(250 * slot, 250, nonces)
             name, payload = await builder.build(terms, made)
-            await builder.judge(terms, name, payload)
+            await builder.validate(terms, name, payload)
             payloads.append((terms, name, payload))
             parent = name
         nursery.start_soon(watch)
         for terms, name, payload in payloads:
-            await executor.judge(terms, name, payload)
+            await executor.validate(terms, name, payload)
         nursery.cancel_scope.cancel()
     return late
 
@@ -209,7 +209,7 @@ def _year(folder: Path, count: int) -> tuple[float, float, float, float]:
         grown = rows.size() - before
         pruning.LEAST_BYTES = 0
         pruned = pruning.Pruning(evm, rows)
-        pruned.wanted(0, YEAR_BLOCKS + 1)
+        pruned.request(0, YEAR_BLOCKS + 1)
         while pruned.pause_s is not None:
             pruned.work()
         stays = rows.size() - before

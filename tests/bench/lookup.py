@@ -69,7 +69,7 @@ class Network:
     def _ours(self, at: int, contacts: Sequence[int]) -> Table:
         made = Table(self.by_place[at], RoutingLimits(bucket=K))
         for contact in contacts:
-            made.seen(START, self.by_place[contact])
+            made.on_response(START, self.by_place[contact])
         return made
 
     def closest(self, at: int, target: int) -> list[NodeId]:

@@ -31,13 +31,13 @@ async def _idle(folder: Path) -> tuple[list[tuple[int, float, float]], dict[str,
         with trio.fail_after(JOIN_S):
             while not net.said or len(net.said) < NODES or len(net.said[0]["peers"]) < NODES - 1:
                 await trio.sleep(2)
-                await net.look()
+                await net.refresh()
         await trio.sleep(QUIET_S)
         before, began = [cpu_of(one.running.pid) for one in net.nodes], trio.current_time()
         await trio.sleep(WATCHED_S)
         watched = trio.current_time() - began
         cpu = [100 * (cpu_of(one.running.pid) - at) / watched for one, at in zip(net.nodes, before, strict=True)]
-        await net.look()
+        await net.refresh()
         peers = [len(net.said[one.number]["peers"]) for one in net.nodes]
         memory = [_resident_mb(one.running.pid) for one in net.nodes]
         return list(zip(peers, cpu, memory, strict=True)), await trio.to_thread.run_sync(_starts, net)

@@ -78,7 +78,7 @@ class OurNode:
         """Answer until stdin ends."""
         async with trio.open_nursery() as self.nursery:
             (address,) = await self.nursery.start(self.host.run)
-            await self.host.ask(Subscribe(TOPIC))
+            await self.host.request(Subscribe(TOPIC))
             say({"address": f"{self.me.hex()}@{address.hex()}"})
             await obey(self)
             self.nursery.cancel_scope.cancel()
@@ -126,12 +126,12 @@ class OurNode:
         return None
 
     async def _publish(self, message: bytes) -> None:
-        said = await self.host.ask(Publish(TOPIC, message))
+        said = await self.host.request(Publish(TOPIC, message))
         assert not isinstance(said, GossipRefused), said
 
     async def fill(self, _request: Mapping[str, Any]) -> object:
         """Fill the table by looking ourselves up; how many contacts it has."""
-        await self.host.ask(Bootstrap())
+        await self.host.request(Bootstrap())
         return len(self.peer.dht.table)
 
     async def put(self, request: Mapping[str, Any]) -> object:
@@ -139,14 +139,14 @@ class OurNode:
         body = f"the value of {request['name']}".encode()
         value = NamedValue(self.me, request["name"].encode(), 1, Millis(self.clock.now() + HOUR_MS), body)
         key = key_of(self.me, value.name)
-        done = await self.host.ask(PutValue(key, write(self.keys, NETWORK, value)))
+        done = await self.host.request(PutValue(key, write(self.keys, NETWORK, value)))
         assert isinstance(done, ValuePut), done
         return {"address": key.hex(), "kept": done.stored}
 
     async def get(self, request: Mapping[str, Any]) -> object:
         """Get a value."""
         began = time.perf_counter()
-        got = await self.host.ask(GetValue(bytes.fromhex(request["address"])))
+        got = await self.host.request(GetValue(bytes.fromhex(request["address"])))
         ms = 1000 * (time.perf_counter() - began)
         assert isinstance(got, ValueFound), got
         if got.value is None:

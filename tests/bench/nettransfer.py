@@ -138,7 +138,7 @@ async def _measure(folder: Path, rounds: int) -> dict[str, list[tuple[float, ...
                     for _ in range(REPLICAS):
                         kept.clear()
                         await ways[name]()
-                        came = files.arrived(NAME) if name == DISK else sum(map(len, kept))
+                        came = files.partial_size(NAME) if name == DISK else sum(map(len, kept))
                         if came != BYTES:
                             raise RuntimeError(f"received {came} bytes instead of {BYTES}")
                     wall = time.perf_counter() - began

@@ -142,7 +142,7 @@ def _files(folder: Path) -> Iterator[int]:
 
 
 async def _signed_in(tab: Browser, where: str, home: Home) -> None:
-    await tab.show(f"{where}/link/{Accounts(home.web).link('operator')}")
+    await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
     await tab.run("document.querySelector('main button').click()")
     with trio.fail_after(60):
         while await tab.run("return location.pathname") != "/":

@@ -69,7 +69,7 @@ def _month() -> Hall:
     hall.earn(1, ME, 50)
     usual = hall.head
     layer = _Layer(hall.evm._rows)
-    vm: Any = hall.evm._on_top(
+    vm: Any = hall.evm._child_vm(
         layer, usual, timestamp=LAW.began_s + LAW.slot_s * (SLOTS - 1), parent_beacon_block_root=bytes(32)
     )
     holders = [Address(keccak256(b"holder %d" % number)[:20]) for number in range(HOLDERS)]

@@ -69,7 +69,7 @@ async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
 
         async def cpu_s(task: ChunkMoving) -> float:
             before = time.process_time()
-            assert await task.once() == 0
+            assert await task.run_once() == 0
             return time.process_time() - before
 
         def started() -> ChunkMoving:
@@ -90,5 +90,5 @@ async def _measure(out: Path, rounds: int) -> dict[str, list[float]]:
             subfolder.rename(home.moved / subfolder.name)
         # A dossier never moves, so the home stays over its limit, which is the expensive case.
         chunks_of(home).put(Digest(blake3(b"dossier").digest()), memoryview(b"dossier"))
-        home.choose({"store_chunks_here_gb": 0})
+        home.write_settings({"store_chunks_here_gb": 0})
         return figures | {"moved": await measured()}

@@ -34,7 +34,7 @@ async def _paid(asked: Tron, outbox: TronOutbox, token: Address, key: bytes, num
     """Milliseconds of one payment; its journal is on the disk before it is sent."""
     began, me = perf_counter(), address_of(key)
     data = routers.call("transfer(address,uint256)", PAYEE, 1)
-    (has, prices, newest), tried = await together(partial(asked.standing, me), partial(asked.view, token, data, me))
+    (has, prices, newest), tried = await together(partial(asked.fetch_context, me), partial(asked.view, token, data, me))
     limit = limit_of(tried.energy, prices)
     raw = draft(ContractCall(me, token, data), newest.ref, newest.time + number, newest.time + 600_000, limit)
     fee_of(raw, has, prices, energy=tried.energy)

@@ -66,9 +66,9 @@ def rows_of(offered: Offered) -> dict[Any, bytes]:
 def caught_up(stay: Stay, rows: dict[Any, bytes]) -> ConsensusParticipant:
     """A newcomer with those rows, after it asked the first node for what it lacks."""
     made = again(stay.town, rows)
-    questions = [made.question()]
+    questions = [made.block_locator()]
     while questions:
-        doing = made.answered(stay.town.now, STRANGER, stay.me.participant.answer(questions.pop()))[1]
+        doing = made.on_sync_response(stay.town.now, STRANGER, stay.me.participant.serve_blocks(questions.pop()))[1]
         questions += [one.question for one in carried(stay.town, made, doing) if isinstance(one, FetchBlocks)][:1]
     return made
 

@@ -91,7 +91,7 @@ def carried(town: Town, participant: ConsensusParticipant, doing: list[Doing]) -
     while waiting:
         one = waiting.pop(0)
         if isinstance(one, ExecutePayload):
-            waiting[:0] = participant.executed(town.now, one.call, valid=True)
+            waiting[:0] = participant.on_payload_executed(town.now, one.call, valid=True)
         else:
             out.append(one)
     return out
@@ -99,7 +99,7 @@ def carried(town: Town, participant: ConsensusParticipant, doing: list[Doing]) -
 
 def hear(town: Town, participant: ConsensusParticipant, topic: Topic, record: Any) -> tuple[Acceptance, list[Doing]]:
     data = record if isinstance(record, bytes) else pack(record)
-    heard, doing = participant.hear(town.now, topic, data, STRANGER)
+    heard, doing = participant.on_record(town.now, topic, data, STRANGER)
     return heard, carried(town, participant, doing)
 
 
@@ -270,36 +270,36 @@ def test_an_answer_with_an_invalid_block_is_refused() -> None:
     town.run(6)
     fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
     fresh.start(town.now)
-    answer = unpack(BlockAnswer, town.up[0].participant.answer(fresh.question()))
+    answer = unpack(BlockAnswer, town.up[0].participant.serve_blocks(fresh.block_locator()))
     first = read_block(answer.blocks[0])
     wrong = pack(Block(replace(first.signed, signatures=read_block(answer.blocks[1]).signed.signatures), first.body))
-    heard, doing = fresh.answered(town.now, STRANGER, pack(BlockAnswer((wrong, *answer.blocks[1:]))))
+    heard, doing = fresh.on_sync_response(town.now, STRANGER, pack(BlockAnswer((wrong, *answer.blocks[1:]))))
     assert heard is Acceptance.REJECT
     assert [*map(type, doing)] == [Told]
     for garbage in (b"", b"\x00", pack(BlockAnswer((b"x",)))):
-        heard, doing = fresh.answered(town.now, STRANGER, garbage)
+        heard, doing = fresh.on_sync_response(town.now, STRANGER, garbage)
         assert (heard, len(doing)) == (Acceptance.REJECT, 1)
-    assert fresh.answered(town.now, STRANGER, pack(BlockAnswer(()))) == (Acceptance.ACCEPT, [])
+    assert fresh.on_sync_response(town.now, STRANGER, pack(BlockAnswer(()))) == (Acceptance.ACCEPT, [])
     assert len(fresh.tree) == 1
-    heard, doing = fresh.answered(town.now, STRANGER, pack(answer))
+    heard, doing = fresh.on_sync_response(town.now, STRANGER, pack(answer))
     out = carried(town, fresh, doing)
     assert heard is Acceptance.ACCEPT
     assert fresh.head().id == town.up[0].participant.head().id
-    assert out[-1] == FetchBlocks(STRANGER, fresh.question(fresh.head().id))
+    assert out[-1] == FetchBlocks(STRANGER, fresh.block_locator(fresh.head().id))
 
 
 def test_who_answers_with_what_is_known_is_asked_on_only_while_that_leads_further() -> None:
     town = Town(1)
     town.run(8)
     me = observer(town)
-    blocks = unpack(BlockAnswer, town.up[0].participant.answer(pack_question(town))).blocks
+    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(pack_question(town))).blocks
     once, twice = pack(BlockAnswer(blocks[:3])), pack(BlockAnswer(blocks[:5]))
-    assert me.answered(town.now, STRANGER, once)[1] == [FetchBlocks(STRANGER, me.question(block_name(blocks[2])))]
-    assert me.answered(town.now, STRANGER, once) == (Acceptance.ACCEPT, [])
-    assert len(me.answered(town.now, STRANGER, once)[1]) == 1
-    assert len(me.answered(town.now, STRANGER, twice)[1]) == 1
+    assert me.on_sync_response(town.now, STRANGER, once)[1] == [FetchBlocks(STRANGER, me.block_locator(block_name(blocks[2])))]
+    assert me.on_sync_response(town.now, STRANGER, once) == (Acceptance.ACCEPT, [])
+    assert len(me.on_sync_response(town.now, STRANGER, once)[1]) == 1
+    assert len(me.on_sync_response(town.now, STRANGER, twice)[1]) == 1
     for number in range(2 * REMEMBERED_MAX):
-        me.answered(town.now, NodeId(named(number)), once)
+        me.on_sync_response(town.now, NodeId(named(number)), once)
     assert len(me._catching) == REMEMBERED_MAX
 
 
@@ -308,9 +308,9 @@ def test_an_answer_that_follows_nothing_of_ours_tells_that_its_sender_keeps_no_o
     town.run(8)
     me = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
     me.start(town.now)
-    blocks = unpack(BlockAnswer, town.up[0].participant.answer(me.question())).blocks
+    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(me.block_locator())).blocks
     later = read_block(blocks[2]).header
-    assert me.answered(town.now, STRANGER, pack(BlockAnswer(blocks[2:]))) == (
+    assert me.on_sync_response(town.now, STRANGER, pack(BlockAnswer(blocks[2:]))) == (
         Acceptance.ACCEPT,
         [Told(BeginsLater(STRANGER, later.slot))],
     )
@@ -319,7 +319,7 @@ def test_an_answer_that_follows_nothing_of_ours_tells_that_its_sender_keeps_no_o
 
 def pack_question(town: Town) -> bytes:
     fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
-    return fresh.question()
+    return fresh.block_locator()
 
 
 def block_name(data: bytes) -> Digest:
@@ -354,12 +354,12 @@ def test_a_payload_that_comes_after_another_block_or_after_its_slot_is_not_signe
     assert builds[0].terms[:3] == (head.payload, 5, state.seed)
     hear(town, me, Topic.BLOCKS, a_block(town, me, 5, 0))
     assert me.head().slot == 5
-    assert me.built(town.now, first, Digest(EMPTY), b"") == []
+    assert me.on_payload_built(town.now, first, Digest(EMPTY), b"") == []
     assert me.wake(town.now, ("propose", 5, SERVER_RANK)) == []
     me._building[first] = me.next()[0], 5, SERVER_RANK
     me.wake(Millis(BEGAN + 6 * SLOT), ("slot", 6))
-    assert me.built(town.now, second, Digest(EMPTY), b"") == me.built(town.now, first, Digest(EMPTY), b"") == []
-    assert me.built(town.now, third, Digest(EMPTY), b"") == []
+    assert me.on_payload_built(town.now, second, Digest(EMPTY), b"") == me.on_payload_built(town.now, first, Digest(EMPTY), b"") == []
+    assert me.on_payload_built(town.now, third, Digest(EMPTY), b"") == []
 
 
 def test_nobody_proposes_another_ones_rank_or_another_slot() -> None:
@@ -382,13 +382,13 @@ def test_a_block_with_an_invalid_payload_is_refused_once_executed_and_at_once_af
     me = observer(town)
     before = kept(me)
     data = pack(a_block(town, me, 5))
-    heard, (wish,) = me.hear(town.now, Topic.BLOCKS, data, STRANGER)
+    heard, (wish,) = me.on_record(town.now, Topic.BLOCKS, data, STRANGER)
     assert heard is Acceptance.ACCEPT
     assert isinstance(wish, ExecutePayload)
-    assert me.hear(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # being executed
+    assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.IGNORE, [])  # being executed
     refused = [Told(RecordRefused(Topic.BLOCKS, UNPAYABLE))]
-    assert me.executed(town.now, wish.call, valid=False) == refused
-    assert me.hear(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
+    assert me.on_payload_executed(town.now, wish.call, valid=False) == refused
+    assert me.on_record(town.now, Topic.BLOCKS, data, STRANGER) == (Acceptance.REJECT, refused)
     assert kept(me) == before
 
 
@@ -485,7 +485,7 @@ def test_a_network_that_stood_still_for_long_is_followed_in_pieces_and_goes_on(m
         while me.is_behind:
             assert len(rolled) <= 2 * EMPTY_HOURS + 9
             assert chain_status(me, town.now)["hours_behind"] > EMPTY_HOURS - 9
-            assert me.hear(town.now, Topic.VOTES, vote, STRANGER) == (Acceptance.IGNORE, [])
+            assert me.on_record(town.now, Topic.VOTES, vote, STRANGER) == (Acceptance.IGNORE, [])
             assert me.wake(town.now, ("vote", slot)) == []
             rolled.clear()
             assert me.wake(town.now, ("approach",)) == [again]
@@ -505,9 +505,9 @@ def test_of_the_ways_that_were_followed_the_last_ones_are_remembered() -> None:
     for number in range(FOLLOWED_MAX + 3):
         branch = replace(town.village.genesis, id=Digest(bytes([number]) * 32))
         me.approach(branch, 2 * LASTING.hour_slots)
-        assert me.reached(branch).checkpoint.hour == 2
+        assert me.latest_state(branch).checkpoint.hour == 2
     forgotten = replace(town.village.genesis, id=Digest(bytes(32)))
-    assert me.reached(forgotten) == forgotten
+    assert me.latest_state(forgotten) == forgotten
 
 
 def test_before_the_first_slot_it_is_slot_0() -> None:
@@ -591,9 +591,9 @@ def test_who_starts_again_begins_at_its_last_snapshot(lasting: Town, monkeypatch
         *(alone.final, alone.tree.root, alone.tree.justified, len(alone.tree)),
     )
     assert min(slots) // 4 >= made.final.hour - SNAPSHOT_HOURS
-    assert made.question() == alone.question()
-    fresh = again(lasting, {}).question()
-    assert made.answer(fresh) == alone.answer(fresh) == me.participant.answer(fresh)
+    assert made.block_locator() == alone.block_locator()
+    fresh = again(lasting, {}).block_locator()
+    assert made.serve_blocks(fresh) == alone.serve_blocks(fresh) == me.participant.serve_blocks(fresh)
     credits_kept = {name[0] for table, name in me.rows if table == "credits"}
     assert [name for table, name in me.rows if table == "snapshot"] == [(b"last",)]
     assert credits_kept >= {*alone.tree.parent(alone.tree.root).checkpoint.credit_digests}
@@ -617,9 +617,9 @@ def test_a_damaged_row_costs_time_and_not_the_chain(lasting: Town, table: str) -
         for damaged in (None, b"\0" + me.rows[name][1:]):
             rows = {one: row for one, row in me.rows.items() if one != name}
             made = again(lasting, rows if damaged is None else rows | {name: damaged})
-            questions = [made.question()]
+            questions = [made.block_locator()]
             while questions:
-                doing = made.answered(lasting.now, STRANGER, me.participant.answer(questions.pop()))[1]
+                doing = made.on_sync_response(lasting.now, STRANGER, me.participant.serve_blocks(questions.pop()))[1]
                 questions += [one.question for one in carried(lasting, made, doing) if isinstance(one, FetchBlocks)][:1]
             assert made.head().id == me.participant.head().id
 
@@ -671,7 +671,7 @@ def test_of_two_that_run_on_one_directory_one_finds_its_double_and_stops() -> No
     town.do(double, double.participant.start(town.now))
     town.run(12)
     for one in (*town.up[1].sent, *town.up[0].sent):
-        town.do(double, double.participant.hear(town.now, one.topic, one.data, town.up[1].node)[1])
+        town.do(double, double.participant.on_record(town.now, one.topic, one.data, town.up[1].node)[1])
     town.settle()
     assert double.told(DoubleHeard)[:1] == [DoubleHeard("block")] or double.told(DoubleHeard)
     assert double.participant.is_doubled
@@ -769,7 +769,7 @@ def test_whatever_was_changed_on_the_way_changes_nothing(
                 bad[at:] = other[at:]
                 if bytes(bad) in {one for _, one in good}:
                     continue
-        heard, doing = me.hear(town.now, topic, bytes(bad), STRANGER)
+        heard, doing = me.on_record(town.now, topic, bytes(bad), STRANGER)
         assert heard is not Acceptance.ACCEPT
         assert sum(isinstance(one, Told) and isinstance(one.fact, RecordRefused) for one in doing) == (
             heard is Acceptance.REJECT
@@ -787,7 +787,7 @@ def test_replays_in_any_order_at_any_time_change_nothing(seven: Town, data: st.D
     before = kept(me)
     for one in data.draw(st.lists(st.sampled_from(sent), min_size=1, max_size=30)):
         slots = data.draw(st.sampled_from([0, 0, 1, 5]))
-        assert me.hear(Millis(seven.now + slots * SLOT), one.topic, one.data, STRANGER) == (Acceptance.IGNORE, [])
+        assert me.on_record(Millis(seven.now + slots * SLOT), one.topic, one.data, STRANGER) == (Acceptance.IGNORE, [])
         assert kept(me) == before
 
 
@@ -795,10 +795,10 @@ def test_replays_in_any_order_at_any_time_change_nothing(seven: Town, data: st.D
 def test_no_bytes_raise(seven: Town, topic: Topic, data: bytes) -> None:
     me = seven.up[2].participant
     before = kept(me)
-    heard, doing = me.hear(seven.now, topic, data, STRANGER)
+    heard, doing = me.on_record(seven.now, topic, data, STRANGER)
     assert heard is Acceptance.REJECT
     assert len(doing) == 1
-    assert me.answered(seven.now, STRANGER, data)[0] is Acceptance.REJECT
+    assert me.on_sync_response(seven.now, STRANGER, data)[0] is Acceptance.REJECT
     assert kept(me) == before
 
 
@@ -826,7 +826,7 @@ def test_orphans_are_bounded_and_the_true_block_gets_in_beside_forgeries() -> No
     for block in (forged, second):
         heard, (fetch,) = hear(town, me, Topic.BLOCKS, block)
         assert heard is Acceptance.IGNORE
-        assert fetch == FetchBlocks(STRANGER, me.question())
+        assert fetch == FetchBlocks(STRANGER, me.block_locator())
         assert hear(town, me, Topic.BLOCKS, block) == (Acceptance.IGNORE, [])
     heard, out = hear(town, me, Topic.BLOCKS, first)
     assert heard is Acceptance.ACCEPT
@@ -983,7 +983,7 @@ def test_one_who_proposes_twice_is_expelled_and_a_third_block_is_not_spread() ->
     assert heard == [Acceptance.ACCEPT, Acceptance.ACCEPT, Acceptance.IGNORE, Acceptance.IGNORE]
     assert {*me.pools.double_proposals} == {twice[0].header.entity}
     third = pack(twice[2])
-    assert carried(town, me, me.answered(town.now, STRANGER, pack(BlockAnswer((third,))))[1])  # asked for, it is taken
+    assert carried(town, me, me.on_sync_response(town.now, STRANGER, pack(BlockAnswer((third,))))[1])  # asked for, it is taken
     for dweller in town.up.values():
         for block in twice[:2]:
             town.give(dweller, Topic.BLOCKS, pack(block), STRANGER)
@@ -1067,7 +1067,7 @@ def test_a_head_that_left_out_a_report_that_was_held_for_long_gets_no_vote() -> 
         me.participant.wake(town.now, ("slot", slot))
         hear(town, me.participant, Topic.BLOCKS, block)
         assert head().slot == slot
-        assert me.participant.pools.leaves_out(me.participant.rules, head()) == (slot > before + OMISSION_SLOTS)
+        assert me.participant.pools.omits_report(me.participant.rules, head()) == (slot > before + OMISSION_SLOTS)
     tip, parent = head(), me.participant.tree.parent(head().id)
     copied = deepcopy(me.participant.pools.reports)
     (signed,) = [
@@ -1129,14 +1129,14 @@ def test_with_a_difficulty_a_proof_is_asked_for_and_one_that_was_overtaken_is_no
     *overtaken, latest = me.proving
     assert latest.difficulty == 4
     for one in overtaken:
-        assert me.participant.proven(one.call, bytes(16)) == []
-    (spread,) = me.participant.proven(latest.call, bytes(16))
+        assert me.participant.on_work_proven(one.call, bytes(16)) == []
+    (spread,) = me.participant.on_work_proven(latest.call, bytes(16))
     assert isinstance(spread, Spread)
     assert spread.topic is Topic.ADMISSIONS
     found = unpack(SignedRegistration, spread.data).registration
     assert (found.era, found.checkpoint) == (1, latest.checkpoint)
-    assert me.participant.proven(latest.call, bytes(16)) == []
-    assert observer(town).proven(1, bytes(16)) == []
+    assert me.participant.on_work_proven(latest.call, bytes(16)) == []
+    assert observer(town).on_work_proven(1, bytes(16)) == []
 
 
 def test_a_server_that_was_expelled_publishes_no_more_and_the_others_go_on() -> None:
@@ -1193,7 +1193,7 @@ def test_a_node_whose_clock_is_not_the_others_proposes_and_votes_nothing_until_i
     town.run(5, into=10)
     me, slot = town.up[0].participant, 5
     for is_on_time in (False, True):
-        me.clock_compared(is_on_time=is_on_time)
+        me.set_clock_status(is_on_time=is_on_time)
         assert bool(me.wake(town.now, ("propose", slot, SERVER_RANK))) == is_on_time
         assert bool(me.wake(town.now, ("vote", slot))) == is_on_time
 
@@ -1215,7 +1215,7 @@ def test_an_observer_builds_nothing() -> None:
     town.run(5)
     me = observer(town)
     me._building[9] = me.head(), 5, 0
-    assert me.built(town.now, 9, Digest(EMPTY), b"") == []
+    assert me.on_payload_built(town.now, 9, Digest(EMPTY), b"") == []
     assert not me.is_doubled
 
 
@@ -1224,7 +1224,7 @@ def test_a_block_that_a_final_checkpoint_contradicts_meanwhile_does_not_join(sev
     block, size = a_block(seven, me, 44), len(me.tree)
     elsewhere = replace(block.signed, header=replace(block.header, parent=named(1)))
     me._executing[77] = Block(elsewhere, block.body), b"", me.head(), False
-    assert me.executed(seven.now, 77, valid=True) == []
+    assert me.on_payload_executed(seven.now, 77, valid=True) == []
     assert len(me.tree) == size
 
 
@@ -1240,7 +1240,7 @@ def test_what_two_nodes_conclude_is_shared_and_a_node_alone_forgets() -> None:
 
 
 def test_answers_are_bounded(seven: Town) -> None:
-    answer = unpack(BlockAnswer, seven.up[0].participant.answer(pack_question(seven)))
+    answer = unpack(BlockAnswer, seven.up[0].participant.serve_blocks(pack_question(seven)))
     assert len(answer.blocks) == min(ANSWER_BLOCKS, 42)
 
 

@@ -202,16 +202,16 @@ def test_a_block_leaves_out_a_report_that_was_held_for_long_and_could_be_include
     report = LASTING.report(LASTING.at(parent, 25), 0, 0)
     pools.add_report(report, 25)
     just_held = LASTING.after(parent, 25 + OMISSION_SLOTS)
-    assert not pools.leaves_out(LASTING.rules, just_held)
+    assert not pools.omits_report(LASTING.rules, just_held)
     long_held = LASTING.after(parent, 26 + OMISSION_SLOTS)
-    assert pools.leaves_out(LASTING.rules, long_held)
+    assert pools.omits_report(LASTING.rules, long_held)
     including = LASTING.after(parent, 26 + OMISSION_SLOTS, BlockBody(reports=(report,)))
-    assert not pools.leaves_out(LASTING.rules, including)
+    assert not pools.omits_report(LASTING.rules, including)
     out_of_time = LASTING.after(LASTING.at(parent, 49), 49)
-    assert not pools.leaves_out(LASTING.rules, out_of_time)
+    assert not pools.omits_report(LASTING.rules, out_of_time)
     invalid = Pools()
     invalid.add_report(LASTING.report(LASTING.at(parent, 25), 0, 0, silent=(0, 1)), 25)
-    assert not invalid.leaves_out(LASTING.rules, long_held)
+    assert not invalid.omits_report(LASTING.rules, long_held)
 
 
 # ------------------------------------------------------------------ forgetting

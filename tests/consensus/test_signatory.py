@@ -69,7 +69,7 @@ def test_a_node_is_told_of_its_ranks_and_of_its_vote_from_its_own_slot_on() -> N
         for slot in range(4, 8):
             state = V.at(FIRST, slot)
             drawn = leaders(TOWN.law, state, slot)
-            due = [one for one in signatory(number).due(state, slot, drawn, start) if isinstance(one, Wake)]
+            due = [one for one in signatory(number).schedule_duties(state, slot, drawn, start) if isinstance(one, Wake)]
             ranks = [drawn.index(V.nodes[number]), *([SERVER_RANK] if number == 0 else [])]
             proposals = [Wake(("propose", slot, rank), Millis(start + rank * LASTING.rank_ms)) for rank in ranks]
             assert due[: len(ranks)] == proposals
@@ -84,11 +84,11 @@ def test_a_node_is_told_of_its_ranks_and_of_its_vote_from_its_own_slot_on() -> N
 def test_who_has_just_begun_or_has_a_double_signs_nothing() -> None:
     drawn = leaders(TOWN.law, STATE, 6)
     for since in (5, 6, 9):
-        assert signatory(since=since).due(STATE, 6, drawn, Millis(0)) == []
+        assert signatory(since=since).schedule_duties(STATE, 6, drawn, Millis(0)) == []
         assert signatory(since=since).register(STATE, 6, 1) == []
     me = signatory()
     me.stop()
-    assert me.due(STATE, 6, drawn, Millis(0)) == []
+    assert me.schedule_duties(STATE, 6, drawn, Millis(0)) == []
     assert me.vote(STATE, FIRST.id) == (None, [])
     assert me.propose(TOWN.rules, Pools(), STATE, 6, SERVER_RANK, named(0), b"") == (None, [])
 
@@ -103,7 +103,7 @@ def test_a_vote_is_from_the_highest_justified_checkpoint_once_and_not_due_again(
     assert unpack(SigningJournal, keep.value).target_hour == 1
     assert told == Told(DutyDone("vote", 1))
     assert me.vote(STATE, FIRST.id) == (None, [])
-    assert not [one for one in me.due(V.at(FIRST, 7), 7, (), Millis(0)) if isinstance(one, Wake)]
+    assert not [one for one in me.schedule_duties(V.at(FIRST, 7), 7, (), Millis(0)) if isinstance(one, Wake)]
     row = {("journal", journal_key(V.nodes[1])): keep.value}
     assert signatory(1, rows=row).vote(STATE, named(1)) == (None, [])
     assert signatory(1, rows=row).vote(V.at(FIRST, 9), FIRST.id)[0] is not None
@@ -170,11 +170,11 @@ def test_registering_is_tried_once_an_hour_until_it_is_on_the_chain() -> None:
     assert me.register(STATE, 7, 2) == []
     (second,) = me.register(V.at(FIRST, 9), 9, 3)
     assert isinstance(second, Prove)
-    assert me.proven(1, bytes(16)) is None  # overtaken
-    signed = me.proven(3, b"n" * 16)
+    assert me.finish_registration(1, bytes(16)) is None  # overtaken
+    signed = me.finish_registration(3, b"n" * 16)
     assert signed is not None
     assert (signed.registration.nonce, signed.registration.capacity) == (b"n" * 16, 7)
-    assert me.proven(3, bytes(16)) is None
+    assert me.finish_registration(3, bytes(16)) is None
     done = V.after(FIRST, 9, BlockBody(registrations=(signed,)))
     assert signatory(1).register(V.at(done, 10), 10, 1) == []
     assert signatory(1).register(V.at(done, 13), 13, 1) == []
@@ -217,12 +217,12 @@ def test_a_restored_node_says_once_why_it_is_silent_and_without_a_block_of_its_c
     me = Signatory(TOWN.law, replace(TOWN.own(0), has_signed=True), {}, 4)
     me.start()
     alone = V.at(V.genesis, 40)
-    assert me.due(alone, 40, (), Millis(0)) == [Told(Silent(0))]
-    assert me.due(alone, 41, (), Millis(0)) == []
-    assert me.due(V.at(FIRST, 40), 40, (), Millis(0)) != []
+    assert me.schedule_duties(alone, 40, (), Millis(0)) == [Told(Silent(0))]
+    assert me.schedule_duties(alone, 41, (), Millis(0)) == []
+    assert me.schedule_duties(V.at(FIRST, 40), 40, (), Millis(0)) != []
     again = Signatory(TOWN.law, replace(TOWN.own(0), has_signed=True), {}, 4)
     again.start()
-    assert again.due(V.at(FIRST, 8), 8, (), Millis(0)) == [Told(Silent(3))]
+    assert again.schedule_duties(V.at(FIRST, 8), 8, (), Millis(0)) == [Told(Silent(3))]
 
 
 def test_old_era_keys_are_retired_when_nobody_knows_them_any_more() -> None:
@@ -242,21 +242,21 @@ def test_old_era_keys_are_retired_when_nobody_knows_them_any_more() -> None:
 def test_of_votes_by_its_key_a_node_learns_the_old_and_finds_its_double_in_the_new(since: int) -> None:
     me = signatory(1, since=since)
     vote = V.vote(STATE, 1)
-    doing = me.heard_vote(V.nodes[1], vote)
+    doing = me.observe_vote(V.nodes[1], vote)
     if since == 0:  # it began before HOUR 1
         silence, told = doing
         assert told == Told(DoubleHeard("vote"))
         assert silent_until(silence) == 2
         assert me.is_doubled
-        assert me.heard_vote(V.nodes[1], V.vote(V.at(FIRST, 9), 1)) == []
+        assert me.observe_vote(V.nodes[1], V.vote(V.at(FIRST, 9), 1)) == []
     else:
         keep, silence = doing
         assert isinstance(keep, Keep)
         assert silent_until(silence) == since // 4 + 1, "the whole HOUR after the one in which it began"
-        assert me.heard_vote(V.nodes[1], vote) == []
+        assert me.observe_vote(V.nodes[1], vote) == []
         assert me.vote(STATE, named(1)) == (None, [])
         assert not me.is_doubled
-    assert me.heard_vote(V.nodes[2], V.vote(STATE, 2)) == []
+    assert me.observe_vote(V.nodes[2], V.vote(STATE, 2)) == []
 
 
 def test_blocks_show_a_node_its_own_header_and_its_own_votes() -> None:
@@ -264,7 +264,7 @@ def test_blocks_show_a_node_its_own_header_and_its_own_votes() -> None:
     block = V.block(FIRST, 6, BlockBody(votes=V.votes(STATE)), rank)
     after = extend(TOWN.rules, FIRST, block)
     old = signatory(1, since=8)
-    header, _, vote, _ = old.heard_block(after, block)
+    header, _, vote, _ = old.observe_block(after, block)
     assert isinstance(header, Keep)
     assert isinstance(vote, Keep)
     assert vote.value is not None
@@ -272,12 +272,12 @@ def test_blocks_show_a_node_its_own_header_and_its_own_votes() -> None:
     assert (journal.slot, journal.target_hour) == (6, 1)
     assert old.propose(TOWN.rules, pools_with_votes(), STATE, 6, rank, named(0), b"") == (None, [])
     assert old.vote(STATE, named(1)) == (None, [])
-    silence, told = signatory(1, since=3).heard_block(after, block)
+    silence, told = signatory(1, since=3).observe_block(after, block)
     assert (silent_until(silence), told) == (2, Told(DoubleHeard("block")))
-    own_vote, _ = signatory(2, since=8).heard_block(after, block)
+    own_vote, _ = signatory(2, since=8).observe_block(after, block)
     assert isinstance(own_vote, Keep)
     stranger = replace(block.header, entity=bytes(32))
-    assert signatory(7).heard_block(after, Block(sign_header(stranger, key(1), NETWORK), BlockBody())) == []
+    assert signatory(7).observe_block(after, Block(sign_header(stranger, key(1), NETWORK), BlockBody())) == []
 
 
 def test_a_journal_that_begins_is_empty() -> None:

@@ -109,9 +109,9 @@ def test_an_old_copy_that_hears_what_was_signed_later_contradicts_nothing(
         rows.append(first.row)
     copy = begun(data.draw(st.sampled_from(rows)))
     for signed in data.draw(st.permutations(voted)):
-        assert not copy.heard_vote(signed, since=12)
+        assert not copy.observe_vote(signed, since=12)
     for shown in data.draw(st.permutations(proposed)):
-        assert not copy.heard_proposal(shown, since=9)
+        assert not copy.observe_proposal(shown, since=9)
     everything = [signed.vote for signed in voted]
     for one in data.draw(st.lists(votes, max_size=10)):
         if (signed_later := copy.vote(one)) is not None:
@@ -129,23 +129,23 @@ def test_a_vote_after_the_start_that_the_journal_does_not_know_shows_a_double() 
     own = signer.vote(vote(7, 8))
     assert own is not None
     row = signer.row
-    assert not signer.heard_vote(own, since=5)
-    assert not signer.heard_vote(heard(vote(6, 7)), since=5)  # lower than what is signed: of no consequence
-    assert signer.heard_vote(heard(vote(7, 8, head=1)), since=5)
-    assert signer.heard_vote(heard(vote(8, 9)), since=5)
+    assert not signer.observe_vote(own, since=5)
+    assert not signer.observe_vote(heard(vote(6, 7)), since=5)  # lower than what is signed: of no consequence
+    assert signer.observe_vote(heard(vote(7, 8, head=1)), since=5)
+    assert signer.observe_vote(heard(vote(8, 9)), since=5)
     assert signer.row == row
 
 
 def test_a_vote_from_before_the_start_is_learnt() -> None:
     signer = begun()
     earlier = heard(vote(7, 8))
-    assert not signer.heard_vote(earlier, since=8)
+    assert not signer.observe_vote(earlier, since=8)
     assert signer.journal == replace(FRESH, source_hour=7, target_hour=8, vote=earlier.signature)
     assert signer.vote(vote(7, 8)) is None
     assert signer.vote(vote(6, 9)) is None
-    assert not signer.heard_vote(heard(vote(6, 8)), since=8)
+    assert not signer.observe_vote(heard(vote(6, 8)), since=8)
     assert signer.journal.source_hour == 7  # never lower
-    assert signer.heard_vote(heard(vote(8, 9)), since=8)
+    assert signer.observe_vote(heard(vote(8, 9)), since=8)
     assert signer.vote(vote(7, 9)) is not None
 
 
@@ -154,13 +154,13 @@ def test_a_header_shows_a_double_or_is_learnt_likewise() -> None:
     own = signer.propose(header(8, 1))
     assert own is not None
     row = signer.row
-    assert not signer.heard_proposal(own, since=5)
-    assert not signer.heard_proposal(sign_header(header(7), KEYS, NETWORK), since=5)
-    assert signer.heard_proposal(sign_header(header(8, 1, state=1), KEYS, NETWORK), since=5)
-    assert signer.heard_proposal(sign_header(header(9), KEYS, NETWORK), since=5)
+    assert not signer.observe_proposal(own, since=5)
+    assert not signer.observe_proposal(sign_header(header(7), KEYS, NETWORK), since=5)
+    assert signer.observe_proposal(sign_header(header(8, 1, state=1), KEYS, NETWORK), since=5)
+    assert signer.observe_proposal(sign_header(header(9), KEYS, NETWORK), since=5)
     assert signer.row == row
     earlier = sign_header(header(12, 3), KEYS, NETWORK)
-    assert not signer.heard_proposal(earlier, since=12)
+    assert not signer.observe_proposal(earlier, since=12)
     assert signer.journal == replace(begun(row).journal, slot=12, rank=3, proposal=earlier.signatures.signatures[0])
     assert signer.propose(header(12, 3)) is None
     assert signer.propose(header(13)) is not None

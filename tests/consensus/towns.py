@@ -203,13 +203,13 @@ class Town:
                     valid = is_payable(block)
                     self._queue.appendleft(
                         lambda call=call, valid=valid: self.do(
-                            dweller, participant.executed(self.now, call, valid=valid)
+                            dweller, participant.on_payload_executed(self.now, call, valid=valid)
                         )  # type: ignore[misc]
                     )
                 case BuildPayload() if dweller.node in self.dying:
                     pass
                 case BuildPayload(call, _):
-                    self.do(dweller, participant.built(self.now, call, Digest(EMPTY), b""))
+                    self.do(dweller, participant.on_payload_built(self.now, call, Digest(EMPTY), b""))
                 case Spread(topic, data):
                     dweller.sent.append(one)
                     self._queue += [
@@ -222,15 +222,15 @@ class Town:
 
     def give(self, dweller: Dweller, topic: Topic, data: bytes, author: NodeId) -> Any:
         """A node hears a record; what becomes of it."""
-        heard, doing = dweller.participant.hear(self.now, topic, data, author)
+        heard, doing = dweller.participant.on_record(self.now, topic, data, author)
         self.do(dweller, doing)
         return heard
 
     def _ask(self, dweller: Dweller, peer: NodeId, question: bytes) -> None:
         other = next((one for one in self.side(dweller) if one.node == peer), None)
         if other is not None:
-            answer = other.participant.answer(question)
-            self.do(dweller, dweller.participant.answered(self.now, peer, answer)[1])
+            answer = other.participant.serve_blocks(question)
+            self.do(dweller, dweller.participant.on_sync_response(self.now, peer, answer)[1])
 
     def settle(self) -> None:
         """Until nobody has anything to say."""

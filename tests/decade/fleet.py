@@ -122,7 +122,7 @@ async def holders_running(
                 lambda _now, logs=logs, checked=checked: [a for one in checked for a in logs.admit(logs.me, one)]
             )
             await awaited("directory", lambda daemon=daemon: not daemon.host.waiting)
-            daemon.presence._enter()
+            daemon.presence._update_registry()
         yield daemons
         nursery.cancel_scope.cancel()
 

@@ -67,7 +67,7 @@ class OurPeer:
 
     async def start(self, nursery: trio.Nursery) -> None:
         self.addresses = await nursery.start(self.host.run)
-        await self.host.ask(Subscribe(ROOM))
+        await self.host.request(Subscribe(ROOM))
 
     def value(self, keys: KeyPair, body: bytes, sequence: int = 1) -> bytes:
         return write(
@@ -137,7 +137,7 @@ async def test_gossip_is_heard_both_ways_and_signed(company: Company) -> None:
     for number, one in enumerate(company.ours):
         for turn in range(3):
             body = b"from ours %d %d" % (number, turn)
-            name: bytes = await one.host.ask(Publish(ROOM, body))
+            name: bytes = await one.host.request(Publish(ROOM, body))
             heard = await js.hears("message", lambda event, body=body: event["data"] == body.hex())  # type: ignore[misc]
             assert (heard["type"], heard["topic"], heard["from"]) == ("signed", ROOM, one.id.hex())
             assert heard["name"] == name.hex(), "else it would ask us for what it has, and take us for liars"
@@ -156,7 +156,7 @@ async def test_it_says_that_it_has_a_long_message_and_is_not_sent_it_again(compa
     """By IDONTWANT of gossipsub 1.2, which it says to who accepts `/meshsub/1.2.0` alone."""
     await company.settled()
     first, *others = company.ours
-    name = await first.host.ask(Publish(ROOM, bytes(300_000)))
+    name = await first.host.request(Publish(ROOM, bytes(300_000)))
     await company.js.hears("message", lambda event: event["data"] == 300_000)
     await until(
         lambda: sum(one.peer.gossip._lazy.wants(company.js.id, name) for one in company.ours) <= 1,
@@ -175,18 +175,18 @@ async def test_values_put_on_either_side_are_got_on_the_other(company: Company) 
     key = key_of(js.id, b"name")
     put = await js.asks("put", name=key.hex(), value=value.hex())
     assert (set(put["kept"]), put["errors"]) == ({one.id.hex() for one in company.ours}, [])
-    found: ValueFound = await third.host.ask(GetValue(key))
+    found: ValueFound = await third.host.request(GetValue(key))
     assert found.value == value
 
     value = second.value(second.keys, b"written by ours")
     key = key_of(second.id, b"name")
-    kept: ValuePut = await second.host.ask(PutValue(key, value))
+    kept: ValuePut = await second.host.request(PutValue(key, value))
     assert (kept.stored, kept.told, kept.newer) == (4, 4, None), "all four keep it, the js node among them"
     got = await js.asks("get", name=key.hex())
     assert {each["value"] for each in got} == {value.hex()}
 
     newer = second.value(second.keys, b"said again", sequence=2)
-    await second.host.ask(PutValue(key, newer))
+    await second.host.request(PutValue(key, newer))
     assert {each["value"] for each in await js.asks("get", name=key.hex())} == {newer.hex()}
     assert not company.rejected()
 

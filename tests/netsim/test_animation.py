@@ -50,13 +50,13 @@ def test_everybody_has_it_from_somebody_who_had_it(monkeypatch: pytest.MonkeyPat
         (8 * MINUTE, FROZEN),
         (8 * MINUTE + 9_000, UP),
     ]
-    assert seen.told()["thinned"] == ""
+    assert seen.to_json()["thinned"] == ""
     # With less room every other message is left out, and then every other node.
     monkeypatch.setattr(animation, "HOPS_MAX", 40)
     monkeypatch.setattr(animation, "CHANGES_MAX", 9)
     fewer, again = played()
     assert again.world.digest() == made.world.digest()
-    told = fewer.told()
+    told = fewer.to_json()
     assert told["thinned"] == f"4 of 8 nodes are shown and {12 // fewer.each_message} of 12 directory entries are shown"
     assert 0 < len(fewer.hops) <= 40
     assert {hop[:3] for hop in fewer.hops} == {

@@ -212,7 +212,7 @@ def test_a_share_beyond_the_target_is_a_breach_only_where_it_is_more_than_luck()
     assert row.bound is not None
     assert row.margin > 0
     far, near = row.bound + 2 * row.margin, row.bound + row.margin / 2
-    told = [(one.is_within, one.is_told) for one in (replace(row, share_slots=share) for share in (0.0, near, far))]
+    told = [(one.is_within, one.is_conclusive) for one in (replace(row, share_slots=share) for share in (0.0, near, far))]
     assert told == [(True, True), (True, False), (False, True)]
     longer = rows("poot-split", 12, 2 * DAY, n=4)[0]
     assert longer.margin < row.margin

@@ -26,8 +26,8 @@ def test_the_tables_are_the_same_on_every_machine() -> None:
 
 
 def test_the_presets_make_sense_and_nonsense_is_named() -> None:
-    assert [model.complaints() for model in (TOR, PRIVATE, LOSSY)] == [[], [], []]
-    wrong = LinkModel(loss=1001, latency_ms=0, life_ms=-1).complaints()
+    assert [model.validate() for model in (TOR, PRIVATE, LOSSY)] == [[], [], []]
+    wrong = LinkModel(loss=1001, latency_ms=0, life_ms=-1).validate()
     assert [sentence.partition(" ")[0] for sentence in wrong] == ["loss", "latency_ms", "life_ms", "a"]
 
 

@@ -61,7 +61,7 @@ def test_a_curve_is_never_wider_than_a_line(values: list[float]) -> None:
     curve = Curve()
     for value in values:
         curve.add(value)
-    drawn = curve.drawn()
+    drawn = curve.render()
     assert len(drawn) < POINTS
     assert {*drawn} <= {*BARS}
     assert bool(drawn) is bool(values)
@@ -71,10 +71,10 @@ def test_a_curve_shows_what_rose_and_what_fell() -> None:
     curve = Curve()
     for value in range(8):
         curve.add(value)
-    assert curve.drawn() == BARS
+    assert curve.render() == BARS
     for later in (3.5, 0.0):
         curve.add(later)
-    assert curve.drawn() == BARS + BARS[4] + BARS[0]
+    assert curve.render() == BARS + BARS[4] + BARS[0]
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ def keep(home: Path, host: str, *, entry: KeyPair | None = None, role: Role = Ro
     agreement = GuestAgreement(
         Network(bytes(32)), *who, SessionId(bytes(32)), bytes(32), role, public, Millis(now() + DAY_MS)
     )
-    Agreements(Home(home).agreements).keep(
+    Agreements(Home(home).agreements).save(
         SignedAgreement(agreement, bytes(64), bytes(64), KEY if entry else b""), Millis(0)
     )
 

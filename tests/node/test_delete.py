@@ -175,16 +175,16 @@ async def test_another_device_of_the_owner_learns_it_unless_it_is_on_hold_there(
     async with opened(Home(home), Config(), secrets) as desk:
         deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(5))
         await deletions.delete(session, Cause.OWNER, "")
-        said = await deletions.annotations.owed()
+        said = await deletions.annotations.pending_bodies()
     for other in others:
         async with opened(Home(other), Config(), secrets) as desk:
             deletions = Deletions(desk, Annotations(desk.store, desk.chunks, secrets), lambda: Millis(6))
-            assert await deletions.follow() == []
+            assert await deletions.apply_remote_deletions() == []
             if other.name == "held":
                 await deletions.annotations.edit(lambda index: index.hold(session, Millis(1), "case 7"))
-            assert await deletions.annotations.take(said) == len(said)
-            assert await deletions.follow() == ([] if other.name == "held" else [session])
-            assert await deletions.follow() == []
+            assert await deletions.annotations.merge(said) == len(said)
+            assert await deletions.apply_remote_deletions() == ([] if other.name == "held" else [session])
+            assert await deletions.apply_remote_deletions() == []
         assert bool(files(other)) is (other.name == "held")
 
 

@@ -45,7 +45,7 @@ def test_a_link_is_shown_at_a_terminal_until_somebody_has_signed_in(daemon: Any)
     links = re.findall(r"http://127\.0\.0\.1:8080/link/(\S+)", said.getvalue())
     assert len(links) == 1
     assert not accounts.was_used
-    accounts.follow(links[0])
+    accounts.redeem_link(links[0])
     for out in (Terminal(), StringIO()):
         _say(daemon, (), Console(out=out))
         assert "/link/" not in out.getvalue()

@@ -34,7 +34,7 @@ async def daemon(home: Path) -> AsyncIterator[OpenHome]:
     async with opened(Home(home), Config(), secrets) as desk, trio.open_nursery() as nursery:
         control = Control(home)
         annotations = Annotations(desk.store, desk.chunks, secrets)
-        Annotating(desk.store, annotations, lambda: Millis(7)).offer(control)
+        Annotating(desk.store, annotations, lambda: Millis(7)).register(control)
         await nursery.start(control.serve)
         yield desk
         nursery.cancel_scope.cancel()

@@ -88,8 +88,8 @@ def tell(home: Path, other: Path) -> None:
             secrets = unlock(Home(one), None)
             async with opened(Home(one), Config(), secrets) as desk:
                 annotations = Annotations(desk.store, desk.chunks, secrets)
-                await annotations.take(bodies)
-                bodies += await annotations.owed()
+                await annotations.merge(bodies)
+                bodies += await annotations.pending_bodies()
 
     trio.run(carry)
 

@@ -35,8 +35,8 @@ async def test_what_fails_is_logged_counted_and_begun_anew_after_longer_and_long
             await trio.sleep(1)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(parts.keep, "beside", works)
-        await parts.keep("one", fails)
+        nursery.start_soon(parts.supervise, "beside", works)
+        await parts.supervise("one", fails)
         nursery.cancel_scope.cancel()
     assert parts.failures == {"one": 11}
     pauses = [later - earlier for earlier, later in itertools.pairwise(begun)]
@@ -54,7 +54,7 @@ async def test_what_would_not_begin_anew_either_is_raised(tmp_path: Path) -> Non
         raise UnavailableError("the port is taken")
 
     with pytest.raises(UnavailableError):
-        await parts.keep("one", fails, lambda: False)
+        await parts.supervise("one", fails, lambda: False)
     assert not parts.failures
 
 
@@ -70,14 +70,14 @@ async def test_what_fails_while_it_is_ended_ends(tmp_path: Path) -> None:
                 raise KeyError("at last")
 
     with trio.move_on_after(0.05) as scope:
-        await parts.keep("one", fails_at_last)
+        await parts.supervise("one", fails_at_last)
     assert scope.cancelled_caught
     assert parts.failures == {"one": 1}
 
 
 async def test_a_full_disk_is_no_fault_of_the_program(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     log = io.StringIO()
-    await Supervision(EventLog(out=log), tmp_path).keep(
+    await Supervision(EventLog(out=log), tmp_path).supervise(
         "sessions", AsyncMock(side_effect=[NoSpaceError("free some"), None])
     )
     assert ('reason="free some"' in log.getvalue(), [*tmp_path.iterdir()]) == (True, [])

@@ -78,7 +78,7 @@ def agreed(bundles: Sequence[bytes], home: Home, network: Path | None = None) ->
     for number, (bundle, found) in enumerate(zip(bundles, answers, strict=True)):
         said = verified(memoryview(bundle), home, network=terms)
         policy = None if said.verdict.policy is None else [*in_words(said.verdict.policy)]
-        expected = json.loads(json.dumps({**said.facts(), "policy": policy}, default=bytes.hex))
+        expected = json.loads(json.dumps({**said.to_json(), "policy": policy}, default=bytes.hex))
         for fault in expected["faults"]:  # which of its exceptions a library raised is its own affair
             fault["reason"] = re.sub("(are not valid RLP|lead to a receipt): .+", r"\1", fault["reason"])
         assert found == {name: expected[name] for name in found}, f"bundle {number}"

@@ -64,7 +64,7 @@ def test_a_window_is_told_when_it_is_over_and_not_before() -> None:
     time = 1_000
     log = Log(lambda: Millis(time), 500)
     log.count("button", "1")
-    log.tell("focus", pid=7)
+    log.add("focus", pid=7)
     time = 1_499
     fragment = log.take()
     assert fragment is not None
@@ -83,7 +83,7 @@ def test_a_window_is_told_when_it_is_over_and_not_before() -> None:
 def test_a_flood_is_cut_and_the_cut_is_told() -> None:
     log = Log(lambda: Millis(7), 500)
     for _ in range(LINES_MAX + 5):
-        log.tell("focus", pid=1)
+        log.add("focus", pid=1)
     fragment = log.take()
     assert fragment is not None
     told = [json.loads(text) for text in fragment.data.splitlines()]

@@ -79,10 +79,10 @@ def test_it_never_goes_back_and_every_suspend_and_every_setting_is_told_once(
             moved += -change if back else change
         assert clock.now() == BEGUN + passed >= before
         before = clock.now()
-        found = clock.look()
+        found = clock.poll()
         assert [type(one) for one in found] == {"run": [], "suspend": [Suspended], "set": [ClockSet]}[what]
         told += found
-    assert clock.look() == ()
+    assert clock.poll() == ()
     assert sum(one.last - one.first for one in told if isinstance(one, Suspended)) == slept
     assert sum(one.shows - one.was for one in told if isinstance(one, ClockSet)) == moved
 
@@ -93,7 +93,7 @@ def test_small_steps_are_told_when_they_add_up() -> None:
     told: list[object] = []
     for _ in range(5):
         kernel.wall += 30 * MS
-        told += clock.look()
+        told += clock.poll()
     assert told == [ClockSet(Millis(BEGUN), Millis(BEGUN), Millis(BEGUN + 120))]
 
 
@@ -102,9 +102,9 @@ def test_a_reader_that_is_kept_waiting_between_two_readings_sees_no_change(wait:
     kernel = Kernel()
     clock = SessionClock(kernel.read)
     kernel.slow = iter([0] * wait + [900])
-    assert clock.look() == ()
+    assert clock.poll() == ()
     kernel.slow = iter(())
-    assert clock.look() == ()
+    assert clock.poll() == ()
 
 
 def test_the_machines_own_clocks_are_read() -> None:

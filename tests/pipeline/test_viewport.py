@@ -20,13 +20,13 @@ async def test_each_change_is_told_once_and_wakes_who_waits_for_it() -> None:
         while view.changed():
             drawing.sync()
         for place in range(5):
-            news = view.news()
+            news = view.change_fd()
             assert news is not None
             assert not select.select([news], [], [], 0)[0], "nothing has changed yet"
             root.fill_rectangle(pen, 20 * place, 0, 10, 10)
             drawing.sync()
             assert select.select([news], [], [], 10)[0]
-            assert view.news() is None
+            assert view.change_fd() is None
             assert [view.changed(), view.changed()] == [True, False]
         view.close()
         drawing.close()

@@ -146,7 +146,7 @@ async def test_the_nodes_of_a_release_go_on_with_their_chain_an_hour_later(store
     has_api = FIRST not in stored.name
     if has_api:
         shutil.copytree(stored / "owner" / "home" / "web", network / "0" / "web")
-        Home(network / "0").choose({"web_listen": f"unix:{stored / 'web.sock'}"})
+        Home(network / "0").write_settings({"web_listen": f"unix:{stored / 'web.sock'}"})
     clock = ["env", f"PYTHONPATH={stored}"]
     words = [*clock, sys.executable, "-P", "-m", "node", "devnet", "--nodes", "3", "--transport", "loopback"]
     with (network / "said").open("wb") as log:

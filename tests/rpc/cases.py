@@ -114,7 +114,7 @@ class ForeignEvm(Evm):
         raw = self.payload(name)
         return None if raw is None else rlp.decode(raw, self._fork(raw).get_block_class())
 
-    def run_again(self, name: Digest, at: int, watch: Any = None) -> Any:
+    def rerun_transaction(self, name: Digest, at: int, watch: Any = None) -> Any:
         """By the fork of its number."""
         block = self.block(name)
         before, chaindb = self.header(Digest(block.header.parent_hash)), ChainDB(AtomicDB(_Layer(self._rows)))
@@ -192,7 +192,7 @@ class Recorded:
     async def submit(self, data: bytes) -> Transaction:
         one = read(data, self.evm.chain_id)
         self.mempool.learn(one.sender, *await self.account_of(one.sender))
-        self.mempool.take(one, data)
+        self.mempool.add(one, data)
         return one
 
 

@@ -66,7 +66,7 @@ class Served:
     async def submit(self, data: bytes) -> Transaction:
         one = read(data, LAW.chain_id)
         self.mempool.learn(one.sender, *self._account(one.sender))
-        self.mempool.take(one, data)
+        self.mempool.add(one, data)
         if self.makes_blocks:
             self.block()
         return one

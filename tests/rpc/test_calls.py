@@ -49,7 +49,7 @@ def opened(chain: Served, number: int, nonce: int) -> str:
 def sent(chain: Served, raw: bytes) -> str:
     one = read(raw, LAW.chain_id)
     chain.mempool.learn(one.sender, *chain._account(one.sender))
-    chain.mempool.take(one, raw)
+    chain.mempool.add(one, raw)
     chain.block()
     return "0x" + one.hash.hex()
 
@@ -191,7 +191,7 @@ def test_fees_of_the_past_are_what_publishers_got() -> None:
         raw = sign(SECRETS[0], LAW.chain_id, nonce, order.to, order.data, order.gas, tip=tip)
         one = read(raw, LAW.chain_id)
         chain.mempool.learn(one.sender, *chain._account(one.sender))
-        chain.mempool.take(one, raw)
+        chain.mempool.add(one, raw)
     chain.block()
     found = asked(chain, "eth_feeHistory", "0x2", "latest", [0, 40, 100])
     assert found["reward"] == [["0x0"] * 3, ["0x5", "0x5", "0x9"]]

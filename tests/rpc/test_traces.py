@@ -125,4 +125,4 @@ def test_other_tracers_and_transactions_that_are_not_there_are_told_apart() -> N
     with pytest.raises(Exception, match="transaction not found"):
         traced(engine, bytes(32))
     with pytest.raises(KeyError):
-        engine._evm.run_again(Digest(named(9)), 0)
+        engine._evm.rerun_transaction(Digest(named(9)), 0)

@@ -170,7 +170,7 @@ class Chaos:
         self.promises.disk_lost(number)
         secrets = open_vault(vault, None)
         found = OpenedSeries(CopySeries.of(secrets), secrets, vault)
-        await trio.to_thread.run_sync(restore, home, found, place, found.series.copies(place)[-1], lambda *_: None)
+        await trio.to_thread.run_sync(restore, home, found, place, found.series.list_snapshots(place)[-1], lambda *_: None)
         home.log.symlink_to(log)
         await self._start(number)
 

@@ -39,11 +39,11 @@ class Judged(ServedNode):
     def restart(self) -> None:
         trio.from_thread.run(self._begin)
 
-    def trouble(self, version: str) -> str:
+    def check_health(self, version: str) -> str:
         def state() -> dict[str, str]:
             return {"ActiveState": "active" if self._runs() else "failed"}
 
-        why = ProgramAlone.trouble(self, version) or watched(
+        why = ProgramAlone.check_health(self, version) or watched(
             state, self._answer, WELL_S, TOGETHER_S, time.monotonic, time.sleep
         )
         # our bad releases exit; they never keep running unhealthily
@@ -78,7 +78,7 @@ class Exchanges:
         """Put a node on the first release, and return a command that always runs its current version."""
         versions = self.of(number)
         versions.point(versions.current, self.first)
-        versions.keep(UpdateState(proven=(self.first,)))
+        versions.store_state(UpdateState(proven=(self.first,)))
         return [str(versions.current / "bin" / "lucid-node")]
 
     def exchange(self, number: int, judged: Judged, *, bad: bool) -> str:

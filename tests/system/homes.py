@@ -123,7 +123,7 @@ async def connected(net: Devnet) -> None:
     """Wait until all nodes of a devnet are connected."""
     with within(lambda: f"not all nodes are connected: {net.said}", TOGETHER_S):
         while net.connected_s is None:
-            await net.look()
+            await net.refresh()
             await trio.sleep(0.3)
 
 

@@ -205,10 +205,10 @@ async def test_sway_shows_the_indicator_above_a_full_screen_window() -> None:
 
             async def click(name: str) -> None:
                 x, y = await enabled_button(display, name)
-                hands.play([["m", 5, 300]], lambda _: True)  # screenshots include the pointer
+                hands.inject([["m", 5, 300]], lambda _: True)  # screenshots include the pointer
                 await until_visible()
                 way = [["m", x - 1, y], ["m", x, y]]  # Xwayland needs a motion after the pointer has entered
-                hands.play([*way, ["b", 1, True, ""], ["b", 1, False, ""]], lambda _: True)
+                hands.inject([*way, ["b", 1, True, ""], ["b", 1, False, ""]], lambda _: True)
 
             typed = folder / "typed"
             await sway(f"exec foot --fullscreen --app-id work sh -c 'cat >{typed}'")
@@ -220,7 +220,7 @@ async def test_sway_shows_the_indicator_above_a_full_screen_window() -> None:
                 desktop.show(asking(1))
                 await click("allow")
                 await calls.expect((1, "allow"))
-                hands.play([["t", "mine\n"]], lambda _: True)
+                hands.inject([["t", "mine\n"]], lambda _: True)
                 await awaited("text in the terminal", lambda: typed.exists() and typed.read_text() == "mine\n")
                 await click("move")
                 await indicator(display, lambda found: found.box.y + found.box.height == 720)

@@ -61,7 +61,7 @@ async def test_a_person_gets_along_with_every_page(folder: Path) -> None:
         made_by = (await homes.until(0, lambda facts: facts["chain"]["height"] > 0))[-1]["account"]["address"]
         made = await typed(homes.path(0), "record", "--input", str(folder / "input"))
         place, where = f"/sessions/{made['session']}", f"http://127.0.0.1:{port}"
-        link = Accounts(Home(homes.path(0)).web).link("operator")
+        link = Accounts(Home(homes.path(0)).web).create_link("operator")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
             assert "Nothing was recorded" not in (await person.post(f"/link/{link}")).text
             shown = {page: await person.get(page) for page in (*PAGES, place)}
@@ -106,13 +106,13 @@ async def test_a_recording_plays_in_the_browser_from_any_moment_on(folder: Path)
                 assert await tab.run("return [location.pathname, !!document.querySelector('h1')]") == [page, True]
             await _sought(tab, f"{where}/play/{made['session']}")
         async with httpx.AsyncClient(base_url=where, follow_redirects=True, timeout=60) as person:
-            await person.post(f"/link/{Accounts(Home(homes.path(0)).web).link('operator')}")
+            await person.post(f"/link/{Accounts(Home(homes.path(0)).web).create_link('operator')}")
             video = f"/play/{made['session']}/video.mp4"
             whole = (await person.get(video)).content
             part = await person.get(video, headers={"range": "bytes=100-299"})
             assert (part.status_code, part.content) == (206, whole[100:300])
             assert (await person.get(video, headers={"range": f"bytes={len(whole)}-"})).status_code == 416
-            await person.post(f"/link/{Accounts(Home(homes.path(0)).web).link('observer')}")
+            await person.post(f"/link/{Accounts(Home(homes.path(0)).web).create_link('observer')}")
             assert (await person.get(video)).status_code == 403
     async with browser("chromium") as tab:
         async with homes.daemon(0):
@@ -130,7 +130,7 @@ async def test_a_recording_plays_in_the_browser_from_any_moment_on(folder: Path)
 
 
 async def _signed_in(tab: Browser, where: str, home: Home) -> None:
-    await tab.show(f"{where}/link/{Accounts(home.web).link('operator')}")
+    await tab.show(f"{where}/link/{Accounts(home.web).create_link('operator')}")
     await tab.run("document.querySelector('main button').click()")
     await _until(tab, "return location.pathname === '/'")
 

@@ -78,7 +78,7 @@ async def test_text_and_ctrl_c_arrive_with_locks_that_were_set_while_the_keyboar
             guest.press(F9)
             assert text_of(await program.take("F9")) == text + "\x03"
             assert not hands.owner_is_active, "an RDP guest is not the owner"
-            hands.play([["t", "Zß€я"], ["k", "F9", ""]], lambda _right: True)
+            hands.inject([["t", "Zß€я"], ["k", "F9", ""]], lambda _right: True)
             assert text_of(await program.take("F9")) == "Zß€я", "a guest with a browser types beside it"
         hands.close()
         for keyboard in (guest, desktop):

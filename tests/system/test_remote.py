@@ -97,7 +97,7 @@ async def test_the_owner_hears_who_asks_allows_it_on_his_page_and_switches_it_of
         async with child(command), trio.open_nursery() as nursery:
             nursery.start_soon(daemon, stopped := trio.Event())
             await homes.met([GUEST, OWNER])
-            await tab.show(f"{where}/link/{Accounts(Home(owner).web).link('operator')}")
+            await tab.show(f"{where}/link/{Accounts(Home(owner).web).create_link('operator')}")
             await presses(tab, "Sign in")
             await holds(tab, "return location.pathname === '/'")
             await tab.show(f"{where}/remote")

@@ -67,7 +67,7 @@ async def missing(recorder: Recorder, reason: str) -> None:
 
 async def pause_and_resume(recorder: Recorder) -> None:
     recorder.pause()
-    await recorder.settled()
+    await recorder.wait_settled()
     recorder.resume()
 
 

@@ -50,7 +50,7 @@ async def test_a_guest_types_points_and_pastes_in_a_wayland_session(
 
         async def does(*what: object, says: bytes) -> None:
             before = received.read_bytes()
-            await trio.to_thread.run_sync(hands.play, what, {"keyboard", "mouse"}.__contains__)
+            await trio.to_thread.run_sync(hands.inject, what, {"keyboard", "mouse"}.__contains__)
             await awaited(f"{says!r}", lambda: len(received.read_bytes()) >= len(before + says))
             assert received.read_bytes() == before + says
 
@@ -89,9 +89,9 @@ async def test_a_stopped_wayland_or_x_program_reads_every_character(
         monkeypatch.setenv("WAYLAND_DISPLAY", next(folder.glob("wayland-?")).name)
         await awaited("terminal", received.exists)
         hands = await trio.to_thread.run_sync(hands_of, display)
-        await awaited("first key", lambda: hands.play([["t", "."]], lambda _right: True) or received.read_bytes())
+        await awaited("first key", lambda: hands.inject([["t", "."]], lambda _right: True) or received.read_bytes())
         with stopped(int((folder / "process").read_text())):
-            await trio.to_thread.run_sync(hands.play, [["t", RARE + "\n"]], lambda _right: True)
+            await trio.to_thread.run_sync(hands.inject, [["t", RARE + "\n"]], lambda _right: True)
             await trio.sleep(1.5)  # time in which a spare key could be given away too early
         await awaited("text", lambda: received.read_bytes().endswith(b"\n"))
         assert received.read_text().lstrip(".") == RARE + "\n"

@@ -32,7 +32,7 @@ def index_v1() -> dict[str, Any]:
         desk.add_device(NodeId(ONE), NOW, "desk"),
     ]
     for body in bodies:
-        laptop.take(body or b"")
+        laptop.merge(body or b"")
     bodies += [
         laptop.release(ONE),
         desk.hold(ONE, Millis(NOW + 1), "new"),
@@ -43,7 +43,7 @@ def index_v1() -> dict[str, Any]:
     known = Index(MASTERS, 3)
     made = [body for body in reversed(bodies) if body is not None]
     for body in made:
-        known.take(body)
+        known.merge(body)
     origin = "Bodies of the session index of version 1 as first released, made by make.py with pycrdt 0.14.13."
     return {
         "origin": origin,

@@ -240,7 +240,7 @@ class Evm:
         self._built = {name: (_executed(made, receipts), layer)}
         return name, rlp.encode(made)
 
-    def built(self, name: Digest) -> Executed:
+    def get_built(self, name: Digest) -> Executed:
         """Return the result of the most recently built block. Raises KeyError for any other."""
         return self._built[name][0]
 
@@ -290,7 +290,7 @@ class Evm:
         """Decode a pending transaction."""
         return _Vm.get_transaction_builder().decode(encoded)
 
-    def run_again(self, name: Digest, at: int, watch: Callable[[Any], None] | None = None) -> Any:
+    def rerun_transaction(self, name: Digest, at: int, watch: Callable[[Any], None] | None = None) -> Any:
         """Re-execute transaction `at` of a payload and return py-evm's computation, with subcalls as its children.
 
         All earlier transactions in the payload are executed too. `watch` receives the state just before this one runs.
@@ -323,7 +323,7 @@ class Evm:
             parents = lambda one: Digest(self.header(one).parent_hash)  # noqa: E731
             self._rows.commit(index.numbers_to(name, header.block_number, parents, self._rows.get))
 
-    def numbered(self, number: int) -> Digest | None:
+    def canonical_hash(self, number: int) -> Digest | None:
         """Return the hash of the canonical payload with this number, or None."""
         found = self.genesis if number == 0 else self._rows.get(index.number_key(number))
         return None if found is None else Digest(found)
@@ -433,7 +433,7 @@ class Evm:
         return _executed(made, made.get_receipts(vm.chaindb)), layer
 
     def _vm(self, layer: _Layer, parent: Digest, attributes: Attributes) -> Any:
-        return self._on_top(
+        return self._child_vm(
             layer,
             parent,
             timestamp=attributes.timestamp,
@@ -442,7 +442,7 @@ class Evm:
             parent_beacon_block_root=attributes.beacon_root,
         )
 
-    def _on_top(self, layer: _Layer, parent: Digest, **says: Any) -> Any:
+    def _child_vm(self, layer: _Layer, parent: Digest, **says: Any) -> Any:
         """Return a VM for a child of `parent` with the header fields `says`. Raises KeyError for an unknown parent."""
         if parent not in self:
             raise KeyError(parent)
@@ -456,9 +456,9 @@ class Evm:
 
     def at(self, name: Digest) -> View:
         """Return a view of the state after a block. Raises KeyError if the block is unknown."""
-        return View(self._on_top(_Layer(self._rows), name))
+        return View(self._child_vm(_Layer(self._rows), name))
 
-    def within(self, name: Digest, **says: Any) -> Any:
+    def vm_at(self, name: Digest, **says: Any) -> Any:
         """Return a VM with a block's header and resulting state, overriding the header fields `says`.
 
         Raises KeyError if the block is unknown.

@@ -190,7 +190,7 @@ class Simulation:
             low, high = (low, middle) if self.run(free, middle).fault is None else (middle, high)
         return high
 
-    def accessed(self, asked: SimulatedCall) -> tuple[AccessList, Ran]:
+    def create_access_list(self, asked: SimulatedCall) -> tuple[AccessList, Ran]:
         """Return a call's access list, omitting addresses that are always warm, and its outcome with that list."""
         touched: dict[Address, set[int]] = {}
         state = self._state

@@ -38,7 +38,7 @@ class Wanted(NamedTuple):
         groups: tuple[Collection[bytes] | None, ...] = (self.addresses, *self.topics)
         return all(group is None or any(one in row for one in group) for group in groups)
 
-    def takes(self, log: EmittedLog) -> bool:
+    def matches(self, log: EmittedLog) -> bool:
         """Return whether a log matches."""
         return (
             (self.addresses is None or log.address in self.addresses)
@@ -83,17 +83,17 @@ class ChainLogs:
         self._filters: dict[int, tuple[Any, Digest]] = {}
         """By filter ID: its criteria (None for a block filter) and the head at its last poll."""
 
-    def asked(self, said: Any) -> list[Any]:
+    def get_logs(self, said: Any) -> list[Any]:
         """Implement eth_getLogs. Raises RpcError instead of returning a partial result."""
         wanted = read_filter(said)
         if said.get("blockHash") is None:
-            return self._found_in(self._range(said), wanted)
+            return self._find_logs(self._range(said), wanted)
         if said.get("fromBlock") is not None or said.get("toBlock") is not None:
             raise RpcError(INVALID, "cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other")
         name = as_hash(said["blockHash"])
         if name not in self._evm:
             raise RpcError(REFUSED, "unknown block")
-        return self._found_in([name], wanted)
+        return self._find_logs([name], wanted)
 
     def _range(self, said: Mapping[str, Any]) -> Sequence[Digest]:
         first, last = (self._height_of(said.get(end)) for end in ("fromBlock", "toBlock"))
@@ -111,9 +111,9 @@ class ChainLogs:
     def _numbered(self, first: int, last: int) -> list[Digest]:
         if last - first >= BLOCKS_MAX:
             raise RpcError(TOO_MUCH, f"{last - first + 1} blocks are too many: request at most {BLOCKS_MAX} at a time")
-        return [name for number in range(first, last + 1) if (name := self._evm.numbered(number)) is not None]
+        return [name for number in range(first, last + 1) if (name := self._evm.canonical_hash(number)) is not None]
 
-    def _found_in(self, names: Sequence[Digest], wanted: Wanted, *, removed: bool = False) -> list[Any]:
+    def _find_logs(self, names: Sequence[Digest], wanted: Wanted, *, removed: bool = False) -> list[Any]:
         found: list[Any] = []
         for name in names:
             row = self._evm.node(index.receipts_key(name))
@@ -125,7 +125,7 @@ class ChainLogs:
 
     def _of(self, name: Digest, row: bytes, wanted: Wanted, *, removed: bool) -> list[Any]:
         numbered = [(place, log) for place, one in enumerate(index.read_receipts(row)) for log in one.logs]
-        taken = [(at, place, log) for at, (place, log) in enumerate(numbered) if wanted.takes(log)]
+        taken = [(at, place, log) for at, (place, log) in enumerate(numbered) if wanted.matches(log)]
         if not taken:
             return []
         header, sent = self._evm.header(name), self._evm.block(name).transactions
@@ -139,7 +139,7 @@ class ChainLogs:
         If `said` is None (a block filter), no logs are returned.
         """
         gone, at = [], before
-        while self._evm.numbered(number := int(self._evm.header(at).block_number)) != at:
+        while self._evm.canonical_hash(number := int(self._evm.header(at).block_number)) != at:
             gone.append(at)
             at = Digest(self._evm.header(at).parent_hash)
         come = self._numbered(number + 1, self._height_of("latest"))
@@ -148,7 +148,7 @@ class ChainLogs:
         wanted = read_filter(said)
         within = [name for name in come if self._is_within(name, wanted)]
         back = [name for name in gone if self._is_within(name, wanted)]
-        return self._found_in(back, wanted, removed=True) + self._found_in(within, wanted), come
+        return self._find_logs(back, wanted, removed=True) + self._find_logs(within, wanted), come
 
     def _is_within(self, name: Digest, wanted: Wanted) -> bool:
         number = self._evm.header(name).block_number
@@ -180,12 +180,12 @@ class ChainLogs:
         self._filters[key] = said, self._evm.head
         return [data(name) for name in come] if said is None else logs
 
-    def all_of(self, number: Any) -> list[Any]:
+    def get_filter_logs(self, number: Any) -> list[Any]:
         """Implement eth_getFilterLogs. Raises RpcError."""
         _, said, _ = self._filter(number)
         if said is None:
             raise RpcError(REFUSED, "filter not found: this is a block filter")
-        return self.asked(said)
+        return self.get_logs(said)
 
     def forget(self, number: Any) -> bool:
         """Implement eth_uninstallFilter, returning whether the filter existed."""

@@ -58,7 +58,7 @@ class Ethereum:
     def __init__(self, evm: Evm, chain_id: int, version: str) -> None:
         self._evm, self._chain_id = evm, chain_id
         self.tags: Mapping[str, Digest] = {}
-        self._logs = logs = ChainLogs(evm, self._there)
+        self._logs = logs = ChainLogs(evm, self._require_block)
         self._methods: Mapping[str, Callable[..., Any]] = {
             "web3_clientVersion": lambda: version,
             "web3_sha3": lambda given: data(keccak256(as_bytes(given))),
@@ -72,11 +72,11 @@ class Ethereum:
             **self._of_fees(),
             **self._of_blocks(),
             **self._of_accounts(),
-            "eth_getLogs": logs.asked,
+            "eth_getLogs": logs.get_logs,
             "eth_newFilter": lambda wanted: logs.new_filter(dict(wanted)),
             "eth_newBlockFilter": lambda: logs.new_filter(None),
             "eth_getFilterChanges": logs.changes,
-            "eth_getFilterLogs": logs.all_of,
+            "eth_getFilterLogs": logs.get_filter_logs,
             "eth_uninstallFilter": logs.forget,
             "lucid_since": self._since,
         }
@@ -97,22 +97,22 @@ class Ethereum:
             return self._known(as_hash(name))
 
         return {
-            "eth_getBlockByNumber": lambda at, whole=False: self._block(self._named(at), whole=whole),
+            "eth_getBlockByNumber": lambda at, whole=False: self._block(self._resolve_block(at), whole=whole),
             "eth_getBlockByHash": lambda name, whole=False: self._block(by_hash(name), whole=whole),
-            "eth_getBlockTransactionCountByNumber": lambda at: self._count(self._named(at)),
+            "eth_getBlockTransactionCountByNumber": lambda at: self._count(self._resolve_block(at)),
             "eth_getBlockTransactionCountByHash": lambda name: self._count(by_hash(name)),
-            "eth_getUncleCountByBlockNumber": lambda at: None if self._named(at) is None else "0x0",
+            "eth_getUncleCountByBlockNumber": lambda at: None if self._resolve_block(at) is None else "0x0",
             "eth_getUncleCountByBlockHash": lambda name: None if by_hash(name) is None else "0x0",
             "eth_getTransactionByHash": self._transaction,
-            "eth_getTransactionByBlockNumberAndIndex": lambda at, place: self._transaction_at(self._named(at), place),
+            "eth_getTransactionByBlockNumberAndIndex": lambda at, place: self._transaction_at(self._resolve_block(at), place),
             "eth_getTransactionByBlockHashAndIndex": lambda name, place: self._transaction_at(by_hash(name), place),
             "eth_getTransactionReceipt": self._receipt,
             "eth_getBlockReceipts": self._receipts,
             "debug_traceTransaction": self._trace,
-            "debug_traceBlockByNumber": lambda at, says=None: self._traces(self._there(at), says),
-            "debug_traceBlockByHash": lambda name, says=None: self._traces(self._there(data(as_hash(name))), says),
+            "debug_traceBlockByNumber": lambda at, says=None: self._traces(self._require_block(at), says),
+            "debug_traceBlockByHash": lambda name, says=None: self._traces(self._require_block(data(as_hash(name))), says),
             "debug_getRawHeader": lambda at: data(rlp.encode(self._header(at))),
-            "debug_getRawBlock": lambda at: data(raw_block(self._header(at), self._evm.block(self._there(at)))),
+            "debug_getRawBlock": lambda at: data(raw_block(self._header(at), self._evm.block(self._require_block(at)))),
             "debug_getRawReceipts": self._raw_receipts,
             "debug_getRawTransaction": self._raw_transaction,
         }
@@ -129,10 +129,10 @@ class Ethereum:
             "eth_getCode": lambda who, at="latest": data(self._view(at).code(as_address(who))),
             "eth_getStorageAt": word,
             "eth_getStorageValues": self._words,
-            "txpool_content": self._waiting,
+            "txpool_content": self._format_txpool,
             "txpool_contentFrom": lambda ready, queued, who: {
                 kind: of.get(to_checksum_address(as_address(who)), {})
-                for kind, of in self._waiting(ready, queued).items()
+                for kind, of in self._format_txpool(ready, queued).items()
             },
             "eth_getProof": self._proof,
             "eth_call": self._call,
@@ -168,8 +168,8 @@ class Ethereum:
         """
         head = self._evm.head
         last = int(self._evm.header(head).block_number)
-        first = bisect_left(range(last), True, lo=1, key=lambda at: self._evm.numbered(at) is not None) if last else 0
-        oldest = 0 if self._evm.numbered(1) is not None else first
+        first = bisect_left(range(last), True, lo=1, key=lambda at: self._evm.canonical_hash(at) is not None) if last else 0
+        oldest = 0 if self._evm.canonical_hash(1) is not None else first
         accounts = max(oldest, int.from_bytes(self._evm.node(ACCOUNTS) or b"", "big"))
         began = dict.fromkeys(("tx", "logs", "receipts", "blocks"), oldest) | dict.fromkeys(
             ("state", "stateproofs"), accounts
@@ -180,12 +180,12 @@ class Ethereum:
     def _known(self, name: Digest) -> Digest | None:
         return name if name in self._evm else None
 
-    def _named(self, at: Any) -> Digest | None:
+    def _resolve_block(self, at: Any) -> Digest | None:
         """Resolve a tag, a canonical block number, a hash or an EIP-1898 object to a payload hash."""
         if isinstance(at, dict):
             if ("blockHash" in at) == ("blockNumber" in at):
                 raise RpcError(INVALID, "specify exactly one of blockHash and blockNumber")
-            name = self._named(at.get("blockHash", at.get("blockNumber")))
+            name = self._resolve_block(at.get("blockHash", at.get("blockNumber")))
             if name is not None and at.get("requireCanonical") and name != self._numbered_as(name):
                 raise RpcError(REFUSED, "hash is not currently canonical")
             return name
@@ -199,23 +199,23 @@ class Ethereum:
             case str() if len(at) == HASH_LETTERS:
                 return self._known(as_hash(at))
             case _:
-                return self._evm.numbered(as_quantity(at))
+                return self._evm.canonical_hash(as_quantity(at))
 
     def _numbered_as(self, name: Digest) -> Digest | None:
         """Return the canonical payload with the same number as `name`."""
-        return self._evm.numbered(self._evm.header(name).block_number)
+        return self._evm.canonical_hash(self._evm.header(name).block_number)
 
-    def _there(self, at: Any) -> Digest:
-        name = self._named(at)
+    def _require_block(self, at: Any) -> Digest:
+        name = self._resolve_block(at)
         if name is None:
             raise RpcError(REFUSED, "header not found: there is no such block")
         return name
 
     def _header(self, at: Any) -> Any:
-        return self._evm.header(self._there(at))
+        return self._evm.header(self._require_block(at))
 
     def _view(self, at: Any) -> Any:
-        return self._evm.at(self._there(at))
+        return self._evm.at(self._require_block(at))
 
     def _block(self, name: Digest | None, *, whole: bool) -> Any:
         if name is None:
@@ -223,9 +223,9 @@ class Ethereum:
         return block_of(name, self._evm.header(name), self._evm.block(name), whole=bool(whole))
 
     def _count(self, name: Digest | None) -> str | None:
-        return None if name is None else quantity(len(self._taken(name)))
+        return None if name is None else quantity(len(self._transactions_in(name)))
 
-    def _taken(self, name: Digest) -> Sequence[Any]:
+    def _transactions_in(self, name: Digest) -> Sequence[Any]:
         block = self._evm.block(name)
         return () if block is None else block.transactions
 
@@ -250,16 +250,16 @@ class Ethereum:
 
     def _transaction_at(self, name: Digest | None, place: Any) -> Any:
         at = as_quantity(place)
-        taken = () if name is None else self._taken(name)
+        taken = () if name is None else self._transactions_in(name)
         return None if name is None or at >= len(taken) else transaction_of(taken[at], name, self._evm.header(name), at)
 
     def _raw_transaction(self, wanted: Any) -> str | None:
         place = self._evm.place(as_hash(wanted))
-        return None if place is None else data(self._taken(place.name)[place.at].encode())
+        return None if place is None else data(self._transactions_in(place.name)[place.at].encode())
 
     def _raw_receipts(self, at: Any) -> list[str]:
-        name = self._there(at)
-        kinds = [getattr(one, "type_id", 0) or 0 for one in self._taken(name)]
+        name = self._require_block(at)
+        kinds = [getattr(one, "type_id", 0) or 0 for one in self._transactions_in(name)]
         return [*map(data, spelled(self._evm.receipts(name), kinds))]
 
     def _receipt(self, wanted: Any) -> Any:
@@ -267,37 +267,37 @@ class Ethereum:
         return None if place is None else self._all_receipts(place.name)[place.at]
 
     def _receipts(self, at: Any) -> Any:
-        name = self._named(at)
+        name = self._resolve_block(at)
         return None if name is None else self._all_receipts(name)
 
     def _all_receipts(self, name: Digest) -> list[Any]:
-        return receipt_of(name, self._evm.header(name), self._taken(name), self._evm.receipts(name))
+        return receipt_of(name, self._evm.header(name), self._transactions_in(name), self._evm.receipts(name))
 
     def _trace(self, wanted: Any, says: Any = None) -> Any:
         options = read_tracer(says or {})
         place = self._evm.place(as_hash(wanted))
         if place is None:
             raise RpcError(REFUSED, "transaction not found")
-        return self._traced(place, options)
+        return self._trace_at(place, options)
 
     def _traces(self, name: Digest, says: Any) -> list[Any]:
         if name == self._evm.genesis:
             raise RpcError(REFUSED, "genesis is not traceable")
         options = read_tracer(says or {})
         return [
-            {"txHash": data(one.hash), "result": self._traced(TransactionPlace(name, at), options)}
-            for at, one in enumerate(self._taken(name))
+            {"txHash": data(one.hash), "result": self._trace_at(TransactionPlace(name, at), options)}
+            for at, one in enumerate(self._transactions_in(name))
         ]
 
-    def _traced(self, place: TransactionPlace, options: TraceOptions) -> Any:
+    def _trace_at(self, place: TransactionPlace, options: TraceOptions) -> Any:
         receipt = self._evm.receipts(place.name)[place.at]
         if options.calls:
-            ran = self._evm.run_again(place.name, place.at)
-            return frame_of(ran, self._taken(place.name)[place.at].gas, receipt.gas_used, whole=not options.is_top)
+            ran = self._evm.rerun_transaction(place.name, place.at)
+            return frame_of(ran, self._transactions_in(place.name)[place.at].gas, receipt.gas_used, whole=not options.is_top)
         steps = Steps(options)
-        return steps.told(self._evm.run_again(place.name, place.at, steps.watch), receipt.gas_used)
+        return steps.to_json(self._evm.rerun_transaction(place.name, place.at, steps.watch), receipt.gas_used)
 
-    def _waiting(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, Any]:
+    def _format_txpool(self, ready: Sequence[Any], queued: Sequence[Any]) -> dict[str, Any]:
         """Format the pending transactions that the caller passed as bytes, by sender and nonce."""
         found: dict[str, Any] = {"pending": {}, "queued": {}}
         for kind, some in zip(found, (ready, queued), strict=True):
@@ -336,29 +336,29 @@ class Ethereum:
 
         The base fee is zero if the call specifies no gas price.
         """
-        name, says = self._there(at), ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
+        name, says = self._require_block(at), ({} if asked.price else {"base_fee_per_gas": 0}) | header_of(block)
         if at == "pending":
             header = self._evm.header(name)
             says = {"block_number": header.block_number + 1, "timestamp": header.timestamp + 1} | says
-        return Simulation(self._evm.within(name, **says), accounts)
+        return Simulation(self._evm.vm_at(name, **says), accounts)
 
     def _access_list(self, call: Any, at: Any = "latest", accounts: Any = None) -> Any:
         asked = read_call(call)
-        found, ran = self._simulation(asked, at, accounts, None).accessed(asked)
+        found, ran = self._simulation(asked, at, accounts, None).create_access_list(asked)
         made = {"accessList": access_of(found), "gasUsed": quantity(ran.gas_used)}
         return made if ran.fault is None else made | {"error": ran.fault.message}
 
     def _fee_history(self, count: Any, newest: Any, percentiles: Sequence[Any] | None = None) -> Any:
         last = self._header(newest).block_number
         first = max(0, last - min(as_quantity(count) if isinstance(count, str) else int(count), HISTORY_MAX) + 1)
-        names = [self._there(quantity(number)) for number in range(first, last + 1)]
+        names = [self._require_block(quantity(number)) for number in range(first, last + 1)]
         headers = [self._evm.header(name) for name in names]
         wanted = [float(one) for one in percentiles or ()]
         if wanted != sorted(wanted) or any(not 0 <= one <= 100 for one in wanted):
             raise RpcError(REFUSED, "invalid reward percentile: the values must be ascending, from 0 to 100")
         fees = [*(one.base_fee_per_gas for one in headers), calculate_expected_base_fee_per_gas(headers[-1])]
         rewards = [
-            rewards_of(header, self._taken(name), self._evm.receipts(name), wanted)
+            rewards_of(header, self._transactions_in(name), self._evm.receipts(name), wanted)
             for name, header in zip(names, headers, strict=True)
             if wanted
         ]

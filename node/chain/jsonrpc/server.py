@@ -95,7 +95,7 @@ class RpcServer:
         self.address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
         await self.serving.run(listener, self._serve, task_status=task_status)
 
-    def met_at(self, onion: str) -> None:
+    def add_onion_host(self, onion: str) -> None:
         """Also accept requests addressed to this onion address."""
         self._hosts.add(onion)
         self.onion = onion
@@ -167,7 +167,7 @@ class RpcServer:
             method, params = asked["method"], _params(asked)
             with trio.fail_after(ANSWER_S):
                 result = None if first is None else await first(method, params)
-                result = await self._called(method, params) if result is None else result
+                result = await self._dispatch(method, params) if result is None else result
         except RpcError as fault:
             response = json.dumps(_fault(asked.get("id"), fault))
         except trio.TooSlowError:
@@ -176,13 +176,13 @@ class RpcServer:
             )
         except Exception as error:
             response = json.dumps(
-                _fault(asked.get("id"), RpcError(INTERNAL, self.serving.failed(asked["method"], error)))
+                _fault(asked.get("id"), RpcError(INTERNAL, self.serving.report_failure(asked["method"], error)))
             )
         else:
             response = f'{{"jsonrpc":"2.0","id":{json.dumps(asked.get("id"))},"result":{result}}}'
         return response if "id" in asked else ""
 
-    async def _called(self, method: str, params: list[Any]) -> str:
+    async def _dispatch(self, method: str, params: list[Any]) -> str:
         """Run a method and return its result as JSON. Raises RpcError."""
         pool = self._chain.mempool
         match method, params:

@@ -49,7 +49,7 @@ class Subscriptions:
         self._chain, self._socket, self._nursery = chain, socket, nursery
         self._scopes: dict[str, trio.CancelScope] = {}
 
-    async def called(self, method: str, params: list[Any]) -> str | None:
+    async def handle(self, method: str, params: list[Any]) -> str | None:
         """Handle eth_subscribe or eth_unsubscribe and return JSON, or None for other methods. Raises RpcError."""
         if method == "eth_unsubscribe":
             scope = self._scopes.pop(str(params[0]) if params else "", None)
@@ -68,7 +68,7 @@ class Subscriptions:
             raise RpcError(-32005, f"a connection may have at most {SUBSCRIPTIONS_MAX} subscriptions")
         name, asked = hex(secrets.randbits(128)), params[1] if len(params) > 1 else None
         if kind == "newPendingTransactions":
-            self._nursery.start_soon(self._tell_waiting, name, asked is True)
+            self._nursery.start_soon(self._watch_pending, name, asked is True)
         else:
             wanted = (asked or {}) if kind == "logs" else None
             began = await self._since(None, wanted)
@@ -76,16 +76,16 @@ class Subscriptions:
         self._scopes[name] = trio.CancelScope()
         return json.dumps(name)
 
-    async def _asked(self, method: str, *params: Any) -> Any:
+    async def _request(self, method: str, *params: Any) -> Any:
         code, result, given = await self._chain.rpc(method, json.dumps(params))
         if code:
             raise RpcError(code, result, given)
         return json.loads(result)
 
     async def _since(self, head: str | None, wanted: Any) -> Any:
-        return await self._asked("lucid_since", head, wanted)
+        return await self._request("lucid_since", head, wanted)
 
-    async def _tell(self, name: str, result: Any) -> None:
+    async def _notify(self, name: str, result: Any) -> None:
         outgoing = {"subscription": name, "result": result}
         await self._socket.send_message(
             json.dumps({"jsonrpc": "2.0", "method": "eth_subscription", "params": outgoing}, separators=(",", ":"))
@@ -102,11 +102,11 @@ class Subscriptions:
                     return
                 head = found["head"]
                 for one in found["results"]:
-                    await self._tell(name, one)
+                    await self._notify(name, one)
                 if self._chain.head == seen:
                     await self._chain.moved()
 
-    async def _tell_waiting(self, name: str, whole: bool) -> None:
+    async def _watch_pending(self, name: str, whole: bool) -> None:
         with self._scopes[name]:
             known = self._chain.mempool.taken
             while True:
@@ -117,8 +117,8 @@ class Subscriptions:
                     raw = pool.get(one)
                     found = data(one)
                     if whole and raw is not None:
-                        found = await self._asked("eth_getTransactionByHash", data(one), data(raw))
-                    await self._tell(name, found)
+                        found = await self._request("eth_getTransactionByHash", data(one), data(raw))
+                    await self._notify(name, found)
 
 
 Answer = Callable[[bytes, Callable[[str, list[Any]], Awaitable[str | None]]], Awaitable[str]]
@@ -135,7 +135,7 @@ async def converse(chain: WatchedChain, stream: trio.SocketStream, read: bytes, 
             subscriptions = Subscriptions(chain, socket, nursery)
             while True:
                 message = await socket.get_message()
-                outgoing = await answer(message.encode() if isinstance(message, str) else message, subscriptions.called)
+                outgoing = await answer(message.encode() if isinstance(message, str) else message, subscriptions.handle)
                 if outgoing:
                     await socket.send_message(outgoing)
     except* (ConnectionClosed, trio.TooSlowError):

@@ -71,7 +71,7 @@ class Steps:
     def watch(self, state: Any) -> None:
         """Record all further execution on `state`."""
         usual: Any = state.computation_class
-        noted = {code: self._noting(run) for code, run in usual.opcodes.items()}
+        noted = {code: self._wrap_opcode(run) for code, run in usual.opcodes.items()}
 
         class _Watched(usual):  # type: ignore[misc]
             opcodes = noted
@@ -83,7 +83,7 @@ class Steps:
 
         state.computation_class = _Watched
 
-    def _noting(self, run: Any) -> Callable[..., Any]:
+    def _wrap_opcode(self, run: Any) -> Callable[..., Any]:
         def noted(computation: Any) -> Any:
             if not computation.msg.code:
                 return run(computation=computation)  # an account without code
@@ -142,7 +142,7 @@ class Steps:
         known[data(slot.to_bytes(32, "big"))] = data(word.to_bytes(32, "big"))
         return dict(known)
 
-    def told(self, ran: Any, gas_used: int) -> dict[str, Any]:
+    def to_json(self, ran: Any, gas_used: int) -> dict[str, Any]:
         """Return the trace of the finished transaction."""
         return {
             "gas": gas_used,

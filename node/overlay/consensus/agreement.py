@@ -121,24 +121,24 @@ class Agreement:
 
     def start(self, now: Millis) -> list[Out]:
         """Return the initial actions. Call this once, before anything else."""
-        return self._done(now, self.participant.start(now))
+        return self._translate(now, self.participant.start(now))
 
     def on_heard(self, now: Millis, topic: str, peer: NodeId, data: bytes) -> tuple[Acceptance, list[Out]]:
         """Validate a gossip message on one of TOPICS from the author `peer`. Return the verdict and any actions."""
-        acceptance, doing = self.participant.hear(now, TOPICS[topic], data, peer)
+        acceptance, doing = self.participant.on_record(now, TOPICS[topic], data, peer)
         if acceptance is Acceptance.REJECT:
             return acceptance, []  # gossip reports the rejection once, against the sender
-        return acceptance, self._done(now, doing)
+        return acceptance, self._translate(now, doing)
 
     def on_timer(self, now: Millis, key: TimerKey) -> list[Out]:
         """Handle one of this component's timers."""
         rest: Any = key[1:]
-        return self._done(now, self.participant.wake(now, rest))
+        return self._translate(now, self.participant.wake(now, rest))
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Out]:
         """Handle a new connection. The peer may have blocks that we are missing."""
         self._up[peer] = None
-        return self._done(now, self.participant.peer_up(peer))
+        return self._translate(now, self.participant.peer_up(peer))
 
     def on_peer_lost(self, peer: NodeId) -> list[Out]:
         """Forget a disconnected peer and our open requests to it."""
@@ -156,14 +156,14 @@ class Agreement:
         """Handle a request for blocks, or a response to ours."""
         if exchange < 0:
             try:
-                return [Send(peer, Channel.BLOCKS, self.participant.answer(frame), exchange)]
+                return [Send(peer, Channel.BLOCKS, self.participant.serve_blocks(frame), exchange)]
             except MalformedError as error:
                 return [Noted(Rejected(peer, str(error)))]
         if self._asked.get(exchange) != peer:
             return [Noted(Rejected(peer, "unsolicited blocks"))]
         del self._asked[exchange]
-        acceptance, doing = self.participant.answered(now, peer, frame)
-        out = self._done(now, doing)
+        acceptance, doing = self.participant.on_sync_response(now, peer, frame)
+        out = self._translate(now, doing)
         if acceptance is Acceptance.REJECT:
             out.append(Noted(Rejected(peer, "the response contains an invalid block")))
         return out
@@ -172,13 +172,13 @@ class Agreement:
         """Handle a response or notification from the host."""
         match order:
             case PayloadJudged(call, valid):
-                return self._done(now, self.participant.executed(now, call, valid=valid))
+                return self._translate(now, self.participant.on_payload_executed(now, call, valid=valid))
             case PayloadBuilt(call, name, payload):
-                return self._done(now, self.participant.built(now, call, name, payload))
+                return self._translate(now, self.participant.on_payload_built(now, call, name, payload))
             case MempoolChanged(is_empty):
                 self.participant.mempool_changed(is_empty=is_empty)
             case ProofFound(call, nonce):
-                return self._done(now, self.participant.proven(call, nonce))
+                return self._translate(now, self.participant.on_work_proven(call, nonce))
             case TwinSeen():
                 if self.participant.signatory is not None:
                     self.participant.signatory.stop()
@@ -186,9 +186,9 @@ class Agreement:
 
     def submit(self, now: Millis, signed: SignedReport) -> list[Out]:
         """Broadcast this node's own report."""
-        return self._done(now, self.participant.submit(signed))
+        return self._translate(now, self.participant.submit(signed))
 
-    def _done(self, now: Millis, doing: Iterable[Doing]) -> list[Out]:
+    def _translate(self, now: Millis, doing: Iterable[Doing]) -> list[Out]:
         """Carry out the participant's actions or translate them to overlay actions, in order."""
         out: list[Out] = []
         waiting = [*doing]
@@ -197,9 +197,9 @@ class Agreement:
             match one:
                 case ExecutePayload(call, block, terms) if self._execution is not None:
                     valid = self._execution.is_valid(block, terms)
-                    waiting[:0] = self.participant.executed(now, call, valid=valid)
+                    waiting[:0] = self.participant.on_payload_executed(now, call, valid=valid)
                 case BuildPayload(call, terms) if self._execution is not None:
-                    waiting[:0] = self.participant.built(now, call, *self._execution.build(terms))
+                    waiting[:0] = self.participant.on_payload_built(now, call, *self._execution.build(terms))
                 case Spread(topic, data):
                     out.append(Announce(topic.value, data))
                 case Wake(key, at):
@@ -209,20 +209,20 @@ class Agreement:
                 case FetchBlocks(peer, question):
                     out += self._ask(peer, question)
                 case Told(BeginsLater() as fact):
-                    out += self._elsewhere(fact)
+                    out += self._try_other_peer(fact)
                 case Told(fact):
                     out.append(Noted(fact))
                 case _:  # the host handles Prove, and payloads if there is no execution layer here
                     out.append(Noted(one))
         return out
 
-    def _elsewhere(self, fact: BeginsLater) -> list[Out]:
+    def _try_other_peer(self, fact: BeginsLater) -> list[Out]:
         """Try another peer that may keep more history. If there is none, notify the host, once per peer."""
         is_known = fact.peer in self._begin_later
         self._begin_later.add(fact.peer)
         other = next((one for one in self._up if one not in self._begin_later), None)
         if other is not None:
-            return self._ask(other, self.participant.question())
+            return self._ask(other, self.participant.block_locator())
         return [] if is_known else [Noted(fact)]
 
     def _ask(self, peer: NodeId, question: bytes) -> list[Out]:

@@ -61,11 +61,11 @@ class Claims:
             self._roots[hour] = claim_root(self._claims[hour], self._network)
         return self._roots[hour]
 
-    def wanted(self, hour: int, names: tuple[Digest, ...]) -> list[Answerable]:
+    def find_replicas(self, hour: int, names: tuple[Digest, ...]) -> list[Answerable]:
         """Return the requested replicas of a claim, omitting any that are no longer stored."""
         claim = self._claims.get(hour)
         claimed = set() if claim is None else {*claim.entries}
-        found = [self._inventory.answerable(name) for name in names if name in claimed]
+        found = [self._inventory.get_evidence(name) for name in names if name in claimed]
         return [one for one in found if one is not None]
 
     def take(self, hour: int, place: int, statement: bytes) -> list[Persist]:
@@ -75,11 +75,11 @@ class Claims:
         said[place] = statement
         return [Persist(STATEMENTS, (hour, place), write_witness(Stated(hour, place, statement)))]
 
-    def stated(self, hour: int) -> Mapping[int, bytes]:
+    def get_statements(self, hour: int) -> Mapping[int, bytes]:
         """Return an epoch's statements, by witness index."""
         return self._stated.get(hour, {})
 
-    def reported(self, hour: int) -> list[Persist]:
+    def delete_statements(self, hour: int) -> list[Persist]:
         """Delete an epoch's statements, which have been reported or never will be."""
         return [Persist(STATEMENTS, (hour, place), None) for place in self._stated.pop(hour, {})]
 
@@ -89,5 +89,5 @@ class Claims:
         for at in gone:
             del self._claims[at]
             self._roots.pop(at, None)
-        old = [row for at in [*self._stated] if at < hour - 1 for row in self.reported(at)]
+        old = [row for at in [*self._stated] if at < hour - 1 for row in self.delete_statements(at)]
         return [*(Persist(CLAIMS, (at,), None) for at in gone), *old]

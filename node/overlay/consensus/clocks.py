@@ -52,7 +52,7 @@ class Clocks:
         self.offset: Millis | None = None
         self.samples = 0
         """The number of peers that the offset is based on."""
-        self._judge()
+        self._update_participant()
 
     @property
     def _participant(self) -> ConsensusParticipant:
@@ -122,14 +122,14 @@ class Clocks:
             said = {node: offset for node, offset in said.items() if node == server}
         self.samples = len(said)
         self.offset = Millis(median_low(said.values())) if said else None
-        self._judge()
+        self._update_participant()
         return [Noted(ClockOffset(self.offset, self.samples))]
 
-    def _judge(self) -> None:
+    def _update_participant(self) -> None:
         """Notify the participant whether the clock is accurate enough to propose and vote."""
         is_server = self._me == self._participant.law.server
         is_on_time = is_server if self.offset is None else abs(self.offset) <= OFFSET_MS_MAX
-        self._participant.clock_compared(is_on_time=is_on_time)
+        self._participant.set_clock_status(is_on_time=is_on_time)
 
 
 def _weigh_later(now: Millis) -> Out:

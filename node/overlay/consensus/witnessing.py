@@ -167,7 +167,7 @@ class Witnessing:
         """Schedule the next epoch and any outstanding report. Call this once, before anything else."""
         hour = self._hour = self._hour_at(now)
         soon = Millis(now + self._part(REPORTED_PER_MILLE))  # the chain has caught up by then
-        report = [SetTimer(("witness", "report"), soon)] if self.claims.stated(hour - 1) else []
+        report = [SetTimer(("witness", "report"), soon)] if self.claims.get_statements(hour - 1) else []
         return [self._at(hour + 1, BEGUN_PER_MILLE, "hour"), *report, *self.claims.forget(hour)]
 
     def _hour_at(self, now: Millis) -> int:
@@ -190,7 +190,7 @@ class Witnessing:
             case (_, "report"):
                 return self._report(now)
             case (_, "look", int(turn), bytes(node)):
-                return self._look(turn, NodeId(node))
+                return self._check(turn, NodeId(node))
             case _:
                 return []
 
@@ -220,7 +220,7 @@ class Witnessing:
 
     # ------------------------------------------------------------------ as a witness
 
-    def _look(self, turn: int, node: NodeId) -> list[Out]:
+    def _check(self, turn: int, node: NodeId) -> list[Out]:
         if node not in self._targets:
             return []
         return self._ask(node, turn, ClaimAsked(self._hour) if turn == 0 else NextAsked(self._hour))
@@ -235,7 +235,7 @@ class Witnessing:
         asked = self._asked.pop(exchange, None)
         if asked is None or asked.turn != LAST or asked.hour != self._hour or asked.node not in self._targets:
             return []
-        return self._tell(asked.node)
+        return self._issue_statement(asked.node)
 
     def on_frame(self, now: Millis, peer: NodeId, frame: bytes, exchange: int) -> list[Out]:
         """Handle a witness's request, or a response to ours."""
@@ -244,7 +244,7 @@ class Witnessing:
         except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         if exchange < 0:
-            return self._questioned(now, peer, record, exchange)
+            return self._on_request(now, peer, record, exchange)
         asked = self._asked.get(exchange)
         if asked is None or asked.node != peer or type(record) is not ANSWERS[type(asked.question)]:
             return [Noted(Rejected(peer, "an unsolicited witness response"))]
@@ -253,15 +253,15 @@ class Witnessing:
             return []
         match asked.question, record:
             case _, Claim():
-                return self._claimed(peer, record)
+                return self._on_claim(peer, record)
             case SampleAsked(_, names), WitnessSample():
-                return self._sampled(peer, names, record)
+                return self._on_sample(peer, names, record)
             case _, Next(root):
-                return self._promised(peer, asked.turn, root)
+                return self._on_next_root(peer, asked.turn, root)
             case _:
                 return []
 
-    def _claimed(self, peer: NodeId, claim: Claim) -> list[Out]:
+    def _on_claim(self, peer: NodeId, claim: Claim) -> list[Out]:
         """Record a claim, and request samples if the previous epoch's witnesses attested it."""
         seen = self._targets[peer]
         self._targets[peer] = seen._replace(answered=seen.answered + 1, claim=claim)
@@ -269,15 +269,15 @@ class Witnessing:
         root = claim_root(claim, self._participant.law.network)
         if not sum(claim.sizes) or before is None or before.report.next != root:
             return []
-        return self._ask(peer, LATER, SampleAsked(self._hour, self._drawn(claim)))
+        return self._ask(peer, LATER, SampleAsked(self._hour, self._choose_sample(claim)))
 
-    def _drawn(self, claim: Claim) -> tuple[Digest, ...]:
+    def _choose_sample(self, claim: Claim) -> tuple[Digest, ...]:
         """Sample a claim's replicas at random, weighted by size."""
         entries, upto = claim.entries, [*accumulate(claim.sizes)]
         found = (bisect_right(upto, self._rng.randrange(upto[-1])) for _ in range(SAMPLES))
         return tuple(sorted({entries[at]: None for at in found}))
 
-    def _sampled(self, peer: NodeId, names: tuple[Digest, ...], sample: WitnessSample) -> list[Out]:
+    def _on_sample(self, peer: NodeId, names: tuple[Digest, ...], sample: WitnessSample) -> list[Out]:
         """Verify a sample. The claim counts only if every requested replica is proven."""
         seen, shown_here = self._targets[peer], sample.shown
         if seen.claim is None or len(shown_here) != len(names):
@@ -321,16 +321,16 @@ class Witnessing:
         step = -(-len(drawn) // SEGMENTS)
         return drawn[(at.seed[0] + root[0]) % step :: step]
 
-    def _promised(self, peer: NodeId, turn: int, root: Digest) -> list[Out]:
+    def _on_next_root(self, peer: NodeId, turn: int, root: Digest) -> list[Out]:
         """Record the root of the next claim. A node that gives two different roots gets no statement."""
         seen = self._targets[peer]
         if seen.following not in {None, root}:
             del self._targets[peer]
             return []
         self._targets[peer] = seen._replace(answered=seen.answered + 1, following=root)
-        return self._tell(peer) if turn == LAST else []
+        return self._issue_statement(peer) if turn == LAST else []
 
-    def _tell(self, peer: NodeId) -> list[Out]:
+    def _issue_statement(self, peer: NodeId) -> list[Out]:
         """Issue our statement after the last check. A node that never gave a root gets none."""
         seen, key = self._targets.pop(peer), self._key_of(self._hour)
         if seen.following is None or key is None:
@@ -342,7 +342,7 @@ class Witnessing:
 
     # ------------------------------------------------------------------ as a witnessed node
 
-    def _questioned(self, now: Millis, peer: NodeId, record: object, exchange: int) -> list[Out]:
+    def _on_request(self, now: Millis, peer: NodeId, record: object, exchange: int) -> list[Out]:
         """Answer a request if it comes from one of this epoch's witnesses."""
         hour = self._hour_at(now)
         at = self._checkpoint(hour)
@@ -381,7 +381,7 @@ class Witnessing:
 
     def _show(self, peer: NodeId, hour: int, names: tuple[Digest, ...], exchange: int) -> list[Out]:
         """Request the segments from the host. If a replica is gone, the witness gets no response."""
-        wanted = self.claims.wanted(hour, names)
+        wanted = self.claims.find_replicas(hour, names)
         if not wanted or len(wanted) != len(names) or len(self._reading) >= READS_MAX:
             return []
         self._ref -= 1
@@ -417,8 +417,8 @@ class Witnessing:
     def _report(self, now: Millis) -> list[Out]:
         """Build and submit our report on the previous epoch from our witnesses' statements."""
         hour = self._hour - 1
-        said = dict(self.claims.stated(hour))
-        out: list[Out] = [*self.claims.reported(hour)]
+        said = dict(self.claims.get_statements(hour))
+        out: list[Out] = [*self.claims.delete_statements(hour)]
         at, key = self._checkpoint(hour), self._key_of(hour)
         drawn = () if at is None else self._witnesses(at)
         if key is None or not drawn:

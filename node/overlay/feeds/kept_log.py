@@ -85,7 +85,7 @@ class Shelf:
         """Iterate over all authors and their chains. Do not modify the logs while iterating."""
         return zip(self.authors, self._chains, strict=True)
 
-    def soonest(self) -> list[Millis]:
+    def earliest_expiries(self) -> list[Millis]:
         """Return each author's earliest expiry, in author order."""
         return [chain[0].expiry if len(chain) == 1 else min([item.expiry for item in chain]) for chain in self._chains]
 

@@ -208,7 +208,7 @@ class Logs:
         """Return the stored logs of one kind, for reading only."""
         return self.directory if log is LogName.DIRECTORY else self.index
 
-    def wanted(self, log: LogName, author: NodeId) -> bool:
+    def is_wanted(self, log: LogName, author: NodeId) -> bool:
         """Return whether this node stores that author's log."""
         if author == self.me:
             return True
@@ -223,11 +223,11 @@ class Logs:
         """Whether this node stores any other owner's index."""
         return self._keeps is not _nobody
 
-    def forked(self, log: LogName, author: NodeId) -> tuple[bytes, bytes] | None:
+    def fork_proof(self, log: LogName, author: NodeId) -> tuple[bytes, bytes] | None:
         """Return the two signed entries that prove an author's fork, or None."""
         return self._forks.get((log, author))
 
-    def declined(self, log: LogName, low: bytes, high: bytes | None) -> list[bytes]:
+    def declined_marks(self, log: LogName, low: bytes, high: bytes | None) -> list[bytes]:
         """Return the marks of the declined entries in a range of authors, forgetting any whose author is now
         admitted.
         """
@@ -336,7 +336,7 @@ class Logs:
         rival = fork(held, item)
         out = self._flag(rival, item) if rival is not None else []
         out += self._take(shelf, held, checked.chain)
-        if item.author == self.me and (moved := self._pen.meet(item, rival=rival is not None)):
+        if item.author == self.me and (moved := self._pen.on_own_entry(item, rival=rival is not None)):
             out += [moved, Noted(Outrun(item.log, self._pen.epoch(item.log)))]
         return out
 
@@ -403,12 +403,12 @@ class Logs:
             strangers = [one for one in shelf.authors if one != self.me and not self._admitted(one)] if revising else []
             for author in strangers:
                 out += self._forget(shelf, log, author, _NEVER)
-            soonest = shelf.soonest()
+            soonest = shelf.earliest_expiries()
             if min(soonest, default=_NEVER) <= tick:
                 due = [author for author, first in zip(shelf.authors, soonest, strict=True) if first <= tick]
                 for author in due:
                     out += self._forget(shelf, log, author, tick)
-                soonest = shelf.soonest()
+                soonest = shelf.earliest_expiries()
             earliest = min([earliest, *soonest])
         self._sweep_at = 0
         return out if earliest == _NEVER else out + self._schedule(earliest)

@@ -88,7 +88,7 @@ class Pen:
             return []
         return [self.move(log, Position(own.epoch + 1, 0, own.previous, own.expiry))]
 
-    def meet(self, item: LogItem, *, rival: bool) -> Persist | None:
+    def on_own_entry(self, item: LogItem, *, rival: bool) -> Persist | None:
         """Start a new generation if a peer has sent an entry of ours that we have no record of writing."""
         own = self._next[item.log]
         if (item.epoch, item.seq) < (own.epoch, own.seq) and not rival:

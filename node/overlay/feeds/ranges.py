@@ -159,7 +159,7 @@ def owners(logs: Logs, after: bytes, most: int) -> tuple[list[NodeId], bytes]:
     seen = sorted(dict.fromkeys([author for page in pages for author in page if not ends or author <= min(ends)]))
     chosen: list[NodeId] = []
     for author in seen:
-        if logs.wanted(LogName.INDEX, author):
+        if logs.is_wanted(LogName.INDEX, author):
             chosen.append(author)
             if len(chosen) == most:
                 return chosen, author
@@ -169,7 +169,7 @@ def owners(logs: Logs, after: bytes, most: int) -> tuple[list[NodeId], bytes]:
 def _keeps(logs: Logs, span: Span) -> bool:
     if span.high is None:
         return logs.keeps_others
-    return logs.wanted(span.log, NodeId(span.low))
+    return logs.is_wanted(span.log, NodeId(span.low))
 
 
 def _lacked(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
@@ -177,7 +177,7 @@ def _lacked(logs: Logs, span: Span, marks: list[bytes]) -> bytes:
         return b""
     shelf = logs.shelf(span.log)
     ours = {item.digest[:MARK] for item in shelf.items(*shelf.span(span.low, span.high))}
-    ours.update(logs.declined(span.log, span.low, span.high))
+    ours.update(logs.declined_marks(span.log, span.low, span.high))
     lacking = sum([1 << at for at, mark in enumerate(marks) if mark not in ours])
     return lacking.to_bytes((len(marks) + 7) // 8, "little")
 

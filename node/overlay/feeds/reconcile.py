@@ -227,7 +227,7 @@ class Reconcile:
             if exchange < 0:
                 return self._answer(now, peer, partner, frame, exchange)
             if repair is not None and repair.exchange == exchange:
-                return self._hear(now, peer, partner, repair, frame)
+                return self._on_response(now, peer, partner, repair, frame)
         except MalformedError as error:
             return [Noted(Rejected(peer, str(error)))]
         return [Noted(Rejected(peer, "a response to no open exchange"))]
@@ -276,7 +276,7 @@ class Reconcile:
             return []
         return [Noted(Reconciled(peer, complete, repair.learned, repair.pushed, repair.steps))]
 
-    def _hear(self, now: Millis, peer: NodeId, partner: _Partner, repair: _Repair, frame: bytes) -> list[Out]:
+    def _on_response(self, now: Millis, peer: NodeId, partner: _Partner, repair: _Repair, frame: bytes) -> list[Out]:
         out: list[Out] = []
         if frame != EQUAL or not isinstance(repair.asked, AskRanges):
             match repair.asked, read_frame(frame):
@@ -288,7 +288,7 @@ class Reconcile:
                     repair.pushed += taken
                 case _:
                     raise MalformedError("the response does not match the request")
-        question = self._question(repair)
+        question = self._next_request(repair)
         if question is None or repair.steps >= self._limits.steps:
             complete = question is None and not repair.cut_short
             out += self._close(peer, partner, complete=complete)
@@ -300,7 +300,7 @@ class Reconcile:
         out.append(Send(peer, Channel.LOGS, write_frame(question), repair.exchange))
         return out
 
-    def _question(self, repair: _Repair) -> Message | None:
+    def _next_request(self, repair: _Repair) -> Message | None:
         """Return the next request, or None when done. Comparisons go first to save round trips, unless fetches pile
         up.
         """
@@ -345,7 +345,7 @@ class Reconcile:
             shelf = self._logs.shelf(span.log)
             items = list(islice(shelf.items(*shelf.span(span.low, span.high)), HAVES_MAX))
             marks = [item.digest[:MARK] for item in items]
-            marks += self._logs.declined(span.log, span.low, span.high)[: HAVES_MAX - len(items)]
+            marks += self._logs.declined_marks(span.log, span.low, span.high)[: HAVES_MAX - len(items)]
             if chosen and count + len(marks) > HAVES_MAX:
                 break
             count += len(marks)

@@ -71,8 +71,8 @@ class StoredShelf(Shelf):
         """As `Shelf.chains`."""
         return ((author, self.chain(author)) for author in self.authors)
 
-    def soonest(self) -> list[Millis]:
-        """As `Shelf.soonest`."""
+    def earliest_expiries(self) -> list[Millis]:
+        """As `Shelf.earliest_expiries`."""
         return [summary.soonest for summary in self._summaries]
 
     def _parse(self, raw: bytes) -> Chain:

@@ -122,7 +122,7 @@ class Answers:
         record = asked.record
         if record is None or record.key != asked.key:
             return "a record whose key differs from the request's"
-        value = self._values.judge(now, asked.key, record.value)
+        value = self._values.validate(now, asked.key, record.value)
         if value is None:
             return "a value that no validator accepts"
         if self._values.put(now, asked.key, value, peer) is Stowed.FULL:

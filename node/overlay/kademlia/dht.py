@@ -160,7 +160,7 @@ class Dht:
         actions: list[Action] = []
         if answer is not None and exchange:
             actions.append(Send(peer, Channel.DHT, answer, exchange))
-        self._court(now, peer, actions)
+        self._ping_if_new(now, peer, actions)
         return actions
 
     def on_failed(self, now: Millis, peer: NodeId, exchange: int) -> list[Action]:
@@ -187,7 +187,7 @@ class Dht:
         """Ping a newly connected peer if the table has space for it."""
         self._up[peer] = None
         actions: list[Action] = []
-        self._court(now, peer, actions)
+        self._ping_if_new(now, peer, actions)
         return actions
 
     def on_peer_lost(self, _now: Millis, peer: NodeId) -> list[Action]:
@@ -223,15 +223,15 @@ class Dht:
         if message.type != waiting.kind or len(message.closer) > self._limits.lookup.k:
             return [Noted(Rejected(peer, "the response does not match the request"))]
         if record is not None and waiting.call is not None:
-            value = self._judge(now, waiting, record)
+            value = self._validate_record(now, waiting, record)
             if value is None:
                 return [Noted(Rejected(peer, "a response with a value that no validator accepts"))]
         del self._open[exchange]
         self._answered_at = now
-        self._strangers.answered(peer)
+        self._strangers.on_response(peer)
         actions: list[Action] = []
         call = waiting.call
-        head = self.table.seen(now, peer, call.lookup.introducer(peer) if call is not None else None)
+        head = self.table.on_response(now, peer, call.lookup.introducer(peer) if call is not None else None)
         if head is not None:
             self._ping(now, head, actions)
         if call is None or call not in self._calls:
@@ -245,10 +245,10 @@ class Dht:
                 call.stored += value == call.value
                 if value > call.value and (call.newer is None or value > call.newer):
                     call.newer = value
-            self._close_if_told(now, call, actions)
+            self._finish_if_stored(now, call, actions)
         return actions
 
-    def _judge(self, now: Millis, waiting: _Question, record: KadRecord) -> Judged | None:
+    def _validate_record(self, now: Millis, waiting: _Question, record: KadRecord) -> Judged | None:
         """Return a response's value if it is valid. Twenty peers return the same value, so it is validated only
         once.
         """
@@ -256,10 +256,10 @@ class Dht:
             for known in (waiting.call.value, waiting.call.shown):
                 if known is not None and record.value == known.value and known.freshness.expires > now:
                     return known if record.key == waiting.key else None
-        return self._values.judge(now, waiting.key, record.value) if record.key == waiting.key else None
+        return self._values.validate(now, waiting.key, record.value) if record.key == waiting.key else None
 
     def _take(self, call: Errand, peer: NodeId, message: KadMessage, value: Judged | None) -> None:
-        call.lookup.answered(peer, call.learn(message.closer))
+        call.lookup.on_response(peer, call.learn(message.closer))
         match call.order:
             case GetValue():
                 if value is not None:
@@ -274,17 +274,17 @@ class Dht:
                 pass
 
     def _lose(self, now: Millis, exchange: int, waiting: _Question, actions: list[Action]) -> None:
-        self._strangers.failed(now, waiting.peer)
-        self.table.failed(waiting.peer, is_blamed=self._answered_at >= waiting.sent)
+        self._strangers.on_failure(now, waiting.peer)
+        self.table.on_failure(waiting.peer, is_blamed=self._answered_at >= waiting.sent)
         call = waiting.call
         if call is None or call not in self._calls:
             return
         if call.pending is None:
-            call.lookup.failed(waiting.peer)
+            call.lookup.on_failure(waiting.peer)
             self._ask(now, call, actions)
         else:
             call.pending.pop(exchange, None)
-            self._close_if_told(now, call, actions)
+            self._finish_if_stored(now, call, actions)
 
     def _sweep(self, now: Millis, actions: list[Action]) -> None:
         late = now - self._limits.timeout_ms
@@ -318,7 +318,7 @@ class Dht:
         self._open[exchange] = _Question(peer, asked.type, asked.key, call, now)
         return Send(peer, Channel.DHT, frame, exchange)
 
-    def _court(self, now: Millis, peer: NodeId, actions: list[Action]) -> None:
+    def _ping_if_new(self, now: Millis, peer: NodeId, actions: list[Action]) -> None:
         """Ping an unknown peer if the table has space for it."""
         if self._strangers.is_worth_a_ping(now, peer):
             self._ping(now, peer, actions)
@@ -360,11 +360,11 @@ class Dht:
                 actions.append(Noted(Located(node, where)))
             actions.append(self._send(now, node, asked, call.frame, call))
         if lookup.done:
-            self._arrive(now, call, actions)
+            self._on_lookup_done(now, call, actions)
         else:
             self._arm(lookup.wake(), actions)
 
-    def _arrive(self, now: Millis, call: Errand, actions: list[Action]) -> None:
+    def _on_lookup_done(self, now: Millis, call: Errand, actions: list[Action]) -> None:
         """Complete a call using the peers that its lookup found."""
         nearest = call.lookup.nearest()
         effort = call.effort(now)
@@ -373,7 +373,7 @@ class Dht:
                 found = bool(nearest) and (is_key or nearest[0] == target)
                 self._finish(now, call, NodesFound(tuple(nearest), found, effort), found, actions)
             case PutValue() if call.value is not None:
-                self._tell(now, call, call.value, nearest, actions)
+                self._store_on_nearest(now, call, call.value, nearest, actions)
             case GetValue():
                 self._finish(now, call, self._repair(now, call, actions), bool(call.held), actions)
             case Provide(key):
@@ -405,7 +405,7 @@ class Dht:
                 self._arm(Millis(now + self._limits.timeout_ms), actions)
         return call.value_found(now, len(outdated))
 
-    def _tell(self, now: Millis, call: Errand, value: Judged, nearest: list[NodeId], actions: list[Action]) -> None:
+    def _store_on_nearest(self, now: Millis, call: Errand, value: Judged, nearest: list[NodeId], actions: list[Action]) -> None:
         """Store a value on the k nearest nodes, including this one if it is among them."""
         target = point(call.key)
         k = self._limits.lookup.k
@@ -424,9 +424,9 @@ class Dht:
         call.told += len(nearest)
         if nearest:
             self._arm(Millis(now + self._limits.timeout_ms), actions)
-        self._close_if_told(now, call, actions)
+        self._finish_if_stored(now, call, actions)
 
-    def _close_if_told(self, now: Millis, call: Errand, actions: list[Action]) -> None:
+    def _finish_if_stored(self, now: Millis, call: Errand, actions: list[Action]) -> None:
         if not call.pending:
             self._finish(now, call, call.value_put(now), call.stored > 0, actions)
 
@@ -452,7 +452,7 @@ class Dht:
                 noted = self._ours.provide(now, key)
                 return self._full(call) if noted is None else noted + self._begin(now, call, order, key)
             case PutValue(key, content):
-                value = self._values.judge(now, key, content)
+                value = self._values.validate(now, key, content)
                 if value is not None:
                     noted = self._ours.put(now, key, content)
                     return (
@@ -491,7 +491,7 @@ class Dht:
 
     def _refresh_stale(self, now: Millis) -> None:
         for index in self.table.stale(now):
-            node = self.table.somewhere(index, self._rng)
+            node = self.table.random_node_in(index, self._rng)
             if node is not None:
                 self._routines["refresh", index.to_bytes(2, "big")] = FindNode(node)
 

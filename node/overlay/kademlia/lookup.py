@@ -1,6 +1,6 @@
 """One iterative lookup for the k peers nearest to a point, independent of the wire format.
 
-`due` returns the peers to query, and `answered`, `failed` and `expire` report the outcomes. The design suits Tor, where
+`due` returns the peers to query, and `on_response`, `on_failure` and `expire` report the outcomes. The design suits Tor, where
 a query takes a second, occasionally ten, and dead peers are common:
 
 * There are no rounds. Whenever fewer than alpha queries are pending, the next nearest candidate is queried. An overdue
@@ -169,7 +169,7 @@ class Lookup:
             return []
         room = min(self._limits.alpha - len(self._flight), self._limits.queries - self.queries)
         asked: list[NodeId] = []
-        wanted = [self._wanted(path) for path in self._paths] if room > 0 else []
+        wanted = [self._unqueried(path) for path in self._paths] if room > 0 else []
         while room > len(asked) and any(wanted):
             path = self._turn = (self._turn + 1) % len(wanted)
             if wanted[path]:
@@ -185,7 +185,7 @@ class Lookup:
             self.done = True
         return asked
 
-    def answered(self, node: NodeId, closer: Sequence[NodeId]) -> None:
+    def on_response(self, node: NodeId, closer: Sequence[NodeId]) -> None:
         """Process a response, even an overdue one. A response from a peer that was not queried is ignored."""
         candidates = self._candidates
         candidate = candidates.get(node)
@@ -222,7 +222,7 @@ class Lookup:
             if not known.listed & bit and known.state != FAILED and known is not candidate:
                 path.enlist(known, limits.candidates)
 
-    def failed(self, node: NodeId) -> None:
+    def on_failure(self, node: NodeId) -> None:
         """Record that a peer will not respond."""
         candidate = self._candidates.get(node)
         if candidate is None or candidate.state not in _ASKED:
@@ -283,7 +283,7 @@ class Lookup:
         candidate = self._candidates.get(node)
         return candidate.introducers[0].node if candidate is not None and candidate.introducers else None
 
-    def _wanted(self, path: _Path) -> list[_Candidate]:
+    def _unqueried(self, path: _Path) -> list[_Candidate]:
         """Return the unqueried candidates among a path's k nearest, with the nearest last."""
         wanted: list[_Candidate] = []
         count, k, lies = 0, self._limits.k, self._limits.lies

@@ -111,7 +111,7 @@ class Table:
             return True
         return at not in bucket.spare and len(bucket.spare) < self._limits.spare
 
-    def seen(self, now: Millis, node: NodeId, introducer: NodeId | None = None) -> NodeId | None:
+    def on_response(self, now: Millis, node: NodeId, introducer: NodeId | None = None) -> NodeId | None:
         """Record a response from a peer. Return the head of its full bucket if that should now be pinged."""
         at = place(node)
         if at == self._me:
@@ -146,7 +146,7 @@ class Table:
         bucket.probed = head
         return live[head].node
 
-    def failed(self, node: NodeId, *, is_blamed: bool = True) -> None:
+    def on_failure(self, node: NodeId, *, is_blamed: bool = True) -> None:
         """Record that a peer did not respond. A pinged head is replaced immediately, others after repeated failures.
 
         If `is_blamed` is false because no peer is responding, the contact stays and can be pinged again.
@@ -207,7 +207,7 @@ class Table:
         fresh = now - self._limits.stale_ms
         return [index for index in range(BITS, nearest - 1, -1) if self._touched.get(index, fresh) <= fresh]
 
-    def somewhere(self, index: int, rng: "random.Random") -> NodeId | None:
+    def random_node_in(self, index: int, rng: "random.Random") -> NodeId | None:
         """Return a random node ID that falls into a bucket, for refreshing it, or None if none was found.
 
         The hash cannot be inverted, so this tries about 2^(257 - index) IDs at 1-2 µs each: 1-2 ms for the tenth
@@ -246,11 +246,11 @@ class Strangers:
         self._pinged[node] = None
         return True
 
-    def answered(self, node: NodeId) -> None:
+    def on_response(self, node: NodeId) -> None:
         """Record any response from a peer."""
         self._pinged.pop(node, None)
 
-    def failed(self, now: Millis, node: NodeId) -> None:
+    def on_failure(self, now: Millis, node: NodeId) -> None:
         """Record that a pinged peer did not respond, evicting the oldest such record if necessary."""
         if node in self._pinged:
             del self._pinged[node]

@@ -85,7 +85,7 @@ class Values:
     def __len__(self) -> int:
         return len(self._held)
 
-    def judge(self, now: Millis, key: bytes, value: bytes) -> Judged | None:
+    def validate(self, now: Millis, key: bytes, value: bytes) -> Judged | None:
         """Validate a value. Return None if it is too long, expired, in an unknown namespace or rejected."""
         if len(value) > self._limits.value_bytes or not key.startswith(b"/"):
             return None

@@ -289,7 +289,7 @@ class Gossip:
         self._hello = encode_rpc(Rpc(tuple([Subscription(subscribe=True, topic=topic) for topic in self._meshes.of])))
 
     def _reject(self, now: Millis, peer: NodeId, reason: str) -> list[Action]:
-        self._scores.invalid(now, peer)
+        self._scores.on_invalid(now, peer)
         return [Noted(Rejected(peer, reason))]
 
     def _messages(self, now: Millis, peer: NodeId, messages: Sequence[Message], out: list[Action]) -> str:
@@ -305,7 +305,7 @@ class Gossip:
             if message_id in seen or author == self._me or topic not in topics:
                 continue
             if not self._authors.admits(now, author, message_id[-SEQNO_BYTES:], len(raw)):
-                self._lazy.arrived(now, message_id)
+                self._lazy.on_message(now, message_id)
                 continue
             signed = signed_bytes(message)
             if not self._verify(author, signature, signed):
@@ -319,12 +319,12 @@ class Gossip:
                 reason = f"a message that breaks the rules of {topic}"
                 break
             accepted = acceptance is Acceptance.ACCEPT
-            self._lazy.arrived(now, message_id)
+            self._lazy.on_message(now, message_id)
             self._authors.charge(now, author, len(raw), known=accepted)
             self._seen.add(now, message_id)
             if accepted:
                 kept = compact(message, signed)
-                self._scores.brought(now, peer)
+                self._scores.on_first_delivery(now, peer)
                 self._taken += 1
                 out.append(Noted(Delivered(topic, author, message_id, peer, data)))
                 if len(kept.raw) >= self._limits.turns_bytes:
@@ -420,7 +420,7 @@ class Gossip:
             out.append(SetTimer(HEARTBEAT, self._next_beat))
         return out
 
-    def _newly_shunned(self, now: Millis) -> list[tuple[NodeId, float]]:
+    def _newly_graylisted(self, now: Millis) -> list[tuple[NodeId, float]]:
         """Return the peers that have dropped below the graylist threshold without a frame, through broken promises."""
         scores = [(peer, self._scores.value(now, peer)) for peer in list(self._scores.tainted)]
         low = [each for each in scores if each[1] < self._thresholds.graylist and each[0] not in self._shunned]
@@ -430,14 +430,14 @@ class Gossip:
     def _heartbeat(self, now: Millis) -> list[Action]:
         out: list[Action] = []
         self._seen.sweep(now)
-        self._lazy.judge(now)
-        out.extend([Noted(Graylisted(*each)) for each in self._newly_shunned(now)])
+        self._lazy.penalise_broken_promises(now)
+        out.extend([Noted(Graylisted(*each)) for each in self._newly_graylisted(now)])
         self._meshes.expire(now)
         mixing = now >= self._next_mix
         if mixing:
             self._next_mix = Millis(now + self._limits.opportunistic_ms)
         if self._meshes.unsettled or mixing or self._scores.tainted:
-            out.extend(self._meshes.tend(now, mixing=mixing, lively=self._taken >= self._limits.lively))
+            out.extend(self._meshes.maintain(now, mixing=mixing, lively=self._taken >= self._limits.lively))
         if mixing:
             self._taken = 0
         if self._fanout:
@@ -445,7 +445,7 @@ class Gossip:
             for topic in [topic for topic, fanout in self._fanout.items() if fanout.last <= stale]:
                 del self._fanout[topic]
         if self._cache:
-            out.extend(self._lazy.tell(now, self._meshes))
+            out.extend(self._lazy.send_ihave(now, self._meshes))
             self._cache.shift()
         pause = self._limits.heartbeat_ms if self._busy else self._limits.idle_heartbeat_ms
         self._next_beat = Millis(now + pause)

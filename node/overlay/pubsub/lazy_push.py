@@ -80,10 +80,10 @@ class LazyPush:
         """Remove a disconnected peer. Messages that it promised must be requested from others."""
         del self._shares[peer]
 
-    def arrived(self, now: Millis, message_id: bytes) -> None:
+    def on_message(self, now: Millis, message_id: bytes) -> None:
         """Credit the peers that promised a message, which has now arrived."""
         for peer in self._promises.pop(message_id, ()):
-            self._scores.kept(now, peer)
+            self._scores.on_promise_kept(now, peer)
 
     def on_ihave(self, now: Millis, peer: NodeId, adverts: Iterable[Ihave], topics: Iterable[str]) -> list[Action]:
         """Send IWANT for advertised messages that we are missing on subscribed topics."""
@@ -157,7 +157,7 @@ class LazyPush:
         """Return whether a connected peer is not known to have a message."""
         return message_id not in self._shares[peer].unwanted
 
-    def judge(self, now: Millis) -> None:
+    def penalise_broken_promises(self, now: Millis) -> None:
         """Penalise the peers whose promises have expired."""
         broken: dict[NodeId, None] = {}
         while self._due and self._due[0][0] <= now:
@@ -172,13 +172,13 @@ class LazyPush:
                 if not asked:
                     del self._promises[message_id]
         for peer in broken:
-            self._scores.offended(now, peer)
+            self._scores.on_offence(now, peer)
 
-    def tell(self, now: Millis, meshes: Meshes) -> list[Action]:
+    def send_ihave(self, now: Millis, meshes: Meshes) -> list[Action]:
         """Send IHAVE to some peers outside each mesh, with one frame per topic."""
         limits, threshold = self._limits, self._thresholds.gossip
         out: list[Action] = []
-        for topic, ids in self._cache.told().items():
+        for topic, ids in self._cache.ids_to_advertise().items():
             mesh, members = meshes.of.get(topic, {}), meshes.members.get(topic, {})
             able = [peer for peer in members if peer not in mesh and self._scores.ok(now, peer, threshold)]
             chosen = list(meshes.pick(able, max(limits.lazy, len(able) * limits.lazy_percent // 100)))

@@ -71,7 +71,7 @@ class Meshes:
         chosen.update(dict.fromkeys(self._candidates(now, topic, self._limits.degree - len(chosen), chosen)))
         for peer in chosen:
             mesh[peer] = None
-            self._scores.grafted(now, peer)
+            self._scores.on_graft(now, peer)
         self.unsettled = True
         return _post(chosen, Rpc(graft=(topic,)))
 
@@ -80,7 +80,7 @@ class Meshes:
         mesh = self.of.pop(topic)
         backoff = self._limits.unsubscribe_backoff_ms
         for peer in mesh:
-            self._scores.pruned(peer)
+            self._scores.on_prune(peer)
             self._back_off(topic, peer, Millis(now + backoff))
         return _post(mesh, Rpc(prune=(Prune(topic, (), backoff // 1000),)))
 
@@ -118,7 +118,7 @@ class Meshes:
             others: tuple[bytes, ...] = ()
             if until > now:
                 early = until - limits.prune_backoff_ms + limits.graft_flood_ms > now
-                self._scores.offended(now, peer, 2 if early else 1)
+                self._scores.on_offence(now, peer, 2 if early else 1)
             elif not self._scores.ok(now, peer, 0.0):
                 pass  # no peer exchange for a peer with a negative score
             elif len(mesh) >= limits.degree_high and not state.dialled:
@@ -128,7 +128,7 @@ class Meshes:
                     state.topics[topic] = None
                     self._enters(peer, topic)
                 mesh[peer] = None
-                self._scores.grafted(now, peer)
+                self._scores.on_graft(now, peer)
                 self.unsettled |= len(mesh) > limits.degree_high
                 continue
             self._back_off(topic, peer, Millis(now + limits.prune_backoff_ms))
@@ -145,7 +145,7 @@ class Meshes:
                 continue
             if peer in mesh:
                 del mesh[peer]
-                self._scores.pruned(peer)
+                self._scores.on_prune(peer)
                 self.unsettled = True
             backoff = min(backoff_s, limits.backoff_ms_max // 1000) * 1000 or limits.prune_backoff_ms
             self._back_off(topic, peer, Millis(now + backoff + limits.heartbeat_ms))
@@ -165,7 +165,7 @@ class Meshes:
         while self._backoff and next(iter(self._backoff.values())) <= now:
             self._backoff.popitem(last=False)
 
-    def tend(self, now: Millis, *, mixing: bool, lively: bool = False) -> list[Action]:
+    def maintain(self, now: Millis, *, mixing: bool, lively: bool = False) -> list[Action]:
         """Restore each mesh's size and quality. `unsettled` stays set if a mesh may gain missing peers just by waiting.
 
         `lively` means that enough messages have arrived since the last opportunistic grafting to rank peers by
@@ -184,7 +184,7 @@ class Meshes:
                 self._cut(now, topic, mesh, prunes)
             for peer in (*added, *self._improve(now, topic, dict.fromkeys((*mesh, *added)), worth)):
                 mesh[peer] = None
-                self._scores.grafted(now, peer)
+                self._scores.on_graft(now, peer)
                 grafts.setdefault(peer, []).append(topic)
             self.unsettled |= len(mesh) < self._limits.degree_low and len(self.members.get(topic, ())) > len(mesh)
         frames: dict[tuple[str, ...], bytes] = {}
@@ -209,7 +209,7 @@ class Meshes:
             del self.members[topic]
         if topic in self.of and peer in self.of[topic]:
             del self.of[topic][peer]
-            self._scores.pruned(peer)
+            self._scores.on_prune(peer)
             self.unsettled = True
 
     def _expel(self, now: Millis, topic: str, mesh: dict[NodeId, None], prunes: dict[NodeId, list[Prune]]) -> None:
@@ -265,7 +265,7 @@ class Meshes:
         prunes: dict[NodeId, list[Prune]],
     ) -> None:
         del mesh[peer]
-        self._scores.pruned(peer)
+        self._scores.on_prune(peer)
         self._back_off(topic, peer, Millis(now + self._limits.prune_backoff_ms))
         prunes.setdefault(peer, []).append(Prune(topic, others, self._limits.prune_backoff_ms // 1000))
 

@@ -135,33 +135,33 @@ class Scores:
         """Return whether the score is at least `threshold`, which must be ≤ 0. Cheap for peers without penalties."""
         return peer not in self.tainted or self.value(now, peer) >= threshold
 
-    def grafted(self, now: Millis, peer: NodeId) -> None:
+    def on_graft(self, now: Millis, peer: NodeId) -> None:
         """Record that the peer has joined one of our meshes."""
         stats = self._peers[peer]
         if not stats.meshes:
             stats.since = now
         stats.meshes += 1
 
-    def pruned(self, peer: NodeId) -> None:
+    def on_prune(self, peer: NodeId) -> None:
         """Record that the peer has left one of our meshes."""
         stats = self._peers.get(peer)
         if stats is not None:
             stats.meshes -= 1
 
-    def brought(self, now: Millis, peer: NodeId) -> None:
+    def on_first_delivery(self, now: Millis, peer: NodeId) -> None:
         """Credit the first delivery of a valid message (P2)."""
         stats = self._peers[peer]
         self._decay(now, peer, stats)
         stats.first = min(stats.first + 1, self._limits.first_cap)
 
-    def invalid(self, now: Millis, peer: NodeId) -> None:
+    def on_invalid(self, now: Millis, peer: NodeId) -> None:
         """Penalise something that no honest peer sends (P4)."""
         stats = self._peers[peer]
         self._decay(now, peer, stats)
         stats.invalid = min(stats.invalid + 1, _COUNTER_MAX)
         self.tainted[peer] = None
 
-    def offended(self, now: Millis, peer: NodeId, count: int = 1) -> None:
+    def on_offence(self, now: Millis, peer: NodeId, count: int = 1) -> None:
         """Penalise something that honest peers rarely do (P7): a broken promise, or a GRAFT during backoff."""
         stats = self._peers.get(peer)
         if stats is not None:
@@ -169,7 +169,7 @@ class Scores:
             stats.offences = min(stats.offences + count, _COUNTER_MAX)
             self.tainted[peer] = None
 
-    def kept(self, now: Millis, peer: NodeId) -> None:
+    def on_promise_kept(self, now: Millis, peer: NodeId) -> None:
         """Cancel one offence for a kept promise, because honest peers' links lose frames too."""
         stats = self._peers.get(peer)
         if stats is not None and stats.offences:
@@ -279,7 +279,7 @@ class Authors:
         self._authors.move_to_end(author)  # keep the least recently active author first
         budget.charge(now, size, self._limits)
 
-    def forgotten(self, author: NodeId, seqno: bytes) -> None:
+    def raise_floor(self, author: NodeId, seqno: bytes) -> None:
         """Raise an author's floor, because this message has left the seen cache."""
         budget = self._authors.get(author)
         if budget is not None and seqno > budget.floor:

@@ -47,7 +47,7 @@ class Seen:
     def _forget(self) -> None:
         _, message_id = self._ends.popleft()
         del self.ids[message_id]
-        self._authors.forgotten(author_of(message_id), message_id[-SEQNO_BYTES:])
+        self._authors.raise_floor(author_of(message_id), message_id[-SEQNO_BYTES:])
 
 
 class Cache:
@@ -76,7 +76,7 @@ class Cache:
         """Return the message with this ID, or None."""
         return self._messages.get(message_id)
 
-    def told(self) -> dict[str, list[bytes]]:
+    def ids_to_advertise(self) -> dict[str, list[bytes]]:
         """Return the IDs to advertise in this heartbeat, by topic, newest first."""
         oldest = self._beat - self._limits.history_told
         topics: dict[str, list[bytes]] = {}

@@ -178,7 +178,7 @@ class Watch:
             if not ask.left:
                 del self._asks[peer, chunk]
                 self._asked_bytes -= ask.weight
-                actions += self._passed(now, peer, chunk)
+                actions += self._on_passed(now, peer, chunk)
         return actions + self._pump(now) if self._queue else actions
 
     def _fault(self, now: Millis, peer: NodeId, hour: int, chunk: Digest, segments: tuple[Segment, ...]) -> str | None:
@@ -196,7 +196,7 @@ class Watch:
                 return "a segment that does not match the replica"
         return None
 
-    def _passed(self, now: Millis, peer: NodeId, chunk: Digest) -> list[Action]:
+    def _on_passed(self, now: Millis, peer: NodeId, chunk: Digest) -> list[Action]:
         custody = self._custodies[chunk]
         holding = custody.holders[peer]
         was_silent = holding.misses > 0
@@ -206,7 +206,7 @@ class Watch:
         self.health.on_passed(now, peer, was_live=was_live)
         if not was_live:
             holding.live, holding.recall = True, False
-            custody.close_ring(self._me)
+            custody.update_ring(self._me)
             if peer in custody.vacant:
                 custody.vacant.remove(peer)
         if was_silent or not was_live:
@@ -289,7 +289,7 @@ class Watch:
             wants += [(chunk, Want(chunk, root, indexes[at : at + _GROUP])) for at in range(0, len(indexes), _GROUP)]
         if stale:
             actions.append(Send(peer, Channel.REPLICAS, frames.told(tuple(stale))))
-        return actions + self._reading(peer, frame.hour, wants)
+        return actions + self._request_reads(peer, frame.hour, wants)
 
     def _refusal(self, peer: NodeId, frame: SegmentsAsked, spent: int) -> str | None:
         if frame.hour not in self._seeds:
@@ -308,7 +308,7 @@ class Watch:
             return "a challenge while too many are open"
         return None
 
-    def _reading(self, peer: NodeId, hour: int, wants: list[tuple[Digest, Want]]) -> list[Action]:
+    def _request_reads(self, peer: NodeId, hour: int, wants: list[tuple[Digest, Want]]) -> list[Action]:
         """Request reads of at most _GROUP segments each, combining small replicas."""
         actions: list[Action] = []
         group: list[tuple[Digest, Want]] = []

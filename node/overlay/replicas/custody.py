@@ -362,14 +362,14 @@ class Custody:
         self.before = self.name or _name(receipt, signed)
         self.mine, self.name, self.until, self.signed = receipt.j, _name(receipt, signed), receipt.until, signed
 
-    def close_ring(self, me: NodeId) -> None:
+    def update_ring(self, me: NodeId) -> None:
         """Recompute `ring` after any change to the live holders."""
         live = [node for node, holding in self.holders.items() if holding.live]
         if self.mine >= 0:
             live.append(me)
         self.ring = tuple(sorted(live))
 
-    def lacking(self) -> list[int]:
+    def missing_replicas(self) -> list[int]:
         """Return the indexes of the replicas that have no other live holder, in order."""
         held = {holding.j for holding in self.holders.values() if holding.live}
         return [j for j in range(REPLICAS) if j not in held]
@@ -416,7 +416,7 @@ class KeptCustody(NamedTuple):
             if silence is not None:
                 holding.recall_silence(*silence)
         custody.copying.update(self.copying)
-        custody.close_ring(me)
+        custody.update_ring(me)
         return custody
 
 

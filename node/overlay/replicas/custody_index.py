@@ -79,7 +79,7 @@ class Footprint(NamedTuple):
 
 def is_short(custody: Custody) -> bool:
     """Return whether this node should look for another holder of the chunk."""
-    return bool(custody.lacking()) if custody.owned else custody.mine >= 0 and len(custody.ring) < REPLICAS
+    return bool(custody.missing_replicas()) if custody.owned else custody.mine >= 0 and len(custody.ring) < REPLICAS
 
 
 def footprint(custody: Custody) -> Footprint:

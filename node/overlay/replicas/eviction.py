@@ -44,13 +44,13 @@ class Yielding:
         """Apply a new limit."""
         self._taking.most = min(order.size, self._limits.quota_bytes)
         self._watch_more(now)
-        needed = self._let_go(lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
+        needed = self._release_surplus(lambda custody: _live(custody) >= ENOUGH) if order.at_once else []
         return [*needed, *self.on_hour(now)]
 
     def on_hour(self, now: Millis) -> list[Action]:
         """Release the replicas that others now hold, and look for holders for the remaining excess."""
         fresh = now - self._limits.seen_ms
-        actions = self._let_go(
+        actions = self._release_surplus(
             lambda custody: sum(one.has_passed_since(fresh) for one in custody.holders.values()) >= REPLICAS
         )
         self._watch_more(now)
@@ -75,7 +75,7 @@ class Yielding:
             if custody is not None and excess > 0 and custodies.watch(custody, now):
                 excess -= custody.deposit.size
 
-    def _let_go(self, may_go: Callable[[Custody], bool]) -> list[Action]:
+    def _release_surplus(self, may_go: Callable[[Custody], bool]) -> list[Action]:
         return [action for custody in list(self._surplus(may_go)) for action in self._release(custody)]
 
     def _surplus(self, may_go: Callable[[Custody], bool] = lambda _custody: True) -> Iterator[Custody]:

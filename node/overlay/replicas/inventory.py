@@ -89,7 +89,7 @@ class Inventory:
         except MalformedError:
             return None
 
-    def recorded(self, chunk: Digest) -> list[tuple[NodeId, int]]:
+    def recorded_holders(self, chunk: Digest) -> list[tuple[NodeId, int]]:
         """Return the other nodes that have signed for a chunk, each with its replica; the live ones first."""
         custody = self._custodies.peek(chunk)
         holders = {} if custody is None else custody.holders
@@ -100,9 +100,9 @@ class Inventory:
         likelihood.
         """
         deposit = order.deposit(self._network, self._me)
-        named = [self._register.everybody(deposit, j) for j in range(REPLICAS)]
+        named = [self._register.all_in_order(deposit, j) for j in range(REPLICAS)]
         turns = [(node, j) for rank in zip_longest(*named) for j, node in enumerate(rank) if node is not None]
-        return list(dict.fromkeys([*self.recorded(order.chunk), *turns]))
+        return list(dict.fromkeys([*self.recorded_holders(order.chunk), *turns]))
 
     def owned_after(self, after: Digest | None, limit: int) -> tuple[list[Digest], Digest | None]:
         """Return our own chunks among the next `limit` custodies, and where to continue; None at the end."""
@@ -129,11 +129,11 @@ class Inventory:
         """Return the number and total size of the replicas held for others."""
         return self.totals.held, self.totals.held_bytes
 
-    def relied_on(self) -> tuple[int, int]:
+    def count_scarce(self) -> tuple[int, int]:
         """Return how many held replicas are the only copy, and how many others have fewer than R copies in all."""
         return self.totals.last_copies, self.totals.scarce_copies
 
-    def untaken(self) -> int:
+    def count_unplaceable(self) -> int:
         """Count the replicas that have fewer than R other holders and no placement in progress.
 
         If that is true of every watched replica, it is assumed to be true of the rest.
@@ -157,7 +157,7 @@ class Inventory:
         rows = walk(self._custodies.rows, HOLDINGS, ("held",))
         return list(islice(filter(None, (read_held(key, row) for key, row in rows)), most))
 
-    def answerable(self, root: Digest) -> Answerable | None:
+    def get_evidence(self, root: Digest) -> Answerable | None:
         """Return the evidence for a replica that this node holds, or None."""
         held = read_held(("held", root), self._custodies.rows.get(HOLDINGS, ("held", root)))
         listed = None if held is None else self._signed(held.chunk)

@@ -56,7 +56,7 @@ class Membership:
     def _is_signed(self, receipt: Receipt, signed: SignedReceipt) -> bool:
         return self._verify(receipt.holder, signed.signature, domain("receipt", self._network) + signed.packed)
 
-    def on_told(self, now: Millis, peer: NodeId, frame: ReceiptsTold) -> list[Action]:
+    def on_receipts(self, now: Millis, peer: NodeId, frame: ReceiptsTold) -> list[Action]:
         """Handle receipts, new or renewed."""
         us, slot = (self._me, self._network), self._placing.slot
         try:
@@ -66,15 +66,15 @@ class Membership:
         if not all(self._is_signed(receipt, signed) for _, receipt, signed in learned):
             return [Noted(Rejected(peer, "a receipt with an invalid signature"))]
         known = {signed for _, _, signed in learned}
-        actions = self._withdrawals.on_told(signed for signed in frame.receipts if signed not in known)
+        actions = self._withdrawals.on_receipts(signed for signed in frame.receipts if signed not in known)
         for custody, receipt, signed in learned:
             if receipt.holder in custody.holders:
-                actions += self._renewed(custody, receipt, signed)
+                actions += self._renew(custody, receipt, signed)
             else:
                 actions += self._admit(now, peer, custody, receipt, signed)
         return actions
 
-    def _renewed(self, custody: Custody, receipt: Receipt, signed: SignedReceipt) -> list[Action]:
+    def _renew(self, custody: Custody, receipt: Receipt, signed: SignedReceipt) -> list[Action]:
         known = custody.holders[receipt.holder]
         if receipt.until < known.until or receipt_rules.is_second(known, receipt):  # superseded within the same notice
             return []
@@ -101,13 +101,13 @@ class Membership:
             return [Noted(Uncounted(receipt.chunk, node, peer, wrong))]
         if not expected and not self._make_room(custody):
             return []
-        judged = veteran or register.placed(custody.deposit, receipt) is True
+        judged = veteran or register.was_placed(custody.deposit, receipt) is True
         vouched = from_owner or (teller is not None and teller.live)
         holding = self._add(now, custody, receipt, signed, live=expected or (vouched and judged))
         holding.judged = judged
         actions = self._custodies.bar(receipt.chunk, node, barred=False) + self._repairs.revocations(custody, node)
         if expected:
-            actions += self._placed(now, custody, key, node)
+            actions += self._complete_job(now, custody, key, node)
         elif holding.live and custody.vacant:
             custody.vacant.pop(0)
         elif not holding.live:
@@ -117,10 +117,10 @@ class Membership:
     def _add(self, now: Millis, custody: Custody, receipt: Receipt, signed: SignedReceipt, *, live: bool) -> Holding:
         late = Millis(now - self._limits.seen_ms - 1)  # not yet proven, so challenged in the next round
         holding = custody.holders[receipt.holder] = Holding(receipt, signed, late, live=live)
-        custody.close_ring(self._me)
+        custody.update_ring(self._me)
         return holding
 
-    def _placed(self, now: Millis, custody: Custody, key: tuple[Digest, int], node: NodeId) -> list[Action]:
+    def _complete_job(self, now: Millis, custody: Custody, key: tuple[Digest, int], node: NodeId) -> list[Action]:
         """Complete one of our jobs, and introduce the chunk's members to each other."""
         old = self._placing.old(key)
         actions = self._placing.finish(now, key)
@@ -157,7 +157,7 @@ class Membership:
             except MalformedError as fault:
                 return [*actions, Noted(Rejected(order.holder, str(fault)))], None
             if deposit.chunk in self._withdrawals:
-                actions += self._withdrawals.on_told([listed.receipt])
+                actions += self._withdrawals.on_receipts([listed.receipt])
             elif recorded := self._adopt_one(now, deposit, receipt, listed):
                 actions += recorded
                 adopted += 1

@@ -215,7 +215,7 @@ class Taking:
             return None
         if deposit.opened >= end:
             return Answered.EARLY
-        placed = [self._register.placed(deposit, receipt) for receipt, _ in holders]
+        placed = [self._register.was_placed(deposit, receipt) for receipt, _ in holders]
         if True in placed or any(self._register.may_be_veteran(deposit, receipt.holder) for receipt, _ in holders):
             return None
         return Answered.UNKNOWN if None in placed or deposit.opened >= first else Answered.LATE
@@ -229,13 +229,13 @@ class Taking:
         actions: list[Action] = [*self._custodies.rows.put(TABLE, ("in", chunk), None)]
         if (order.root, order.size) == (transfer.deposit.roots[transfer.j], transfer.deposit.size):
             return actions, transfer
-        actions += self._abandoned(transfer)
+        actions += self._notify_failure(transfer)
         if order.root is not None:
             actions.append(Noted(Discard(chunk, order.root)))
             actions.append(Noted(Rejected(transfer.leader, "a replica that does not match its owner's commitment")))
         return actions, None
 
-    def _abandoned(self, transfer: Transfer) -> list[Action]:
+    def _notify_failure(self, transfer: Transfer) -> list[Action]:
         return [Send(transfer.leader, Channel.REPLICAS, undone(transfer.deposit.chunk, transfer.j))]
 
     def on_deadline(self, now: Millis) -> list[Action]:
@@ -251,4 +251,4 @@ class Taking:
         if transfer is None:
             return []
         del self._refs[transfer.ref]
-        return [*self._custodies.rows.put(TABLE, ("in", chunk), None), *self._abandoned(transfer)]
+        return [*self._custodies.rows.put(TABLE, ("in", chunk), None), *self._notify_failure(transfer)]

@@ -169,12 +169,12 @@ class Placing:
         for key, job in self._jobs.items():
             if job.stage is _Stage.QUEUED and occupied[job.candidate] < self._limits.incoming_peer_max:
                 occupied[job.candidate] += 1
-                actions.append(self._offered(now, key, job))
+                actions.append(self._send_offer(now, key, job))
         while self._waiting and len(self._jobs) < self._limits.jobs_max:
             key = next(iter(self._waiting))
             old = self._waiting.pop(key)
             custody = self._custodies.get(key[0])
-            if custody is None or (custody.owned and key[1] not in custody.lacking()):
+            if custody is None or (custody.owned and key[1] not in custody.missing_replicas()):
                 continue
             job = self._jobs[key] = _Job(old)
             if custody.owned or old is None:
@@ -231,10 +231,10 @@ class Placing:
                 if custody.owned and self._is_unheld(now, custody) and self._untimely(deposit):
                     actions.append(Noted(Untimely(chunk)))
         elif self._occupied(now)[job.candidate] < self._limits.incoming_peer_max:
-            actions.append(self._offered(now, key, job))
+            actions.append(self._send_offer(now, key, job))
         return actions
 
-    def _offered(self, now: Millis, key: JobKey, job: _Job) -> Send:
+    def _send_offer(self, now: Millis, key: JobKey, job: _Job) -> Send:
         custody = self._custodies[key[0]]
         job.stage, job.offered = _Stage.OFFERED, now
         receipts = [
@@ -263,7 +263,7 @@ class Placing:
         """Move to the next candidate after a refusal, failure or timeout."""
         return self._pass_over(now, key) + self._pump(now)
 
-    def _unanswered(self, now: Millis, key: JobKey) -> list[Action]:
+    def _skip_unresponsive(self, now: Millis, key: JobKey) -> list[Action]:
         """Skip an unresponsive candidate, for this job and all jobs queued for it."""
         silent = self._jobs[key].candidate
         if silent in self._register.entities:
@@ -321,7 +321,7 @@ class Placing:
     def on_failed(self, now: Millis, exchange: int) -> list[Action]:
         """Handle a failed exchange, if it belongs to a job."""
         key = self._exchanges.get(exchange)
-        return [] if key is None else self._unanswered(now, key)
+        return [] if key is None else self._skip_unresponsive(now, key)
 
     def on_peer_up(self, now: Millis, peer: NodeId) -> list[Action]:
         """Repeat the offers that a reconnected peer was fetching. Its receipt, or its disk, may have been lost."""
@@ -332,7 +332,7 @@ class Placing:
         for key, job in self._jobs.items():
             if job.stage is _Stage.COPYING and job.candidate == peer and job.reminders < REMINDERS_MAX:
                 job.reminders += 1
-                actions.append(self._offered(now, key, job))
+                actions.append(self._send_offer(now, key, job))
         return actions
 
     def on_undone(self, now: Millis, peer: NodeId, key: JobKey) -> list[Action]:
@@ -349,9 +349,9 @@ class Placing:
             if self._jobs.get(key) is not job or job.deadline > now:
                 continue
             if job.stage is _Stage.QUEUED:
-                actions.append(self._offered(now, key, job))
+                actions.append(self._send_offer(now, key, job))
             else:
-                actions += self._next(now, key) if job.stage is _Stage.CLAIMED else self._unanswered(now, key)
+                actions += self._next(now, key) if job.stage is _Stage.CLAIMED else self._skip_unresponsive(now, key)
         return actions
 
     def expects(self, key: JobKey, holder: NodeId) -> bool:

@@ -99,7 +99,7 @@ def doubt(register: Register, custody: Custody, me: NodeId, receipt: Receipt, *,
         others.append(me)
     if any(register.entity(other) == entity for other in others if other != receipt.holder):
         return "a second replica for one entity"
-    if not veteran and register.placed(custody.deposit, receipt) is False:
+    if not veteran and register.was_placed(custody.deposit, receipt) is False:
         return "a receipt from a node that was not placed"
     return None
 
@@ -112,7 +112,7 @@ def misplaced(register: Register, custody: Custody, me: NodeId, network: Network
             receipt = read_receipt(holding.signed.packed, network)
             if doubt(register, custody, me, receipt) is not None:
                 wrong.append(node)
-            holding.judged = register.placed(custody.deposit, receipt) is not None
+            holding.judged = register.was_placed(custody.deposit, receipt) is not None
     return wrong
 
 

@@ -63,7 +63,7 @@ class Register:
         """Return whether a node may accept replica `j` now, according to the newest or the previous registry."""
         return any(node in self._ranks(era, deposit, j) for era in (self._era, self._era - 1))
 
-    def placed(self, deposit: Deposit, receipt: Receipt) -> bool | None:
+    def was_placed(self, deposit: Deposit, receipt: Receipt) -> bool | None:
         """Return whether a receipt's holder was placed in the era in which its term began, or in the one before.
 
         Returns None if that depends on an unknown registry. It computes at most two placement orders.
@@ -97,7 +97,7 @@ class Register:
 
         return tuple(sorted(self.ranks(deposit, j), key=drawbacks))
 
-    def everybody(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
+    def all_in_order(self, deposit: Deposit, j: int) -> tuple[NodeId, ...]:
         """Return all nodes of the newest registry in the order of replica j, whatever space they offer today."""
         registry = self._registries.get(self._era, ())
         return order(placement_key(self._network, deposit.seed, deposit.chunk, j), registry, 0, len(registry))

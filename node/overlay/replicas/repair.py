@@ -63,7 +63,7 @@ class Repairs:
         if custody.owned:
             if not self._is_here(chunk):
                 return []
-            turns = zip(custody.lacking(), [*vacant, *[None] * REPLICAS], strict=False)
+            turns = zip(custody.missing_replicas(), [*vacant, *[None] * REPLICAS], strict=False)
             return [action for j, old in turns for action in self._placing.begin(now, chunk, j, old)]
         hour = self._placing.slot // self._limits.hour_slots
         seed = self._seeds.get(hour)
@@ -82,7 +82,7 @@ class Repairs:
         holding = custody.holders[node]
         holding.live, holding.recall, holding.misses = False, False, 0
         custody.vacant = [*custody.vacant[1 - MEMBERS_MAX :], node]
-        custody.close_ring(self._me)
+        custody.update_ring(self._me)
         lost: list[Action] = [] if custody.ring or not custody.owned else [Noted(Lost(custody.deposit.chunk))]
         return [*self._custodies.save(custody), *lost, *self.repair(now, custody)]
 

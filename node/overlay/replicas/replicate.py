@@ -112,7 +112,7 @@ class Replicate:
         self._release = repairs.release
         self._renewals = Renewals(me, keys, limits, custodies, register, repairs)
         self.withdrawals = Withdrawals(me, network, rows)
-        self._members = Membership(me, network, limits, verify, *parts, repairs, self.withdrawals, self._admitted)
+        self._members = Membership(me, network, limits, verify, *parts, repairs, self.withdrawals, self._on_admitted)
         self._sweep = Sweep(me, limits, *parts, repairs, self._renewals)
         self._yielding = Yielding(limits, custodies, placing, taking, repairs.release)
         self.inventory = Inventory(me, network, custodies, placing, taking, register, self._renewals.current)
@@ -217,7 +217,7 @@ class Replicate:
             spent = self._frames.get(peer, 0) + 1
             if spent > self._limits.frames_peer_max or (spent == 1 and len(self._frames) >= self._limits.peers_max):
                 return [Noted(Rejected(peer, "too many frames in one epoch"))]
-        actions = self._hear(now, peer, spoken, exchange)
+        actions = self._dispatch_frame(now, peer, spoken, exchange)
         match actions:
             case [Noted(Rejected())]:
                 return actions
@@ -227,7 +227,7 @@ class Replicate:
                     self._frames[peer] = spent + receipt_rules.uncounted(actions)
                 return actions if solicited else self._end_step(now, actions)
 
-    def _hear(self, now: Millis, peer: NodeId, spoken: frames.ReplicaFrame, exchange: int) -> list[Action]:
+    def _dispatch_frame(self, now: Millis, peer: NodeId, spoken: frames.ReplicaFrame, exchange: int) -> list[Action]:
         if (exchange < 0) is not isinstance(spoken, (frames.ReplicaOffer, frames.HolderMissing)):
             return [Noted(Rejected(peer, "a frame on the wrong kind of stream"))]
         match spoken:
@@ -236,7 +236,7 @@ class Replicate:
             case frames.SegmentsAsked():
                 return self._watch.on_asked(peer, spoken)
             case frames.ReceiptsTold():
-                return self._members.on_told(now, peer, spoken)
+                return self._members.on_receipts(now, peer, spoken)
             case frames.ReplicaOffer():
                 return self._taking.on_offer(now, peer, spoken, exchange, self._slot())
             case frames.ReplicaReply(answer):
@@ -270,7 +270,7 @@ class Replicate:
                 return self._end_step(now, [*self._yielding.on_bound(now, order), Finished(call, None)])
             case Fetched():
                 actions, transfer = self._taking.on_fetched(order)
-                return self._end_step(now, actions if transfer is None else actions + self._stored(now, transfer))
+                return self._end_step(now, actions if transfer is None else actions + self._on_stored(now, transfer))
             case SegmentsRead():
                 actions, damaged = self._watch.on_read(order)
                 for custody in [self._custodies[one] for one in dict.fromkeys(damaged) if one in self._custodies]:
@@ -314,14 +314,14 @@ class Replicate:
             custody.commit(*signed)
         earlier, self._calls[order.chunk] = self._calls.get(order.chunk), call
         actions += [] if earlier is None else [Finished(earlier, None)]
-        return [*actions, *self._custodies.save(custody), *self._repairs.repair(now, custody), *self._settled(custody)]
+        return [*actions, *self._custodies.save(custody), *self._repairs.repair(now, custody), *self._finish_if_placed(custody)]
 
-    def _admitted(self, custody: Custody, ends_job: bool) -> list[Action]:
+    def _on_admitted(self, custody: Custody, ends_job: bool) -> list[Action]:
         if ends_job:
             self._sweep.try_backlog(REPLICAS)  # the backlog keeps moving for as long as holders accept it
-        return self._settled(custody)
+        return self._finish_if_placed(custody)
 
-    def _settled(self, custody: Custody) -> list[Action]:
+    def _finish_if_placed(self, custody: Custody) -> list[Action]:
         """Return the result of Place once all R replicas have holders."""
         chunk = custody.deposit.chunk
         placed = receipt_rules.settlement(custody) if chunk in self._calls else None
@@ -336,10 +336,10 @@ class Replicate:
 
     # Our own receipts, as a holder
 
-    def _stored(self, now: Millis, transfer: Transfer) -> list[Action]:
+    def _on_stored(self, now: Millis, transfer: Transfer) -> list[Action]:
         deposit, custody = transfer.deposit, transfer.custody(Millis(now - self._limits.seen_ms - 1))
         self._renewals.sign(custody, transfer.j)
-        custody.close_ring(self._me)
+        custody.update_ring(self._me)
         custody.placing_until = Millis(now + self._limits.repair_ms)
         self._custodies.add(custody, now)
         assert custody.signed is not None

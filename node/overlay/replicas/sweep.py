@@ -132,7 +132,7 @@ class Sweep:
             elif presumed is Presumption.BACK and not holding.live and not self._is_lapsed(holding.until):
                 holding.live = True
                 custody.vacant = [other for other in custody.vacant if other != node]
-                custody.close_ring(self._me)
+                custody.update_ring(self._me)
                 actions += self._custodies.save(custody)
         return actions
 

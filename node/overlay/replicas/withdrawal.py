@@ -38,39 +38,39 @@ class Withdrawals:
         """Notify every node that is known to hold the chunk or to be fetching it."""
         nodes = () if custody is None or not custody.owned else (*custody.holders, *custody.copying.values())
         known = dict.fromkeys((*self._pending(chunk), *nodes))
-        return [*self._keep(chunk, known), *(self._say(node, chunk) for node in known)]
+        return [*self._save(chunk, known), *(self._notice(node, chunk) for node in known)]
 
     def revoke(self, chunk: Digest) -> list[Action]:
         """Forget the withdrawal of a chunk that the owner places again."""
         if chunk not in self:
             return []
-        return [*self._keep(chunk, ()), *self._rows.put(TABLE, ("gone", chunk), None)]
+        return [*self._save(chunk, ()), *self._rows.put(TABLE, ("gone", chunk), None)]
 
     def remind(self) -> list[Action]:
         """Repeat the notice to holders that have not confirmed."""
         actions: list[Action] = []
         for key, _ in self._next.take(REMINDED):
             chunk = Digest(bytes(key[1]))  # type: ignore[arg-type]
-            actions += [self._say(node, chunk) for node in self._pending(chunk)] or self._keep(chunk, ())
+            actions += [self._notice(node, chunk) for node in self._pending(chunk)] or self._save(chunk, ())
         return actions
 
     def on_released(self, peer: NodeId, chunk: Digest) -> list[Action]:
         """Record a holder's confirmation."""
         nodes = self._pending(chunk)
-        return self._keep(chunk, [node for node in nodes if node != peer]) if peer in nodes else []
+        return self._save(chunk, [node for node in nodes if node != peer]) if peer in nodes else []
 
     def on_missing(self, peer: NodeId, chunk: Digest, exchange: int) -> list[Action]:
         """Handle a repair request: accept it so that no other node repairs the chunk, and notify the sender."""
-        return [Send(peer, Channel.REPLICAS, reply(Answered.YES), exchange), self._say(peer, chunk)]
+        return [Send(peer, Channel.REPLICAS, reply(Answered.YES), exchange), self._notice(peer, chunk)]
 
-    def on_told(self, receipts: Iterable[SignedReceipt]) -> list[Action]:
+    def on_receipts(self, receipts: Iterable[SignedReceipt]) -> list[Action]:
         """Notify any holders of withdrawn chunks that these well-formed receipts reveal."""
         actions: list[Action] = []
         for signed in receipts:
             receipt = read_receipt(signed.packed, self._network)
             if receipt.owner == self._me and receipt.chunk in self:
                 known = dict.fromkeys((*self._pending(receipt.chunk), receipt.holder))
-                actions += [*self._keep(receipt.chunk, known), self._say(receipt.holder, receipt.chunk)]
+                actions += [*self._save(receipt.chunk, known), self._notice(receipt.holder, receipt.chunk)]
         return actions
 
     def waiting(self) -> int:
@@ -85,7 +85,7 @@ class Withdrawals:
         listed = read_fields(self._rows.get(TABLE, ("out", chunk)))
         return [NodeId(node) for node in listed if isinstance(node, bytes)]
 
-    def _keep(self, chunk: Digest, nodes: Iterable[NodeId]) -> list[Action]:
+    def _save(self, chunk: Digest, nodes: Iterable[NodeId]) -> list[Action]:
         listed: list[Value] = [*nodes]
         waiting = max(0, self.waiting() + len(listed) - len(self._pending(chunk)))
         return [
@@ -94,5 +94,5 @@ class Withdrawals:
             *self._rows.put(HOLDINGS, ("withdrawals",), encode([waiting])),
         ]
 
-    def _say(self, node: NodeId, chunk: Digest) -> Send:
+    def _notice(self, node: NodeId, chunk: Digest) -> Send:
         return Send(node, Channel.REPLICAS, released(chunk))

@@ -38,7 +38,7 @@ class Deleting:
         self._deletions = deletions
         self._freed = freed
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.DELETION_PLAN, self._plan)
         control.register(calls.DELETE, self._delete)
@@ -49,7 +49,7 @@ class Deleting:
         named = request.args["sessions"]
         if not all(is_beginning(one) for one in named):
             raise UsageError("sessions must be given by ID or ID prefix: run `lucid-node sessions` to list them")
-        wanted = dict.fromkeys([begun_by(one, await self._deletions.annotations.matching(one)) for one in named])
+        wanted = dict.fromkeys([begun_by(one, await self._deletions.annotations.find_by_prefix(one)) for one in named])
         return {"sessions": [_told(await self._deletions.plan(session)) for session in wanted]}
 
     async def _delete(self, request: Request[DeleteArguments]) -> DeleteResult:

@@ -108,13 +108,13 @@ class Deletions:
         name = identity(manifest, opening.network)
         found = Deletion(session, name, by, self.now(), cause, reason, len(kept.chunks), size)
         try:
-            await self._decide(kept, sign_deletion(found, secrets.identity, opening))
+            await self._commit_deletion(kept, sign_deletion(found, secrets.identity, opening))
         except CommitConflictError:  # a concurrent legal hold or deletion was committed first
             return await self.delete(session, cause, reason)
         await self.finish()
         return found
 
-    async def _decide(self, kept: Kept, signed: bytes) -> None:
+    async def _commit_deletion(self, kept: Kept, signed: bytes) -> None:
         """Commit the deletion of a session. Raises CommitConflictError if it is on hold or already deleted."""
         session, chunks = kept.opening.session, {chunk.file: None for chunk in kept.chunks}
         others = await editions_of(self.desk.store, session, chunks)
@@ -159,11 +159,11 @@ class Deletions:
         for folder in folders:
             sync(folder)
 
-    async def follow(self) -> list[SessionId]:
+    async def apply_remote_deletions(self) -> list[SessionId]:
         """Apply the deletions made on the owner's other devices, and return the affected sessions."""
         done = []
         store = self.desk.store
-        async for session in self.annotations.deleted():
+        async for session in self.annotations.deleted_sessions():
             if store.peek(DELETIONS, (session,)) is not None or store.peek("sessions", (session,)) is None:
                 continue
             entry = await self.annotations.entry(session)
@@ -174,7 +174,7 @@ class Deletions:
                 continue
             with suppress(MalformedError):  # written by a newer release, or refers to a different manifest
                 checked_deletion(entry.deletion, kept.opening, kept.manifest)
-                await self._decide(kept, entry.deletion)
+                await self._commit_deletion(kept, entry.deletion)
                 done.append(session)
         if done:
             await self.finish()

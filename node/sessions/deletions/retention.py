@@ -55,19 +55,19 @@ class Retention:
                 if int(key[0]) + age > self._now():
                     break
                 session = SessionId(bytes(key[1]))  # type: ignore[arg-type]
-                manifest = None if await self._stays(session) else await store.get("manifests", (session,))
+                manifest = None if await self._is_exempt(session) else await store.get("manifests", (session,))
                 ended = None if manifest is None else _ended(manifest)
                 if ended is None or ended + age > self._now():
                     continue
-                if max(ended, await self._written(session) - NOTICE_MS) + age <= self._now():
+                if max(ended, await self._last_write_time(session) - NOTICE_MS) + age <= self._now():
                     due.add(session)
-                    await self._look(session, age, found)
+                    await self._process_due(session, age, found)
         over = [Delete(DUE, key) async for key, _ in store.scan(DUE) if key[0] not in due or key[0] in found.deleted]
         if over:
             await store.commit(over)
         return found
 
-    async def _look(self, session: SessionId, age: int, found: Applied) -> None:
+    async def _process_due(self, session: SessionId, age: int, found: Applied) -> None:
         store, now = self._deletions.desk.store, self._now()
         noted = _read(await store.get(DUE, (session,)))
         if noted is None or noted[0] > now or noted[1] != age:
@@ -80,7 +80,7 @@ class Retention:
                 await self._deletions.delete(session, Cause.RETENTION, f"older than {age / 86_400_000:g} days")
                 found.deleted.append(session)
 
-    async def _written(self, session: SessionId) -> int:
+    async def _last_write_time(self, session: SessionId) -> int:
         """Return the time in ms when the session's last chunk was written.
 
         A machine without a real-time clock may start recording before its date is set, so the session's own times can
@@ -89,10 +89,10 @@ class Retention:
         desk, written = self._deletions.desk, 0
         async for _, value in desk.store.scan("chunks", (session,)):
             with suppress(FileNotFoundError, MalformedError):
-                written = max(written, int(desk.chunks.written(unpack(Row, value).chunk.file) * 1000))
+                written = max(written, int(desk.chunks.write_time(unpack(Row, value).chunk.file) * 1000))
         return written
 
-    async def _stays(self, session: SessionId) -> bool:
+    async def _is_exempt(self, session: SessionId) -> bool:
         store = self._deletions.desk.store
         return await store.get(DELETIONS, (session,)) is not None or await store.get(HOLDS, (session,)) is not None
 

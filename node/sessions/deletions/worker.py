@@ -32,7 +32,7 @@ class Releasing:
         self._stirred = trio.Event()
         self._read = -1
 
-    def stir(self) -> None:
+    def wake(self) -> None:
         """Wake the worker after a session has been deleted."""
         self._stirred.set()
 
@@ -41,13 +41,13 @@ class Releasing:
         await self._deletions.finish()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._release)
-            nursery.start_soon(self._keep_retention)
+            nursery.start_soon(self._enforce_retention)
 
     async def _release(self) -> None:
         while True:
             self._stirred = trio.Event()
             if self._read != (read := self._deletions.annotations.changes):
-                for session in await self._deletions.follow():
+                for session in await self._deletions.apply_remote_deletions():
                     self._log.info("session.deleted", session=session, cause="another device")
                 self._read = read
             await self.release()
@@ -60,17 +60,17 @@ class Releasing:
         async for key, _ in store.scan(LEAVING):
             file = Digest(bytes(key[0]))  # type: ignore[arg-type]
             self._replication.forget(file)
-            await self._host.ask(WithdrawChunk(file))
+            await self._host.request(WithdrawChunk(file))
             await store.commit([Delete(LEAVING, key)])
             count += 1
         return count
 
-    async def _keep_retention(self) -> None:
+    async def _enforce_retention(self) -> None:
         while True:
             deleted, coming = await self._retention.apply()
             for session in deleted:
                 self._log.info("session.deleted", session=session, cause="retention")
-                self.stir()
+                self.wake()
             if coming:
                 self._log.warning(
                     "retention.due", sessions=len(coming), mend="`lucid-node hold SESSION` keeps a session"

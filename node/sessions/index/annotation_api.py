@@ -42,7 +42,7 @@ class Annotating:
         self._annotations = annotations
         self._now = now
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handlers."""
         control.register(calls.LABEL, self._label)
         control.register(calls.NOTE, self._note)
@@ -53,13 +53,13 @@ class Annotating:
 
     async def _label(self, request: Request[SessionTextArguments]) -> AnnotationChange:
         text = request.args["text"]
-        return await self._say(
+        return await self._apply(
             request.args["session"], lambda session, _entry: lambda index: index.label(session, text)
         )
 
     async def _note(self, request: Request[SessionTextArguments]) -> AnnotationChange:
         text = request.args["text"]
-        return await self._say(
+        return await self._apply(
             request.args["session"], lambda session, _entry: lambda index: index.note(session, self._now(), text)
         )
 
@@ -70,13 +70,13 @@ class Annotating:
             held = any(hold.text == reason for hold in entry.holds)
             return lambda index: None if held else index.hold(session, self._now(), reason)
 
-        return await self._say(request.args["session"], change)
+        return await self._apply(request.args["session"], change)
 
     async def _release(self, request: Request[SessionArguments]) -> AnnotationChange:
-        return await self._say(request.args["session"], lambda session, _entry: lambda index: index.release(session))
+        return await self._apply(request.args["session"], lambda session, _entry: lambda index: index.release(session))
 
-    async def _say(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> AnnotationChange:
-        session = await self._which(prefix)
+    async def _apply(self, prefix: str, change: Callable[[SessionId, IndexEntry], Change]) -> AnnotationChange:
+        session = await self._find_session(prefix)
         entry = await self._annotations.entry(session) or IndexEntry(session)
         try:
             await self._annotations.edit(await self._start(entry), change(session, entry))
@@ -93,13 +93,13 @@ class Annotating:
         started = None if opening is None else _started(opening)
         return lambda index: None if started is None else index.start(entry.session, started)
 
-    async def _which(self, wanted: str) -> SessionId:
+    async def _find_session(self, wanted: str) -> SessionId:
         """Find a session on this disk or in the index by ID prefix. Raises UsageError or UnavailableError."""
         if not is_beginning(wanted):
             raise UsageError(
                 f"{wanted} is not a session ID or ID prefix: run `lucid-node sessions` to list the sessions"
             )
-        return begun_by(wanted, await self._annotations.matching(wanted))
+        return begun_by(wanted, await self._annotations.find_by_prefix(wanted))
 
     async def _all(self, request: Request[AnnotationsArguments]) -> AnnotationList:
         """Return the annotations of all sessions, or of the given `sessions`."""

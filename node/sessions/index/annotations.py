@@ -70,22 +70,22 @@ class Annotations:
     async def prepare(self) -> None:
         """Bring the view and the catalog's queue up to date with bodies that an earlier release has written."""
         async with self._lock:
-            await self._prepared()
+            await self._ensure_view()
 
     async def entry(self, session: SessionId) -> IndexEntry | None:
         """Return the index entry of a session, or None."""
         async with self._lock:
-            await self._prepared()
-            return self._stored(session)
+            await self._ensure_view()
+            return self._read_entry(session)
 
     async def entries(self) -> dict[SessionId, IndexEntry]:
         """Return the index entries of all sessions; the cost grows with their number."""
         async with self._lock:
-            await self._prepared()
+            await self._ensure_view()
             found = [self._view.open(_session(key[1]), row) async for key, row in self._store.scan(VIEW, ("entry",))]
         return {entry.session: entry for entry in found if entry is not None}
 
-    async def matching(self, digits: str) -> list[SessionId]:
+    async def find_by_prefix(self, digits: str) -> list[SessionId]:
         """Return the sessions, on this disk or in the index, whose ids start with the hex digits."""
         await self.prepare()
         here, said = (
@@ -94,7 +94,7 @@ class Annotations:
         )
         return list(dict.fromkeys([*here, *said]))
 
-    async def deleted(self) -> AsyncIterator[SessionId]:
+    async def deleted_sessions(self) -> AsyncIterator[SessionId]:
         """Iterate over the sessions that any device has deleted."""
         await self.prepare()
         async for key, _ in self._store.scan(VIEW, ("deleted",)):
@@ -103,27 +103,27 @@ class Annotations:
     async def devices(self) -> list[Device]:
         """Return the owner's devices."""
         async with self._lock:
-            await self._prepared()
-            return (await self._loaded()).devices()
+            await self._ensure_view()
+            return (await self._load_index()).devices()
 
     def can_read(self, body: bytes) -> bool:
         """Return whether a body is an index update under a master key of this vault."""
         return body[:1] == KIND and body[1:9] in self.key_ids
 
-    def _stored(self, session: SessionId) -> IndexEntry | None:
+    def _read_entry(self, session: SessionId) -> IndexEntry | None:
         return self._view.open(session, self._store.peek(VIEW, ("entry", session)))
 
     async def _pieces(self) -> list[bytes]:
         return [piece async for _, piece in self._store.scan(TABLE)]
 
-    async def _loaded(self) -> Index:
+    async def _load_index(self) -> Index:
         """Return the merged index. It is reloaded after a failed commit, which leaves uncommitted edits in memory."""
         if self._index is None:
             self._index = read_index(self._secrets.masters, await self._pieces())
             self._index.take_changed()
         return self._index
 
-    async def _prepared(self) -> dict[bytes, int]:
+    async def _ensure_view(self) -> dict[bytes, int]:
         if self._sizes is None:
             pieces = await self._pieces()
             sizes = {named(piece): len(piece) for piece in pieces}
@@ -145,7 +145,7 @@ class Annotations:
             row for body in unknown for part in body_parts.split(body) for row in spool_rows(part)
         ]
         rows += [known_row(body) for body in unknown if len(body) > body_parts.WHOLE_BYTES]
-        for entry in (await self._loaded()).entries().values():
+        for entry in (await self._load_index()).entries().values():
             rows += self._view.changes(None, entry)
             if len(rows) >= BATCH:
                 await self._store.commit(rows)
@@ -161,7 +161,7 @@ class Annotations:
 
         Raises ValueError for a text that is too long, and the store's errors; nothing is changed in these cases.
         """
-        async with self._lock, self._changing() as (index, rows):
+        async with self._lock, self._transaction() as (index, rows):
             bodies = [body for change in changes if (body := change(index)) is not None]
             rows.extend([*_rows(TABLE, bodies), *_rows(OWED, bodies)])
             rows.extend(row for body in bodies for row in spool_rows(body))
@@ -170,7 +170,7 @@ class Annotations:
             self.stirred = trio.Event()
         return bool(bodies)
 
-    async def take(self, bodies: Iterable[bytes], *, with_parts: bool = False, from_page: bool = False) -> int:
+    async def merge(self, bodies: Iterable[bytes], *, with_parts: bool = False, from_page: bool = False) -> int:
         """Merge and durably store bodies from the owner's devices. Return the number of new bodies.
 
         Bodies of other kinds, bodies of other owners and tampered bodies are ignored. Set `with_parts` if the bodies
@@ -178,14 +178,14 @@ class Annotations:
         has them already.
         """
         async with self._lock:
-            sizes = await self._prepared()
+            sizes = await self._ensure_view()
             unseen = [body for body in dict.fromkeys(bodies) if named(body) not in sizes]
             parts = [body for body in unseen if with_parts and body.startswith(body_parts.PART)]
             parts = [part for part in parts if not is_known(self._store, part)]
             words = [body for body in unseen if self.can_read(body) and not is_known(self._store, body)]
             if not words and not parts:
                 return 0
-            async with self._changing() as (index, rows):
+            async with self._transaction() as (index, rows):
                 new = [body for body in words if not index.is_redundant(body) and taken(index, body)]
                 added = set(new)
                 rows.extend(_rows(TABLE, [*new, *parts]))
@@ -197,15 +197,15 @@ class Annotations:
         return len(new)
 
     @asynccontextmanager
-    async def _changing(self) -> AsyncIterator[tuple[Index, list[Put]]]:
+    async def _transaction(self) -> AsyncIterator[tuple[Index, list[Put]]]:
         """Yield the index and a list for new rows, then commit the rows with the changes to the view and the holds."""
-        sizes = await self._prepared()
-        index, rows = await self._loaded(), list[Put]()
+        sizes = await self._ensure_view()
+        index, rows = await self._load_index(), list[Put]()
         try:
             yield index, rows
             if not rows:
                 return
-            changed = [(self._stored(session), index.entry(session)) for session in index.take_changed()]
+            changed = [(self._read_entry(session), index.entry(session)) for session in index.take_changed()]
             view = [row for old, new in changed if old != new for row in self._view.changes(old, new)]
             holds = [row for old, new in changed for row in _hold_changes(old, new)]
             sizes = sizes | {named(row.value): len(row.value) for row in rows if row.table == TABLE}
@@ -226,7 +226,7 @@ class Annotations:
         if len(sizes) - index.waiting <= max(ROWS_MAX, sum(sizes.values()) // 16_384):
             return
         merged = [
-            piece for body, pieces in body_parts.join(await self._pieces()) if index.merged(body) for piece in pieces
+            piece for body, pieces in body_parts.join(await self._pieces()) if index.is_merged(body) for piece in pieces
         ]
         if len(merged) < len(sizes) // 2 and not index.waiting:
             return  # the rest is under keys that this vault does not have
@@ -247,11 +247,11 @@ class Annotations:
 
     # Bodies queued for the log
 
-    async def owed(self, limit: int | None = None) -> list[Body]:
+    async def pending_bodies(self, limit: int | None = None) -> list[Body]:
         """Return this device's bodies that are not in its log yet."""
         return [Body(body) async for _, body in self._store.scan(OWED, limit=limit)]
 
-    async def paid(self, *bodies: Body) -> None:
+    async def mark_logged(self, *bodies: Body) -> None:
         """Mark bodies as written to the log, and queue for the catalog any that it does not have."""
         queued = [row for body in bodies if not is_known(self._store, body) for row in spool_rows(body)]
         await self._store.commit([*(Delete(OWED, (named(body),)) for body in bodies), *queued])
@@ -259,9 +259,9 @@ class Annotations:
     def fold(self, bodies: Sequence[bytes]) -> list[bytes]:
         """Compact a log's bodies: if the index is small, replace all merged bodies with a single one at the end."""
         index = self._index
-        if index is None or sum((self._sizes or {}).values()) > FOLDED_BYTES or not any(map(index.merged, bodies)):
+        if index is None or sum((self._sizes or {}).values()) > FOLDED_BYTES or not any(map(index.is_merged, bodies)):
             return [*bodies]
-        return [*(body for body in bodies if not index.merged(body)), index.whole(as_merged=True)]
+        return [*(body for body in bodies if not index.is_merged(body)), index.whole(as_merged=True)]
 
 
 def read_index(masters: Sequence[bytes], pieces: Iterable[bytes]) -> Index:

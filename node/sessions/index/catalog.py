@@ -97,7 +97,7 @@ class Catalog:
                 case _:
                     pass
 
-    def stir(self) -> None:
+    def wake(self) -> None:
         """Note that bodies have been queued."""
         self._stirred.set()
 
@@ -105,13 +105,13 @@ class Catalog:
         if is_page(self._me, fact.chunk):
             if isinstance(fact, Untimely):
                 self._untimely.add(fact.chunk)
-            self.stir()
+            self.wake()
 
     def queue(self, bodies: Iterable[bytes]) -> list[Put]:
         """Return the rows that add bodies to the catalog, for the caller to commit; none for bodies that it has."""
         rows = [row for body in dict.fromkeys(bodies) if not is_known(self._store, body) for row in spool_rows(body)]
         if rows:
-            self.stir()
+            self.wake()
         return rows
 
     # State
@@ -120,12 +120,12 @@ class Catalog:
         """Return whether a page is on this disk."""
         return name in self._pages
 
-    def replaced(self) -> set[Digest]:
+    def replaced_pages(self) -> set[Digest]:
         """Return the pages whose bodies are in later pages on this disk."""
         return {name for info in self._pages.values() for name in info.replaces}
 
     def _live(self) -> list[Digest]:
-        replaced = self.replaced()
+        replaced = self.replaced_pages()
         return [name for name in self._pages if name not in replaced]
 
     def _is_spooling(self) -> bool:
@@ -146,7 +146,7 @@ class Catalog:
             "copies_wanted": REPLICAS,
         }
 
-    def encoded(self, name: Digest, j: int) -> Readable | None:
+    def encode_replica(self, name: Digest, j: int) -> Readable | None:
         """Return replica j of a page on this disk, or None."""
         page = self._store.peek(CATALOG, ("page", name)) if name in self._pages else None
         if page is None:
@@ -158,16 +158,16 @@ class Catalog:
 
         return Readable(len(data), read)
 
-    def encoded_by_root(self, name: Digest, root: Digest) -> Readable | None:
+    def encode_replica_by_root(self, name: Digest, root: Digest) -> Readable | None:
         """Return the replica of a page on this disk that has this root, or None."""
         info = self._pages.get(name)
-        return self.encoded(name, info.roots.index(root)) if info is not None and root in info.roots else None
+        return self.encode_replica(name, info.roots.index(root)) if info is not None and root in info.roots else None
 
     def without_stale_pointers(self, bodies: Sequence[bytes]) -> list[bytes]:
         """Return a log's bodies without the pointers to pages that are replaced, in the same log or on this disk."""
         pointers = read_page_pointers(bodies, self._secrets)
         replaced = {name for pointer in pointers.values() for name in pointer.replaces}
-        replaced |= self.replaced() - self._pages.keys()
+        replaced |= self.replaced_pages() - self._pages.keys()
         newest = {pointer.name: body for body, pointer in pointers.items() if pointer.name not in replaced}
         return [body for body in bodies if body not in pointers or newest.get(pointers[body].name) == body]
 
@@ -222,9 +222,9 @@ class Catalog:
                 withdrawn += [older for older in info.replaces if older not in self._pages]
                 size += info.size
         page = IndexPage(tuple(dict.fromkeys([*replaces, *withdrawn[:ANCESTORS]])), tuple(dict.fromkeys(bodies)))
-        await self.keep(page, [Delete(CATALOG, key) for key in keys])
+        await self.store_page(page, [Delete(CATALOG, key) for key in keys])
 
-    async def keep(self, page: IndexPage, rows: Sequence[Put | Delete] = ()) -> None:
+    async def store_page(self, page: IndexPage, rows: Sequence[Put | Delete] = ()) -> None:
         """Store a page, new or fetched from storage nodes, in one commit with other rows."""
         data = page.to_bytes()
         name = page_name(self._me, data)
@@ -233,7 +233,7 @@ class Catalog:
             [*rows, Put(CATALOG, ("page", name), data), Put(CATALOG, ("info", name), encode(info))]
         )
         self._pages[name] = info
-        self.stir()
+        self.wake()
 
     async def _place(self, name: Digest) -> bool:
         """Start placing a page that has no valid deposit; return False if no seed is known for it yet."""
@@ -243,7 +243,7 @@ class Catalog:
         seed = self._lots.seed_at(opened + REVEALED)
         if seed is not None:
             self._untimely.discard(name)
-            self._host.tell(Place(name, self._pages[name].size, self._pages[name].roots, opened, seed))
+            self._host.submit(Place(name, self._pages[name].size, self._pages[name].roots, opened, seed))
             await trio.lowlevel.checkpoint()
         return seed is not None
 
@@ -260,7 +260,7 @@ class Catalog:
         deposit = self._inventory.deposit(name)
         if deposit is None or not self._inventory.copies(name):
             return None
-        holders = tuple(PageHolder(node, j) for node, j in self._inventory.recorded(name))
+        holders = tuple(PageHolder(node, j) for node, j in self._inventory.recorded_holders(name))
         where = (deposit.size, deposit.opened, deposit.seed, deposit.roots)
         replaces = tuple(older for older in self._pages[name].replaces if older in self._pages)
         return PagePointer(self._me, name, *where, holders, replaces)
@@ -271,9 +271,9 @@ class Catalog:
             for older in self._pages[name].replaces:
                 if older not in self._pages and self._inventory.copies(older) is None:
                     continue
-                is_unheld = not self._inventory.recorded(older) and older not in published
+                is_unheld = not self._inventory.recorded_holders(older) and older not in published
                 if is_unheld or (name in published and self._is_as_safe(name, older)):
-                    await self._host.ask(WithdrawChunk(older))
+                    await self._host.request(WithdrawChunk(older))
                     await self._store.commit([Delete(CATALOG, ("page", older)), Delete(CATALOG, ("info", older))])
                     self._pages.pop(older, None)
 

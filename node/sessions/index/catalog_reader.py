@@ -62,7 +62,7 @@ class CatalogReader:
         self._pointers: list[PagePointer] = []
         self._lock = trio.Lock()
 
-    def unreadable(self) -> int:
+    def count_unreadable(self) -> int:
         """Count the bodies that need a master key which the vault does not have."""
         count, after = 0, None
         while rows := self._store.peek_rows(CATALOG, ("unreadable",), after, 512):
@@ -97,13 +97,13 @@ class CatalogReader:
         for deposit in self._inventory.pages(self._restore.me):
             order = Place(deposit.chunk, deposit.size, deposit.roots, deposit.opened, deposit.seed)
             wanted.setdefault(deposit.chunk, (order, ()))
-        replaced = self._catalog.replaced() | {name for one in self._pointers for name in one.replaces}
+        replaced = self._catalog.replaced_pages() | {name for one in self._pointers for name in one.replaces}
         return {name: where for name, where in wanted.items() if name not in replaced and not self._catalog.has(name)}
 
     def lost_pages(self, has_listed: Callable[[NodeId], bool]) -> int:
         """Count the wanted pages whose storage nodes have all listed their replicas without them."""
         return sum(
-            bool(holders) and not self._inventory.recorded(name) and all(has_listed(node) for node, _ in holders)
+            bool(holders) and not self._inventory.recorded_holders(name) and all(has_listed(node) for node, _ in holders)
             for name, (_, holders) in self.wanted_pages().items()
         )
 
@@ -113,7 +113,7 @@ class CatalogReader:
             page = await self._fetch(self._restore.me, order, holders) if name in self.wanted_pages() else None
             if page is not None:
                 async with self._lock:
-                    await self._catalog.keep(page, await self._ingest(page.bodies, from_page=True))
+                    await self._catalog.store_page(page, await self._ingest(page.bodies, from_page=True))
         return len(self.wanted_pages())
 
     async def read_device(self, author: NodeId) -> tuple[int, bool]:
@@ -122,7 +122,7 @@ class CatalogReader:
         Return how many were new, and whether all pages were read.
         """
         bodies = await self._index.bodies(author)
-        taken, is_complete = await self._annotations.take(bodies), True
+        taken, is_complete = await self._annotations.merge(bodies), True
         pointers = [one for one in read_page_pointers(bodies, self._secrets).values() if one.owner == author]
         replaced = {name for one in pointers for name in one.replaces}
         for one in pointers:
@@ -132,7 +132,7 @@ class CatalogReader:
             if page is None:
                 is_complete = False
                 continue
-            taken += await self._annotations.take(page.bodies, with_parts=True)
+            taken += await self._annotations.merge(page.bodies, with_parts=True)
             await self._store.commit([Put(CATALOG, ("foreign", one.name), b"")])
         return taken, is_complete
 
@@ -154,7 +154,7 @@ class CatalogReader:
 
     async def _ingest(self, bodies: Sequence[bytes], *, from_page: bool) -> list[Put]:
         """Merge the index updates immediately, and return the rows for the other bodies."""
-        await self._annotations.take(bodies, with_parts=from_page, from_page=from_page)
+        await self._annotations.merge(bodies, with_parts=from_page, from_page=from_page)
         rows: list[Put] = []
         others = [body for body in bodies if body[:1] in SEALED_KINDS and not self._annotations.can_read(body)]
         for body in others:

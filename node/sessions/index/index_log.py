@@ -62,7 +62,7 @@ class IndexLog:
         """A hook that stores the bodies read back from peers, because the snapshot may drop them."""
         self._due = False
         self._lock = trio.Lock()
-        host.on_fact(SnapshotDue, self._grown)
+        host.on_fact(SnapshotDue, self._on_snapshot_due)
 
     @property
     def ready(self) -> bool:
@@ -72,12 +72,12 @@ class IndexLog:
         others = max(1, len(self._peer.logs.directory.authors) - 1)
         return len(self._peer.reconcile.compared) >= min(COMPARED_MIN, others)
 
-    def _grown(self, fact: SnapshotDue) -> None:
+    def _on_snapshot_due(self, fact: SnapshotDue) -> None:
         self._due = self._due or fact.log is LogName.INDEX
 
     async def bodies(self, author: NodeId | None = None) -> list[bytes]:
         """Return the bodies of an author's log (default: this node's), oldest first, with snapshots expanded."""
-        held: LogBodies = await self._host.ask(ReadLog(author or self._peer.me, LogName.INDEX))
+        held: LogBodies = await self._host.request(ReadLog(author or self._peer.me, LogName.INDEX))
         return [one for body in held.bodies for one in taken_apart(body)]
 
     async def append(self, *bodies: bytes) -> None:
@@ -89,9 +89,9 @@ class IndexLog:
             await trio.sleep(LOOK_S)
         async with self._lock:
             for at, body in enumerate(bodies):
-                is_due = len(bodies) > APPENDED or self._is_to_be_written_anew()
+                is_due = len(bodies) > APPENDED or self._needs_snapshot()
                 if is_due or isinstance(
-                    await self._host.ask(Append(LogName.INDEX, body, self._expiry())), AppendRefused
+                    await self._host.request(Append(LogName.INDEX, body, self._expiry())), AppendRefused
                 ):
                     await self._write_snapshot(bodies[at:])
                     return
@@ -106,7 +106,7 @@ class IndexLog:
         await self.before_snapshot()
         bodies = self.fold([*await self.bodies(), *added])
         kept = newest_that_fit(bodies, RELAXED_BYTES if self.is_cataloged() else SNAPSHOT_BYTES)
-        done = await self._host.ask(Append(LogName.INDEX, SNAPSHOT + encode([*kept]), self._expiry(), snapshot=True))
+        done = await self._host.request(Append(LogName.INDEX, SNAPSHOT + encode([*kept]), self._expiry(), snapshot=True))
         if isinstance(done, AppendRefused):
             raise IndexLogWriteError(f"the index log cannot be written: {done.reason}")
         self._due = False
@@ -115,7 +115,7 @@ class IndexLog:
         chain = self._peer.logs.index.chain(self._peer.me)
         return bool(chain) and min(item.expiry for item in chain) < self._host.clock.now() + LIFE_MS // 2
 
-    def _is_to_be_written_anew(self) -> bool:
+    def _needs_snapshot(self) -> bool:
         chain = self._peer.logs.index.chain(self._peer.me)
         if not chain:
             return False

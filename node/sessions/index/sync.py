@@ -50,9 +50,9 @@ class Sharing:
         """Authors whose logs name a master key of the owner. Only their logs are parsed."""
         self._changed = set[NodeId]()
         self._learned = trio.Event()
-        host.on_fact(Learned, self._hear)
+        host.on_fact(Learned, self._on_learned)
 
-    def _hear(self, fact: Learned) -> None:
+    def _on_learned(self, fact: Learned) -> None:
         if fact.item.log is LogName.INDEX:
             self._note(NodeId(fact.item.author), fact.item.raw)
 
@@ -66,16 +66,16 @@ class Sharing:
         """Run until cancelled. The host must be running already."""
         await self._annotations.prepare()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._say)
-            nursery.start_soon(self._listen)
+            nursery.start_soon(self._publish_edits)
+            nursery.start_soon(self._merge_remote_edits)
 
-    async def _say(self) -> None:
+    async def _publish_edits(self) -> None:
         while True:
             stirred = self._annotations.stirred
             try:
-                while bodies := await self._annotations.owed(BATCH):
+                while bodies := await self._annotations.pending_bodies(BATCH):
                     await self._index.append(*bodies)
-                    await self._annotations.paid(*bodies)
+                    await self._annotations.mark_logged(*bodies)
                 await self._index.renew()
             except IndexLogWriteError as refusal:
                 self._log.warning("index.refused", reason=refusal)
@@ -84,7 +84,7 @@ class Sharing:
             with trio.move_on_after(RENEW_S):
                 await stirred.wait()
 
-    async def _listen(self) -> None:
+    async def _merge_remote_edits(self) -> None:
         async for key, entry in self._store.scan(LOGS, ("entry", int(LogName.INDEX))):
             self._note(NodeId(bytes(key[2])), entry)  # type: ignore[arg-type]
         pause_s = RETRY_S

@@ -57,11 +57,11 @@ class Anchoring:
         clock: SteadyClock,
     ) -> None:
         self._store, self.outbox, self._committing = store, outboxes[-1], Committing(store, replication)
-        replication.on_rooted = self.stir
+        replication.on_rooted = self.mark_changed
         self.outboxes = {one.address: one for one in outboxes}
         """The outbox of each account that has opened sessions; the current account is last."""
         for one in outboxes:
-            one.on_refused = self._doubt
+            one.on_refused = self._on_refused
         self._chain, self._began = chain, clock.now()
         self._is_known: dict[SessionId, bool] = {}
         """Whether the outbox has all of a session's on-chain calls. That holds for sessions started during this run."""
@@ -75,15 +75,15 @@ class Anchoring:
         self._open: dict[SessionId, None] = {}
         """The open sessions, whose next calls also depend on the time."""
 
-    def stir(self, session: SessionId) -> None:
+    def mark_changed(self, session: SessionId) -> None:
         """Schedule a check of a session that has new records."""
         self._new.add(session)
         self._stirred.set()
 
-    def _doubt(self, key: Key) -> None:
+    def _on_refused(self, key: Key) -> None:
         if isinstance(key[0], bytes):
             self._is_known[SessionId(key[0])] = False
-            self.stir(SessionId(key[0]))
+            self.mark_changed(SessionId(key[0]))
 
     @property
     def _is_behind(self) -> bool:
@@ -94,21 +94,21 @@ class Anchoring:
 
         The end of a slot interrupts only the wait, never a check: a cancelled check would lose track of its writes.
         """
-        await self._take_stock()
+        await self._find_unfinished()
         while True:
             if self._later and not self._is_behind:
                 self._new, self._later = self._new | self._later, set()
             for session in [*self._open]:
-                await self._look(session)
+                await self._check(session)
             slot_ends = trio.current_time() + self._calendar.slot_ms / 1000
             while trio.current_time() < slot_ends:
                 self._stirred = trio.Event()
                 while self._new:
-                    await self._look(self._new.pop())
+                    await self._check(self._new.pop())
                 with trio.move_on_at(slot_ends):
                     await self._stirred.wait()
 
-    async def _take_stock(self) -> None:
+    async def _find_unfinished(self) -> None:
         """Find the sessions that have calls still to be queued."""
         async for key, value in self._store.scan(summaries.TABLE):
             of = read_row(key, value)
@@ -118,17 +118,17 @@ class Anchoring:
     async def _is_settled(self, of: Summary) -> bool:
         for outbox in self.outboxes.values():
             if outbox.wants(call_key(of.session, CLOSE)):
-                is_refused = any(one.state is CallState.FAILED for one in outbox.beginning((of.session,)))
-                return not is_refused and await self._committing.is_whole(of, outbox)
+                is_refused = any(one.state is CallState.FAILED for one in outbox.statuses_with_prefix((of.session,)))
+                return not is_refused and await self._committing.is_complete(of, outbox)
         return False
 
-    async def _look(self, session: SessionId) -> None:
+    async def _check(self, session: SessionId) -> None:
         try:
-            await self._want(session)
+            await self._queue_calls(session)
         except MalformedError:  # `verify` reports damaged records; the other sessions are still anchored
             self._open.pop(session, None)
 
-    async def _want(self, session: SessionId) -> None:
+    async def _queue_calls(self, session: SessionId) -> None:
         kept = await load_one(self._store, session)
         if kept is None:
             self._is_known.pop(session, None)
@@ -138,7 +138,7 @@ class Anchoring:
         if opening.network != self._network or outbox is None:
             self._open.pop(session, None)
             return
-        if not self._is_known.get(session, opening.started >= self._began) and not await self._recall(kept, outbox):
+        if not self._is_known.get(session, opening.started >= self._began) and not await self._import_calls(kept, outbox):
             return
         now = self._clock.now()
         slot = self._calendar.slot(now)
@@ -159,7 +159,7 @@ class Anchoring:
             self._headed.pop(session, None)
             self._committing.forget(session)
 
-    async def _recall(self, kept: Kept, outbox: Outbox) -> bool:
+    async def _import_calls(self, kept: Kept, outbox: Outbox) -> bool:
         """Import a session's on-chain calls into the outbox, and return whether further calls may be queued now."""
         session = kept.opening.session
         if self._is_behind:
@@ -197,7 +197,7 @@ class Anchoring:
 
     # Status
 
-    def told(self, sessions: Iterable[bytes] | None = None) -> Mapping[str, Any]:
+    def statuses(self, sessions: Iterable[bytes] | None = None) -> Mapping[str, Any]:
         """Return the anchoring status of the given sessions (default: all), omitting those that are not being
         anchored.
         """
@@ -214,7 +214,7 @@ class Anchoring:
         if opened is None:
             return None
         closed = outbox.status(call_key(session, CLOSE))
-        heads = [one for one in outbox.beginning((session, HEAD)) if one.block is not None]
+        heads = [one for one in outbox.statuses_with_prefix((session, HEAD)) if one.block is not None]
         return {
             "state": _state(opened, closed),
             "opened": _told(opened),

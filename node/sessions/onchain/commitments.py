@@ -51,9 +51,9 @@ class Committing:
         For an open session this happens at most once per slot.
         """
         session = kept.opening.session
-        numbered = await self._known(session)
+        numbered = await self._load_numbering(session)
         for first in dict.fromkeys(one.first for one in numbered):
-            await self._want(session, first, outbox, now)  # no effect unless a crash prevented queueing it
+            await self._queue_call(session, first, outbox, now)  # no effect unless a crash prevented queueing it
         known = {one.chunk for one in numbered}
         placements = [self._replication.placement(one.file) for one in kept.chunks if one.file not in known]
         ready = [one for one in placements if one is not None]
@@ -62,20 +62,20 @@ class Committing:
             self._slots[session] = slot
             for at in range(0, len(ready), CHUNKS_MOST):
                 first = await self._number(session, ready[at : at + CHUNKS_MOST])
-                await self._want(session, first, outbox, now)
+                await self._queue_call(session, first, outbox, now)
             ready = []
         return len(placements) == 0 or (not ready and None not in placements)
 
-    async def is_whole(self, of: Summary, outbox: Outbox) -> bool:
+    async def is_complete(self, of: Summary, outbox: Outbox) -> bool:
         """Return whether every chunk of a closed session is committed, or queued in the outbox."""
-        numbered = await self._known(of.session)
+        numbered = await self._load_numbering(of.session)
         self.forget(of.session)
         return len(numbered) == len(of.files) and all(outbox.wants((of.session, COMMIT, one.first)) for one in numbered)
 
     async def adopt(self, session: SessionId, calls: Sequence[SessionCall]) -> None:
         """Restore a session's chunk numbering from its on-chain calls, if the local numbering was lost."""
         theirs = [_Numbered(chunk, call.number) for call in calls for chunk in call.chunks]
-        ours = await self._known(session)
+        ours = await self._load_numbering(session)
         if ours[: len(theirs)] != theirs and theirs[0].first == 0:
             rows = [Put(COMMITMENTS, (session, at), one.row) for at, one in enumerate(theirs)]
             await self._store.commit(
@@ -83,7 +83,7 @@ class Committing:
             )
             self._numbered[session] = theirs
 
-    async def _known(self, session: SessionId) -> list[_Numbered]:
+    async def _load_numbering(self, session: SessionId) -> list[_Numbered]:
         if session not in self._numbered:
             rows = [row async for _, row in self._store.scan(COMMITMENTS, (session,))]
             self._numbered[session] = [_Numbered(Digest(row[:32]), int.from_bytes(row[32:], "big")) for row in rows]
@@ -100,7 +100,7 @@ class Committing:
         numbered += made
         return first
 
-    async def _want(self, session: SessionId, first: int, outbox: Outbox, now: Millis) -> None:
+    async def _queue_call(self, session: SessionId, first: int, outbox: Outbox, now: Millis) -> None:
         key: Key = (session, COMMIT, first)
         if outbox.wants(key):
             return

@@ -42,19 +42,19 @@ class Vouching:
         """For each tracked session, the (chunk number, replica) pairs that this node has claimed."""
         self._shown: dict[Digest, set[NodeId]] = {}
         """For each chunk, the storage nodes that passed a challenge from this node."""
-        host.on_fact(Challenged, self._hear)
+        host.on_fact(Challenged, self._on_challenged)
 
-    def _hear(self, fact: Challenged) -> None:
+    def _on_challenged(self, fact: Challenged) -> None:
         if fact.passed:
             self._shown.setdefault(fact.chunk, set()).add(fact.holder)
 
     async def run(self) -> None:
         """Queue the due claims whenever the head moves, until cancelled."""
         while True:
-            await self.look()
+            await self.queue_claims()
             await self._chain.moved()
 
-    async def look(self) -> None:
+    async def queue_claims(self) -> None:
         """Queue the claims that are due at the current head."""
         state = self._chain.participant.head()
         registry, sessions = state.checkpoint.registry, state.storage.sessions
@@ -69,17 +69,17 @@ class Vouching:
         if outbox is None:
             return
         for session, followed in sessions.items():
-            await self._vouch(session, followed, outbox)
+            await self._claim(session, followed, outbox)
             await self._probe(session, followed, registry, outbox)
-        await self._let_go(state, outbox)
+        await self._drop_untracked(state, outbox)
 
-    async def _vouch(self, session: SessionId, followed: StoredSession, outbox: Outbox) -> None:
+    async def _claim(self, session: SessionId, followed: StoredSession, outbox: Outbox) -> None:
         said = self._said.setdefault(session, set())
         for j in range(REPLICAS):
             numbers = [
                 number
                 for number, chunk in enumerate(followed.chunks)
-                if (number, j) not in said and self._answers_for(chunk, j)
+                if (number, j) not in said and self._can_claim(chunk, j)
             ]
             while numbers:
                 first = numbers[0]
@@ -90,7 +90,7 @@ class Vouching:
                 said.update((number, j) for number in named)
                 numbers = numbers[len(named) :]
 
-    def _answers_for(self, chunk: StoredChunk, j: int) -> bool:
+    def _can_claim(self, chunk: StoredChunk, j: int) -> bool:
         """Return whether this node can claim replica j of a chunk.
 
         It must store the replica as the owner committed it, under the chain's seed, and not be listed for the chunk
@@ -126,11 +126,11 @@ class Vouching:
                     if holders.get(holder, holders[self._me]) != holders[self._me] and j is not None:
                         yield number, holder, j
 
-    async def _let_go(self, state: State, outbox: Outbox) -> None:
+    async def _drop_untracked(self, state: State, outbox: Outbox) -> None:
         """Drop the state and the calls of sessions that the chain no longer tracks."""
         followed = state.storage.sessions
         self._said = {session: said for session, said in self._said.items() if session in followed}
         for session in outbox.subjects():
             if isinstance(session, bytes) and session not in followed:
                 for what in (HOLD, PROBE):
-                    await outbox.let_go((session, what))
+                    await outbox.delete_finished((session, what))

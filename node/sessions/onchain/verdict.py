@@ -41,7 +41,7 @@ class Anchored:
     fault: Fault | None = None
     network: str | None = None
 
-    def facts(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return the fields for machine-readable output. Byte strings are not converted."""
         at = self.verdict
         none: dict[str, Any] = dict.fromkeys(("trust_point", "opened", "closed", "heads_anchored", "longest_stretch_s"))

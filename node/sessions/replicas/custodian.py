@@ -91,16 +91,16 @@ class Custodian:
     # Fetching
 
     def _fetch(self, order: Fetch) -> None:
-        self._start(self._fetched, order)
+        self._start(self._download, order)
 
-    async def _fetched(self, order: Fetch) -> None:
+    async def _download(self, order: Fetch) -> None:
         """Download a replica before its deadline, and report the result to the state machine."""
         found: tuple[Digest, int] | None = None
         what = Replica(order.chunk, order.root, order.size)
         within = max(0, order.until - self._host.clock.now()) / 1000
         with trio.move_on_after(within), trio.move_on_after(QUIET_S) as patience:
             try:
-                have = await trio.to_thread.run_sync(self._files.arrived, order.root)
+                have = await trio.to_thread.run_sync(self._files.partial_size, order.root)
                 if have > order.size:
                     await self._discard(Discard(order.chunk, order.root))
                     have = 0
@@ -118,7 +118,7 @@ class Custodian:
             except (PeerRejectedError, OSError):
                 pass  # the fetch failed, so the next candidate is tried
         root, size = found if found is not None else (None, 0)
-        self._host.tell(Fetched(order.ref, root, size))
+        self._host.submit(Fetched(order.ref, root, size))
 
     # Serving
 
@@ -136,15 +136,15 @@ class Custodian:
     def _find(self, peer: NodeId, chunk: Digest, root: Digest) -> Readable | None:
         grant = self._grants.get((peer, root))
         if grant is not None and grant.chunk == chunk and grant.until > self._host.clock.now():
-            return self._encoded(chunk, grant.j) or self._kept(root)
+            return self._encoded(chunk, grant.j) or self._open_stored(root)
         deposit = self._inventory.deposit(chunk)
         if deposit is None or root not in deposit.roots:
             return None
         if is_page(deposit.owner, chunk):
-            return self._own_page(chunk, root) or self._kept(root)
-        return self._kept(root) if deposit.owner == peer else None
+            return self._own_page(chunk, root) or self._open_stored(root)
+        return self._open_stored(root) if deposit.owner == peer else None
 
-    def _kept(self, root: Digest) -> Readable | None:
+    def _open_stored(self, root: Digest) -> Readable | None:
         try:
             size = self._files.size(root)
         except KeyError:
@@ -167,10 +167,10 @@ class Custodian:
             if not await trio.to_thread.run_sync(self._files.is_reachable):
                 return
             found = await trio.to_thread.run_sync(look, limiter=self._reading)
-        self._host.tell(SegmentsRead(order.ref, found))
+        self._host.submit(SegmentsRead(order.ref, found))
 
     async def _discard(self, order: Discard) -> None:
-        if self._inventory.answerable(order.root) is not None:
+        if self._inventory.get_evidence(order.root) is not None:
             return  # a failed transfer had the root of a replica that we have signed for
         with suppress(OSError):  # a failing or read-only disk keeps the unneeded file
             await trio.to_thread.run_sync(self._files.discard, order.root)

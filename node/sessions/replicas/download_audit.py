@@ -94,7 +94,7 @@ class DownloadAudit:
             if outcome is not _Outcome.FINE and await self._download(node, account, replica) is outcome:
                 has_failed = True
                 self._log.warning("replica.rejected", holder=node, chunk=chunk, reason=outcome.value)
-                self._host.tell(RejectReplica(chunk, node, is_corrupt=outcome is _Outcome.CORRUPT))
+                self._host.submit(RejectReplica(chunk, node, is_corrupt=outcome is _Outcome.CORRUPT))
             elif not has_failed or account.timeouts:
                 break
         return was_due

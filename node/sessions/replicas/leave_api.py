@@ -17,7 +17,7 @@ class Leaving:
         self._offering = offering
         self._review = review
 
-    def offer(self, control: Control) -> None:
+    def register(self, control: Control) -> None:
         """Register the handler."""
         control.register(calls.LEAVE, self._leave)
 

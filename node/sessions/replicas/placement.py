@@ -47,7 +47,7 @@ class Placement:
     roots: Annotated[tuple[Annotated[Digest, Size(32)], ...], Most(REPLICAS)]
 
     @property
-    def is_drawn(self) -> bool:
+    def has_seed(self) -> bool:
         """Whether the seed that selects its storage nodes is known."""
         return self.seed != UNDRAWN
 

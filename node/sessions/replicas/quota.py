@@ -68,7 +68,7 @@ class Offering:
             spare = await trio.to_thread.run_sync(self._files.spare)
             _, held = self._inventory.held()
             room = 0 if self.is_leaving else max(0, min(self._capacity, held + spare))
-            self._host.tell(KeepAtMost(room, at_once=spare < -RESERVE_BYTES // 2))
+            self._host.submit(KeepAtMost(room, at_once=spare < -RESERVE_BYTES // 2))
             self._advertise(max(room, held))
             with trio.move_on_after(LOOK_S):
                 await self._stirred.wait()
@@ -97,7 +97,7 @@ class Offering:
         """Return the progress of leaving, and the replicas that would be at risk if this node stopped now."""
         count, size = self._inventory.held()
         arriving = self._inventory.moves().arriving
-        last, scarce = self._inventory.relied_on()
+        last, scarce = self._inventory.count_scarce()
         done = self.is_leaving and not count + arriving
         hour = self._calendar.hour(self._host.clock.now())
         return {
@@ -107,6 +107,6 @@ class Offering:
             "replica_bytes": size,
             "last_copies": last,
             "scarce_copies": scarce,
-            "untaken": self._inventory.untaken() if self.is_leaving else 0,
+            "untaken": self._inventory.count_unplaceable() if self.is_leaving else 0,
             "not_before": None if done or not self.is_leaving else self._calendar.starts(hour + SETTLING_HOURS),
         }

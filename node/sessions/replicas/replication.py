@@ -76,7 +76,7 @@ class Replication:
         self._is_surveyed = False
         self._resumed: dict[SessionId, None] = {}
         self._untimely: dict[Digest, None] = {}
-        host.on_fact(Untimely, self._hear)
+        host.on_fact(Untimely, self._on_untimely)
 
     def resume(self, session: SessionId, files: Iterable[Digest]) -> None:
         """Resume files unknown to the state machine: not placed yet, or placed before a crash or a disk loss."""
@@ -84,8 +84,8 @@ class Replication:
             placement = self.placement(file)
             if placement is None:
                 if self._chunks.has(file):
-                    self.sealed(session)
-            elif not placement.is_drawn:
+                    self.notify_sealed(session)
+            elif not placement.has_seed:
                 self._undrawn.setdefault(file, PATIENCE_SLOTS)
                 self._wanted.set()
             elif self._inventory.copies(file) is not None:
@@ -101,7 +101,7 @@ class Replication:
         """Return whether offering a chunk again would reach its storage nodes, because they still rank first for it."""
         return self._slot() - placement.opened < PLACING_HOURS * self._calendar.hour_slots
 
-    def surveyed(self) -> None:
+    def mark_surveyed(self) -> None:
         """Record that the storage nodes have been surveyed; files that they did not list are placed again."""
         self._is_surveyed = True
         self._resumed |= self.awaits_survey
@@ -111,20 +111,20 @@ class Replication:
     async def _place_again(self, session: SessionId) -> None:
         """Send the state machine those placements of a session that it does not know."""
         files = [unpack(Row, value).chunk.file async for _, value in self._store.scan("chunks", (session,))]
-        placements = [self.drawn(file) for file in files] + self.dossier_placements(session)
+        placements = [self.seeded_placement(file) for file in files] + self.archive_placements(session)
         for placement in placements:
             if placement is not None and self._inventory.copies(placement.chunk) is None:
-                self._host.tell(placement.order())
-                await self._host.caught_up()
+                self._host.submit(placement.order())
+                await self._host.wait_for_backlog()
 
-    def dossier_placements(self, session: SessionId) -> list[Placement]:
+    def archive_placements(self, session: SessionId) -> list[Placement]:
         """Return the placements of a session's published metadata archive and of its parts."""
         if (row := self._store.peek(DOSSIERS, (session,))) is None:
             return []
         filed = unpack(Placement, row)
-        return [filed, *filter(None, map(self.drawn, files_of(self._store, filed.chunk)[1:]))]
+        return [filed, *filter(None, map(self.seeded_placement, files_of(self._store, filed.chunk)[1:]))]
 
-    def sealed(self, session: SessionId) -> None:
+    def notify_sealed(self, session: SessionId) -> None:
         """Handle a newly sealed chunk or the closing of a session."""
         self._sealed[session] = None
         self._wanted.set()
@@ -138,16 +138,16 @@ class Replication:
         value = self._store.peek(PLACEMENTS, (chunk,))
         return None if value is None else unpack(Placement, value)
 
-    def drawn(self, chunk: Digest) -> Placement | None:
+    def seeded_placement(self, chunk: Digest) -> Placement | None:
         """Return the placement of a chunk if it has a seed."""
         placement = self.placement(chunk)
-        return None if placement is None or not placement.is_drawn else placement
+        return None if placement is None or not placement.has_seed else placement
 
     def copies(self, chunk: Digest) -> int:
         """Return the number of storage nodes that count for a chunk, at most R."""
         return min(REPLICAS, self._inventory.copies(chunk) or 0)
 
-    def _hear(self, fact: Untimely) -> None:
+    def _on_untimely(self, fact: Untimely) -> None:
         self._untimely[fact.chunk] = None
         self._wanted.set()
 
@@ -166,7 +166,7 @@ class Replication:
             if self._drawn_in != (slot := self._slot()):
                 self._drawn_in = slot
                 for chunk in [*self._undrawn]:
-                    await self._draw(chunk)
+                    await self._assign_seed(chunk)
             if not self._sealed and not self._resumed:
                 with trio.move_on_after(self._calendar.slot_ms / 1000 if self._undrawn else float("inf")):
                     await self._wanted.wait()
@@ -207,31 +207,31 @@ class Replication:
         await self._store.commit([Put(PLACEMENTS, (file,), pack(placement), ABSENT)])
         self._undrawn[file] = patience
         self.on_rooted(session)
-        await self._draw(file)
+        await self._assign_seed(file)
         self._wanted.set()
 
     def _slot(self) -> int:
         return self._calendar.slot(self._host.clock.now())
 
-    async def _draw(self, chunk: Digest) -> None:
+    async def _assign_seed(self, chunk: Digest) -> None:
         """Assign a chunk its seed if one is available, and pass it to the state machine."""
         placement = self.placement(chunk)
-        if placement is None or placement.is_drawn:
+        if placement is None or placement.has_seed:
             self._undrawn.pop(chunk, None)
             return
-        if (lot := self._lot(placement)) is None:
+        if (lot := self._choose_seed(placement)) is None:
             return
         later = replace(placement, opened=lot.opened, seed=lot.seed)
         try:
             await self._store.commit([Put(PLACEMENTS, (chunk,), pack(later), pack(placement))])
         except CommitConflictError:  # deleted in the meantime, or seeded by another task
             return
-        if later.is_drawn:
+        if later.has_seed:
             self._undrawn.pop(chunk, None)
-            self._host.tell(later.order())
+            self._host.submit(later.order())
             self.on_placed(later.session)
 
-    def _lot(self, placement: Placement) -> Lot | None:
+    def _choose_seed(self, placement: Placement) -> Lot | None:
         """Return the slot and seed for a placement, a slot without a seed to restart the wait, or None to keep
         waiting.
         """
@@ -264,7 +264,7 @@ class Replication:
     def _secret(self, generation: int, session: SessionId) -> bytes:
         return replica_secret(self._secrets.session_secret(generation, session), session)
 
-    def encoded(self, chunk: Digest, j: int) -> Readable | None:
+    def encode_replica(self, chunk: Digest, j: int) -> Readable | None:
         """Return replica j of one of our chunks, encoded on the fly."""
         placement = self.placement(chunk)
         if placement is None or not self._chunks.has(chunk):
@@ -273,7 +273,7 @@ class Replication:
 
         def part(offset: int, most: int) -> bytes:
             start = offset - offset % BLOCK
-            with self._chunks.opened(chunk) as file:
+            with self._chunks.open_chunk_file(chunk) as file:
                 file.seek(start)
                 return encode(file.read(most + offset - start), key, start)[offset - start :]
 

@@ -87,7 +87,7 @@ class Restore:
         asked.
         """
         order = sought.order
-        asked = list(dict.fromkeys([*self._inventory.recorded(order.chunk), *sought.hints]))
+        asked = list(dict.fromkeys([*self._inventory.recorded_holders(order.chunk), *sought.hints]))
         found = await self._gather(sought, asked)
         if found is None and search:
             listed = self._survey.has_listed_recently
@@ -113,7 +113,7 @@ class Restore:
             alone = await gather(self._swarm, sought.order.size, [source], 1)
             if alone is not None and sought.is_intact(alone):
                 for node in corrupt:
-                    self._host.tell(RejectReplica(sought.order.chunk, node))
+                    self._host.submit(RejectReplica(sought.order.chunk, node))
                 return bytes(alone)
             corrupt += [] if alone is None else [source.node]
         return None
@@ -167,7 +167,7 @@ class Restore:
 
         await trio.to_thread.run_sync(write)
 
-    async def missing(
+    async def fetch_missing(
         self, placements: Sequence[Placement], on_fetched: Callable[[int], None], *, read_moved: bool = False
     ) -> list[ReplicaNotFoundError]:
         """Fetch those files of one session that are missing or damaged; return why any could not be. Raises

@@ -170,7 +170,7 @@ class Survey:
                 ):
                     raise MalformedError("the list of holdings does not advance")
                 if roots:
-                    adopted = await self._host.ask(AdoptReplicas(node, replicas))
+                    adopted = await self._host.request(AdoptReplicas(node, replicas))
                     if adopted is None:
                         raise MalformedError("the list of holdings contains another owner's deposits")
                     self.adopted += adopted

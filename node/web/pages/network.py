@@ -43,7 +43,7 @@ def join(home: Home, data: bytes, replicas_gb: int) -> str:
     signed, terms = loaded(data, "this")
     carrier_of(home, terms)
     if not home.network.exists():
-        home.choose({"replicas_gb": replicas_gb})
+        home.write_settings({"replicas_gb": replicas_gb})
     keep(home, write_file(signed, [f"network {terms.genesis.name}"]), first=True)
     return terms.genesis.name
 
@@ -53,5 +53,5 @@ async def begin(request: Request, ask: Asked, sent: Form) -> Response:
     """Join a network from the overview page. The node then starts."""
     if not sent["gb"].isdecimal() or len(sent["gb"]) > 6:
         raise UsageError("enter the disk space as a whole number of gigabytes")
-    name = await ask.gathered(join, sent["network"].encode("latin-1"), int(sent["gb"]))
+    name = await ask.run_in_thread(join, sent["network"].encode("latin-1"), int(sent["gb"]))
     return anew(request, "/", joined=name)

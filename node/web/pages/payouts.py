@@ -118,21 +118,21 @@ async def prepare(ask: Asked, sent: Form) -> Response:
 @router.post("/attest", dependencies=PAYS)
 async def attest(ask: Asked, sent: Form) -> Response:
     """Attest the recipients' identity checks (KYC) with the compliance key."""
-    await ask.with_file(await ask.gathered(_chosen, sent["batch"]), "attest_batch", people=sent["people"])
+    await ask.with_file(await ask.run_in_thread(_chosen, sent["batch"]), "attest_batch", people=sent["people"])
     return see_other("/payouts")
 
 
 @router.post("/sign", dependencies=PAYS)
 async def sign(ask: Asked, sent: Form) -> Response:
     """Sign the batch that was shown."""
-    await ask.with_file(await ask.gathered(_chosen, sent["batch"]), "sign_batch")
+    await ask.with_file(await ask.run_in_thread(_chosen, sent["batch"]), "sign_batch")
     return see_other("/payouts")
 
 
 @router.post("/send", dependencies=PAYS)
 async def send(ask: Asked, sent: Form) -> Response:
     """Start sending a batch that has two signatures. The page shows the progress."""
-    await ask.with_file(await ask.gathered(_chosen, sent["batch"]), "send_batch", wait=False)
+    await ask.with_file(await ask.run_in_thread(_chosen, sent["batch"]), "send_batch", wait=False)
     return see_other("/payouts")
 
 
@@ -157,7 +157,7 @@ async def withdraw(ask: Asked, sent: Form) -> Response:
     if not (sent["amount"].isdecimal() and sent["most"].isdecimal() and sent["name"]):
         raise UsageError("this withdrawal form is incomplete: start again on the Payouts page")
     order = {"do": "withdraw", "amount": int(sent["amount"]), "most": int(sent["most"])}
-    await ask.gathered(_ordered, {**order, "to": sent["to"], "name": sent["name"]})
+    await ask.run_in_thread(_ordered, {**order, "to": sent["to"], "name": sent["name"]})
     return see_other("/payouts")
 
 

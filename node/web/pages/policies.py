@@ -159,22 +159,22 @@ def _place(home: Home, name: str) -> Path:
 async def make(request: Request, ask: Asked, sent: Form) -> Response:
     """Create a policy. Errors are shown above the form, which keeps its values."""
     try:
-        await ask.gathered(keep, sent)
+        await ask.run_in_thread(keep, sent)
     except UsageError as error:
-        return page(request, "policies.html", status=400, **await ask.gathered(policies, sent, str(error)))
+        return page(request, "policies.html", status=400, **await ask.run_in_thread(policies, sent, str(error)))
     return see_other(f"/policies#{quote(clean(line(sent['name'])))}")
 
 
 @router.post("/remove", dependencies=[needs(Scope.OPERATE)])
 async def remove(ask: Asked, sent: Form) -> Response:
     """Remove a policy file. Sessions that used it keep a copy in their records."""
-    (await ask.gathered(_place, sent["name"])).unlink(missing_ok=True)
+    (await ask.run_in_thread(_place, sent["name"])).unlink(missing_ok=True)
     return see_other("/policies")
 
 
 @router.get("/{name}")
 async def fetch(ask: Asked, name: str) -> Response:
     """Download a policy file."""
-    place = await ask.gathered(_place, name.removesuffix(SUFFIX))
+    place = await ask.run_in_thread(_place, name.removesuffix(SUFFIX))
     headers = {"content-disposition": f"attachment; filename*=UTF-8''{quote(place.name)}"}
     return Response(place.read_bytes(), media_type="text/plain; charset=utf-8", headers=headers)

@@ -49,7 +49,7 @@ SAYING: Final = {"label": "text", "note": "text", "hold": "reason", "release": "
 
 def _plain(template: str, facts: Callable[..., Mapping[str, Any]]) -> Callable[..., Any]:
     async def shown(request: Request, ask: Asked) -> Response:
-        return page(request, template, **await ask.gathered(facts))
+        return page(request, template, **await ask.run_in_thread(facts))
 
     return shown
 
@@ -63,13 +63,13 @@ for _path, _made_of in {"/earnings": ("earnings.html", earnings), "/payouts": ("
 @router.get("/sessions")
 async def choose(request: Request, ask: Asked) -> Response:
     """List the sessions that match the filter form."""
-    return page(request, "sessions.html", **await ask.gathered(sessions, dict(request.query_params)))
+    return page(request, "sessions.html", **await ask.run_in_thread(sessions, dict(request.query_params)))
 
 
 @router.get("/sessions/{wanted}")
 async def show(request: Request, ask: Asked, wanted: str) -> Response:
     """Show one session."""
-    facts = await ask.gathered(session, wanted)
+    facts = await ask.run_in_thread(session, wanted)
     return page(request, "session.html", **facts, links=accounts(request).proof_links(facts["row"]["session"]))
 
 
@@ -86,12 +86,12 @@ async def say(ask: Asked, wanted: str, sent: Form) -> Response:
 @router.post("/governance", dependencies=[needs(Scope.OPERATE)])
 async def decide(ask: Asked, sent: Form) -> Response:
     """Vote on a proposal."""
-    await ask.gathered(vote, sent["proposal"], sent["support"])
+    await ask.run_in_thread(vote, sent["proposal"], sent["support"])
     return see_other("/governance")
 
 
 @router.post("/updates", dependencies=[needs(Scope.OPERATE), second_look])
 async def update(ask: Asked, sent: Form) -> Response:
     """Install the latest release now, pin the running version, or unpin it."""
-    await ask.gathered(want, sent["do"])
+    await ask.run_in_thread(want, sent["do"])
     return see_other("/updates")

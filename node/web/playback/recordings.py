@@ -83,13 +83,13 @@ class Recordings:
             if (session, part) in self._held:
                 return self._held[session, part]
             kept = records_of(reader, session)
-            found = self._made(kept, part or ("" if kept.manifest_bytes else _sealed(kept)))
+            found = self._load(kept, part or ("" if kept.manifest_bytes else _sealed(kept)))
             self._held[session, found.part] = found
             if len(self._held) > WATCHED:
                 del self._held[next(iter(self._held))]
             return found
 
-    def _made(self, kept: Kept, part: str) -> PlayableRecording:
+    def _load(self, kept: Kept, part: str) -> PlayableRecording:
         opening, manifest, files, chunks = kept.opening, kept.manifest, chunks_of(self._home), kept.chunks
         gaps, ended = ((), None) if manifest is None else (manifest.gaps, manifest.ended)
         if part:

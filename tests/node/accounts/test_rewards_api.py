@@ -42,8 +42,8 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
     now = Millis(1_000 * LAW.time_of(hall.slot + 1))
     control = Control(tmp_path)
     known = Earnings(hall, [ME], lambda: now, MemoryStore())  # type: ignore[arg-type]
-    known.offer(control)
-    Payrolls(Closing(hall, TERMS, CALENDAR, tmp_path, None), [ME]).offer(control)  # type: ignore[arg-type]
+    known.register(control)
+    Payrolls(Closing(hall, TERMS, CALENDAR, tmp_path, None), [ME]).register(control)  # type: ignore[arg-type]
     monkeypatch.setattr("node.accounts.rewards_api.PAGE_BLOCKS", 2)
     monkeypatch.setattr(Home, "check", lambda _: None)
 
@@ -74,7 +74,7 @@ def test_a_table_a_month_and_a_line_a_reward(tmp_path: Path, monkeypatch: pytest
 
     height = int(hall.evm.header(hall.head).block_number)
     for begin, end in ((0, 2), (2, height)):  # what is kept of blocks that go says the same
-        trio.run(known.keep, begin, end)
+        trio.run(known.archive, begin, end)
         hall.evm._rows.commit((number_key(number), None) for number in range(1, end))
         again, said.csv = StringIO(), str(tmp_path / f"{end}.csv")
         assert earnings.earnings(said, Home(tmp_path), Console(out=again)) == 0

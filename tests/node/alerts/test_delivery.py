@@ -67,10 +67,10 @@ def test_an_alert_comes_to_each_channel_in_the_form_that_its_readers_know(tmp_pa
         config = Config(alerts_file=str(file), alerts_webhook=f"http://localhost:{there.port}/hook?to=me")
         sending = AlertSending(home, ME, channels_of(config, nowhere), QUIET)
         told(home, LATE)
-        sending.look()
+        sending.flush()
         told(home, over)
-        sending.look()
-        sending.look()
+        sending.flush()
+        sending.flush()
     written = {"alert": "BackupLate", "severity": "warning", "since": LATE.since, "node": ME}
     assert lines(file) == [
         {**written, "state": "firing", "says": LATE.says},
@@ -107,7 +107,7 @@ def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_
         pauses = []
         for number in range(15):
             told(home, Alert(f"Number{number}", "it is so"))
-            sending.look()
+            sending.flush()
             assert len(lines(file)) == number + 1
             pauses.append(sending._next["webhook"] - clock.now)
             clock.now = sending._next["webhook"]
@@ -115,8 +115,8 @@ def test_a_receiver_that_is_away_gets_all_of_it_at_once_when_it_is_back_and_the_
         assert pauses[-1] == PAUSE_MOST_S
         there.answers = 200
         again = AlertSending(home, ME, channels_of(config, nowhere), QUIET, clock)  # the node was begun anew
-        again.look()
-        again.look()
+        again.flush()
+        again.flush()
         assert there.names() == [f"Number{number}" for number in range(15)]
         assert len(there.posts) == 1
     assert len(lines(file)) == 15
@@ -128,7 +128,7 @@ def test_an_onion_is_asked_through_the_homes_tor_by_its_name(tmp_path: Path) -> 
     with receiver() as there, socks_to(there.port, tmp_path) as (socks, asked):
         config = Config(alerts_webhook=f"http://{onion}/hook")
         told(Home(tmp_path), LATE)
-        AlertSending(Home(tmp_path), ME, channels_of(config, lambda: socks), QUIET).look()
+        AlertSending(Home(tmp_path), ME, channels_of(config, lambda: socks), QUIET).flush()
         assert (asked, there.names()) == ([onion], ["BackupLate"])
 
 
@@ -140,11 +140,11 @@ def test_without_channels_the_newest_stay_to_be_shown_and_none_is_sent_late(
     for number in range(8):
         told(home, Alert(f"Number{number}", "it is so"))
     (tmp_path / "alerts" / "kept" / "0.json").write_text("{")
-    AlertSending(home, ME, {}, QUIET).look()
+    AlertSending(home, ME, {}, QUIET).flush()
     assert [one.alert.alert for one in kept(home)] == [f"Number{number}" for number in range(3, 8)]
     with receiver() as there:
         config = Config(alerts_webhook=f"http://127.0.0.1:{there.port}/")
-        AlertSending(home, ME, channels_of(config, nowhere), QUIET).look()
+        AlertSending(home, ME, channels_of(config, nowhere), QUIET).flush()
         assert there.posts == []
 
 
@@ -197,8 +197,8 @@ def test_a_channel_that_is_back_learns_that_alerts_were_dropped(
     sending = AlertSending(home, ME, {"file": AlertFile(str(file))}, QUIET, clock)
     for number in range(8):
         told(home, Alert(f"Number{number}", "it is so"))
-        sending.look()
+        sending.flush()
         clock.now += PAUSE_MOST_S
     file.parent.mkdir()
-    sending.look()
+    sending.flush()
     assert [line["alert"] for line in lines(file)] == ["AlertsDropped", "Number5", "Number6", "Number7"]

@@ -31,7 +31,7 @@ def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there
     home: Path, tmp_path: Path, typed: Typed
 ) -> None:
     ours, now = Home(home), BEGAN
-    ours.choose({"backup_to": str(tmp_path / "place")})
+    ours.write_settings({"backup_to": str(tmp_path / "place")})
 
     def looks(minutes: int) -> list[tuple[str, AlertState]]:
         nonlocal now
@@ -57,7 +57,7 @@ def test_a_backup_that_is_late_for_an_hour_is_told_once_and_once_more_when_there
 
 def test_once_a_week_there_is_a_report_of_what_was(recorded: str, home: Path, typed: Typed) -> None:
     ours, now = Home(home), int(time.time() * 1000) - DAY_MS
-    ours.choose({"alerts_report": 1})
+    ours.write_settings({"alerts_report": 1})
     for day in range(15):
         look(ours, Millis(now + day * DAY_MS))
     reports = [one.alert.says for one in kept(ours) if one.alert.alert == "WeeklyReport"]
@@ -84,7 +84,7 @@ def test_what_the_disk_cannot_keep_is_sent_at_once_and_not_at_every_look(recorde
     for file in (home / "store").glob("*.mdb"):
         file.write_bytes(b"nonsense" * 4096)
     with receiver() as there:
-        Home(home).choose({"alerts_webhook": f"http://127.0.0.1:{there.port}/"})
+        Home(home).write_settings({"alerts_webhook": f"http://127.0.0.1:{there.port}/"})
         assert main(str(home)) == SENT
         assert "StoreDamaged" in there.names()
         assert main(str(home), "quiet") == UNAVAILABLE
@@ -94,7 +94,7 @@ def test_what_the_disk_cannot_keep_is_sent_at_once_and_not_at_every_look(recorde
 def test_a_test_says_what_came_back_from_each_channel(home: Path, tmp_path: Path, typed: Typed) -> None:
     assert typed("alerts", "test")[0] == 2
     with receiver() as there:
-        Home(home).choose({"alerts_file": str(tmp_path), "alerts_webhook": f"http://127.0.0.1:{there.port}/"})
+        Home(home).write_settings({"alerts_file": str(tmp_path), "alerts_webhook": f"http://127.0.0.1:{there.port}/"})
         code, facts, _ = typed("alerts", "test")
         assert code == 3
         assert facts["channels"] == {

@@ -52,7 +52,7 @@ def test_a_service_may_write_where_the_settings_have_it_write(home: Path) -> Non
 
 
 def test_a_service_gets_at_the_disk_of_older_recordings_and_at_keys_in_its_owners_folder(home: Path) -> None:
-    Home(home).choose({"store_chunks_to": "/media/large", "backup_keys_file": "/run/user/1000/bucket.keys"})
+    Home(home).write_settings({"store_chunks_to": "/media/large", "backup_keys_file": "/run/user/1000/bucket.keys"})
     lines = unit(replace(service.described(Home(home), "root", closed=False), home=Path("/srv/lucid"))).splitlines()
     assert {'ReadWritePaths="-/media/large"', 'BindReadOnlyPaths="-/run/user/1000/bucket.keys"'} <= {*lines}
 

@@ -115,7 +115,7 @@ def test_what_its_owner_deletes_leaves_the_backups_and_a_rotation_begins_them_an
     secrets = open_vault((home / "vault").read_bytes(), None)
     found, there = OpenedSeries(CopySeries.of(secrets), secrets, close(secrets, None)), FolderPlace(place)
     new = Home(tmp_path / "new")
-    assert restore(new, found, there, found.series.copies(there)[-1], lambda _done, _total: None).chunks == left
+    assert restore(new, found, there, found.series.list_snapshots(there)[-1], lambda _done, _total: None).chunks == left
     assert main(["--home", str(new.path), "play", second, "--out", str(tmp_path / "out")]) == 0
 
 
@@ -164,7 +164,7 @@ def test_a_backup_that_is_killed_at_any_change_leaves_whole_copies_and_the_next_
             back_up(Home(home), secrets, deadly, BackupWish(chunks=True, days=1, weeks=0, months=0), lambda *_: None)
             os._exit(0)
         _, status = os.waitpid(child, 0)
-        for copy in series.copies(there):
+        for copy in series.list_snapshots(there):
             assert all(series.get(there, series.object_of(piece)) for piece in series.read(there, copy).pieces)
         if status == 0:
             break
@@ -172,7 +172,7 @@ def test_a_backup_that_is_killed_at_any_change_leaves_whole_copies_and_the_next_
         kills += 1
         assert kills < 50, "it never comes to its end"
     assert kills >= 3
-    new, copy, kills = Home(tmp_path / "new"), series.copies(there)[-1], 0
+    new, copy, kills = Home(tmp_path / "new"), series.list_snapshots(there)[-1], 0
     while not new.vault.exists():
         deadly = DeadlyToRestore(place)
         deadly.left = kills

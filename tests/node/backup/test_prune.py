@@ -172,7 +172,7 @@ def test_credentials_that_may_not_delete_make_complete_backups(cloud: Machine, s
 
     server.intercept = write_once
     if how == "setting":
-        cloud.home.choose({"backup_append_only": True})
+        cloud.home.write_settings({"backup_append_only": True})
     option = ["--append-only"] if how == "option" else []
     deleted, kept = cloud.record(), cloud.record()
     assert cloud.backup("--chunks", *option).code == 0

@@ -332,7 +332,7 @@ def test_backup_signs_for_the_configured_region_and_warns_of_versioning(
 ) -> None:
     (tmp_path / "keys").write_text("\n".join(KEYS))
     s3.region, s3.is_versioned = "Europe", True
-    Home(home).choose({"backup_to": s3.url, "backup_keys_file": str(tmp_path / "keys"), "backup_region": "Europe"})
+    Home(home).write_settings({"backup_to": s3.url, "backup_keys_file": str(tmp_path / "keys"), "backup_region": "Europe"})
     code, _, warned = typed("backup")
     assert (code, "has versioning enabled" in warned) == (0, True)
     assert all("/Europe/s3/" in request.headers["authorization"] for request in s3.requests)

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.component
 
 async def test_a_day_after_the_last_backup_there_is_another_one(home: Path, tmp_path: Path) -> None:
     place, ours = tmp_path / "place", Home(home)
-    ours.choose({"backup_to": str(place)})
+    ours.write_settings({"backup_to": str(place)})
     secrets, log = open_vault((home / "vault").read_bytes(), None), EventLog("error")
     now = account_of(ours).made
 

@@ -56,7 +56,7 @@ def test_who_begins_there_comes_to_the_same_with_what_follows(
     rows = MemoryRows()
     assert adopt(rows, header_of(evm, name), name, found) == len(found) > 90
     other = Evm(rows, LAW)
-    assert (other.head, other.numbered(4)) == (name, name)
+    assert (other.head, other.canonical_hash(4)) == (name, name)
     for address in (*map(address_of, SECRETS), *PLACES.values()):
         ours, theirs = evm.at(name), other.at(name)
         assert (ours.balance(address), ours.code(address)) == (theirs.balance(address), theirs.code(address))
@@ -68,7 +68,7 @@ def test_who_begins_there_comes_to_the_same_with_what_follows(
     assert kept is not None
     assert other.execute(name, attributes(10), kept).name == last
     other.follow(last)
-    assert other.numbered(5) == last
+    assert other.canonical_hash(5) == last
 
 
 @given(st.data())

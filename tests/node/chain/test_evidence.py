@@ -327,7 +327,7 @@ async def test_evidence_is_stored_in_parts_before_its_blocks_go(told: Told, monk
     final = {(OUTBOX, key): pack(replace(call, name=named(0), block=call.number)) for key, call in calls.items()}
     later = {(OUTBOX, (name, "open", 0)): final[OUTBOX, (SESSION, "close", 9)] for name in (bytes(32), b"\xff" * 32)}
     await store.commit([Put(*name, row) for name, row in (told.rows | final | later).items()])
-    assert await history._keep_evidence(5)
+    assert await history._store_evidence(5)
     left = {(anchor_evidence.EVIDENCE, key): row async for key, row in store.scan(anchor_evidence.EVIDENCE)}
     assert (len(left) > 3, {key[0] for _, key in left}) == (True, {SESSION})
     found = anchor_evidence.gather(SESSION, KeptRows(left), MemoryRows().get, told.trust)

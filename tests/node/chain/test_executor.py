@@ -58,7 +58,7 @@ def served(folder: Path, work: Callable[[Executor], Awaitable[None]]) -> Executo
 async def grown(on: Executor, transactions: int = 0) -> tuple[Digest, bytes]:
     """A first payload that gives coins, and a second one with openings, built but not executed."""
     first, payload = await on.build(terms(FIRST, 1, ME), [])
-    await on.judge(terms(FIRST, 1, ME), first, payload)
+    await on.validate(terms(FIRST, 1, ME), first, payload)
     return await on.build(terms(first, 2), [opening(nonce, nonce) for nonce in range(transactions)])
 
 
@@ -67,7 +67,7 @@ def test_a_payload_is_built_judged_and_looked_up(tmp_path: Path) -> None:
         name, payload = await grown(on, 2)
         first = (await on.build(terms(FIRST, 1, ME), []))[0]
         assert payload[:1] == BUSY
-        await on.judge(terms(first, 2), name, payload)
+        await on.validate(terms(first, 2), name, payload)
         await on.follow(name)
         assert await on.places([hash_of(opening(1, 1)), bytes(32)]) == [(name, 2, LAW.began_s + 10, True), None]
         known = await on.account(name, ME)
@@ -78,7 +78,7 @@ def test_a_payload_is_built_judged_and_looked_up(tmp_path: Path) -> None:
         assert await on.call(name, Address(bytes(19) + b"\x99"), b"") == b""
         idle, empty = await on.build(terms(name, 3), [b"no transaction"])
         assert empty[:1] == IDLE
-        await on.judge(terms(name, 3), idle, empty)
+        await on.validate(terms(name, 3), idle, empty)
         await on.follow(FIRST)
         assert await on.places([hash_of(opening(1, 1))]) == [None]
 
@@ -100,11 +100,11 @@ def test_what_breaks_a_rule_is_refused_and_what_follows_nothing_known_is_told_ap
         ]
         for of, called, data, reason in wrong:
             with pytest.raises(PayloadRefusedError, match=reason):
-                await on.judge(of, called, data)
+                await on.validate(of, called, data)
             assert not await on.knows(name)
         with pytest.raises(KeyError):
             await on.build(terms(named(77), 2), [])
-        await on.judge(terms(first, 2), name, payload)
+        await on.validate(terms(first, 2), name, payload)
 
     served(tmp_path, work)
 
@@ -126,13 +126,13 @@ def test_however_often_it_is_killed_what_it_said_is_there_and_what_it_was_asked_
         over = trio.Event()
         async with trio.open_nursery() as nursery:
             name = (await on.build(terms(FIRST, 1, ME), []))[0]
-            await on.judge(terms(FIRST, 1, ME), name, (await on.build(terms(FIRST, 1, ME), []))[1])
+            await on.validate(terms(FIRST, 1, ME), name, (await on.build(terms(FIRST, 1, ME), []))[1])
             nursery.start_soon(killing, on, over)
             for slot in range(2, 12):
                 calls = [opening(nonce, nonce) for nonce in range(40 * (slot - 2), 40 * (slot - 1))]
                 made, payload = await on.build(terms(name, slot), calls)
-                await on.judge(terms(name, slot), made, payload)
-                await on.judge(terms(name, slot), made, payload)  # asked again, as after a death: the same
+                await on.validate(terms(name, slot), made, payload)
+                await on.validate(terms(name, slot), made, payload)  # asked again, as after a death: the same
                 assert await on.knows(made)
                 name = made
             over.set()
@@ -167,10 +167,10 @@ def test_a_question_over_which_it_dies_again_and_again_is_refused_and_the_next_o
         async with trio.open_nursery() as nursery:
             nursery.start_soon(kill)
             with pytest.raises(PayloadRefusedError, match="exited 3 times while handling this request"):
-                await on.judge(terms(first, 2), name, payload)
+                await on.validate(terms(first, 2), name, payload)
             nursery.cancel_scope.cancel()
         assert on.deaths - on_built >= worker_rpc.LIVES_MAX
-        await on.judge(terms(first, 2), name, payload)
+        await on.validate(terms(first, 2), name, payload)
         assert await on.knows(name)
 
     served(tmp_path, work)
@@ -215,10 +215,10 @@ def test_a_full_disk_is_told_as_that_and_changes_nothing(tmp_path: Path, monkeyp
         assert on.worker is not None
         usual = resource.prlimit(on.worker.pid, resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
         with pytest.raises(OSError, match=r".+"):
-            await on.judge(terms(first, 2), name, payload)
+            await on.validate(terms(first, 2), name, payload)
         resource.prlimit(on.worker.pid, resource.RLIMIT_FSIZE, usual)
         assert not await on.knows(name)
-        await on.judge(terms(first, 2), name, payload)
+        await on.validate(terms(first, 2), name, payload)
 
     monkeypatch.setattr(worker_rpc, "LIVES_MAX", 9)
     served(tmp_path, work)

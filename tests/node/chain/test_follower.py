@@ -83,7 +83,7 @@ class Scene:
 
     async def asked(self) -> list[Any]:
         terms = PayloadTerms(named(1), 2, named(2), VILLAGE.genesis.payload, named(3), (), None, ())  # type: ignore[arg-type]
-        await self.chain._judge(ExecutePayload(7, self.blocks[1], terms))
+        await self.chain._validate_payload(ExecutePayload(7, self.blocks[1], terms))
         return self.told
 
 
@@ -120,11 +120,11 @@ async def test_a_parent_that_nobody_kept_leaves_the_question_open_and_the_daemon
 def test_that_transactions_wait_is_told_once_and_that_none_do_any_more(scene: Scene) -> None:
     sent = [sign(SECRET, scene.law.chain_id, nonce, address_of(SECRET), b"", 21_000) for nonce in (0, 1)]
     for data in (*sent, sent[0]):
-        scene.chain._delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
+        scene.chain._on_delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], data))
     assert scene.told == [MempoolChanged(is_empty=False)]
     scene.chain.mempool.settle({address_of(SECRET): (2, 0)})
     for _ in range(2):
-        scene.chain._tell_of_mempool()
+        scene.chain._notify_mempool_state()
     assert scene.told[1:] == [MempoolChanged(is_empty=True)]
 
 
@@ -147,7 +147,7 @@ async def test_what_was_submitted_here_is_spread_ever_more_rarely_until_a_block_
     scene.tell = lambda order: isinstance(order, Publish) and scene.told.append((trio.current_time() / 5, order.data))
     await scene.chain.submit(ours)
     scene.chain._delivered(Delivered(TOPIC, VILLAGE.nodes[0], b"", VILLAGE.nodes[0], theirs))
-    nursery.start_soon(scene.chain._spread_again)
+    nursery.start_soon(scene.chain._rebroadcast)
     await trio.sleep(500)
     scene.chain.mempool.settle({address_of(SECRET): (1, 10**18)})
     await trio.sleep(500)

@@ -28,7 +28,7 @@ def filled(*transactions: tuple[Transaction, bytes], rich: int = 10) -> Mempool:
     pool = Mempool()
     pool.settle({account(number): (0, COINS) for number in range(rich)})
     for made in transactions:
-        pool.take(*made)
+        pool.add(*made)
     return pool
 
 
@@ -43,7 +43,7 @@ def test_a_block_has_each_accounts_numbers_in_order_without_a_gap_and_fits(
     for sender, nonce, tip, gas in calls:
         made, data = one(sender, nonce, tip, gas)
         try:
-            pool.take(made, data)
+            pool.add(made, data)
         except (DuplicateTransactionError, MalformedError):
             continue
         kept = {
@@ -78,35 +78,35 @@ def test_another_transaction_takes_a_numbers_place_for_ten_percent_more_of_both(
         with pytest.raises(
             MalformedError, match=r"^replacement transaction underpriced: raise both fees by at least 10 %"
         ):
-            pool.take(*one(1, 0, tip=tip, fee=fee))
+            pool.add(*one(1, 0, tip=tip, fee=fee))
     better = one(1, 0, tip=110, fee=1_100)
-    pool.take(*better)
+    pool.add(*better)
     assert pool.best(7) == [better[1]]
     assert (len(pool), first[0].hash in pool, pool.get(better[0].hash)) == (1, False, better[1])
     with pytest.raises(DuplicateTransactionError):
-        pool.take(*better)
+        pool.add(*better)
 
 
 def test_an_account_has_no_more_than_its_share_and_lower_numbers_come_first() -> None:
     pool = filled(*(one(1, nonce) for nonce in range(1, ACCOUNT_MOST + 1)))
     with pytest.raises(MalformedError, match=r"^nonce too high: .* too far ahead"):
-        pool.take(*one(1, AHEAD_MOST + 1))
-    pool.take(*one(1, 0))
+        pool.add(*one(1, AHEAD_MOST + 1))
+    pool.add(*one(1, 0))
     assert len(pool.best(7)) == ACCOUNT_MOST
     with pytest.raises(MalformedError, match="already has 64 pending"):
-        pool.take(*one(1, ACCOUNT_MOST))
+        pool.add(*one(1, ACCOUNT_MOST))
     assert pool.next_nonce(account(1), 0) == ACCOUNT_MOST
 
 
 def test_what_is_spent_or_unpayable_is_refused_and_goes_when_a_head_says_so() -> None:
     pool = filled(one(1, 0), one(1, 1), one(2, 0))
     with pytest.raises(MalformedError, match=r"^insufficient funds for gas \* price \+ value: balance 0, tx cost"):
-        _poor().take(*one(1, 0))
+        _poor().add(*one(1, 0))
     pool.settle({account(1): (1, COINS), account(2): (0, 20_999)})
     assert pool.best(7) == [one(1, 1)[1]]
     assert pool.senders == (account(1),)
     with pytest.raises(MalformedError, match=r"^nonce too low: next nonce 1, tx nonce 0"):
-        pool.take(*one(1, 0))
+        pool.add(*one(1, 0))
 
 
 def _poor() -> Mempool:
@@ -126,8 +126,8 @@ def test_when_there_are_too_many_strangers_go_first_then_who_gives_least(monkeyp
     monkeypatch.setattr(mempool, "MOST", 3)
     pool = filled(one(1, 0, tip=5), one(50, 0, tip=9), one(2, 0, tip=3), one(3, 0, tip=4))
     assert one(50, 0, tip=9)[0].hash not in pool
-    pool.take(*one(4, 0, tip=7))
+    pool.add(*one(4, 0, tip=7))
     assert pool.best(7) == [one(4, 0, tip=7)[1], one(1, 0, tip=5)[1], one(3, 0, tip=4)[1]]
     monkeypatch.setattr(mempool, "MOST_BYTES", 250)
-    pool.take(*one(5, 0, tip=8))
+    pool.add(*one(5, 0, tip=8))
     assert pool.best(7) == [one(5, 0, tip=8)[1], one(4, 0, tip=7)[1]]

@@ -92,7 +92,7 @@ class Branches:
         return view.nonce(address), view.balance(address)
 
     async def final_nonce(self, address: Address) -> int:
-        return self.evm.at(self.evm.numbered(self.final_number)).nonce(address)
+        return self.evm.at(self.evm.canonical_hash(self.final_number)).nonce(address)
 
     async def has_since(self, _time: Millis) -> bool:
         return self.is_whole
@@ -114,7 +114,7 @@ class Branches:
     async def submit(self, data: bytes) -> Transaction:
         one = read(data, LAW.chain_id)
         self.mempool.learn(one.sender, *await self.account_of(one.sender))
-        self.mempool.take(one, data)
+        self.mempool.add(one, data)
         self.spread.append(data)
         return one
 
@@ -136,7 +136,7 @@ class Branches:
     def events(self) -> list[Opened | Headed | Closed]:
         """What was said on the head's branch, in its order."""
         found, number = [], 0
-        while (name := self.evm.numbered(number)) is not None:
+        while (name := self.evm.canonical_hash(number)) is not None:
             found += [told for one in self.evm.receipts(name) for log in one.logs if (told := said(log))]
             number += 1
         return found
@@ -203,17 +203,17 @@ def test_a_call_is_sent_at_once_included_and_final() -> None:
         assert (status.state, status.block, status.time) == (CallState.INCLUDED, 2, LAW.began_s + 10)
         chain.finalise()
         await settled(box)
-        assert [one.state for one in box.beginning(("s",))] == [CallState.FINAL]
+        assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FINAL]
         again = outbox(store, chain)
         await again.load()
-        assert [(one.state, one.block) for one in again.beginning(("s",))] == [(CallState.FINAL, 2)]
+        assert [(one.state, one.block) for one in again.statuses_with_prefix(("s",))] == [(CallState.FINAL, 2)]
         assert again.subjects() == ("s",)
         await settled(again)
         assert len(chain.events()) == 1
-        await again.let_go(("s", "close"))
-        await again.let_go(("t",))
+        await again.delete_finished(("s", "close"))
+        await again.delete_finished(("t",))
         assert again.wants(("s", "open"))
-        await again.let_go(("s", "open"))
+        await again.delete_finished(("s", "open"))
         assert (again.subjects(), [row async for row in store.scan("outbox")]) == ((), [])
 
     tried(work)
@@ -224,7 +224,7 @@ def test_without_coins_it_waits_and_then_goes() -> None:
         await box.want(("s", "open"), OPEN, Millis(5))
         chain.block()
         await settled(box)
-        assert [one.state for one in box.beginning(("s",))] == [CallState.WAITING]
+        assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.WAITING]
         assert box.wei == 0
         chain.grant(Grant(ME, 10**8))
         await settled(box)
@@ -284,7 +284,7 @@ async def test_on_no_branch_is_anybody_paid_twice_and_in_the_end_everybody_once(
         chain.block()
         chain.finalise()
     assert [chain.evm.at(chain.head).balance(one) for one in payees] == [1] * len(payees)
-    assert {one.state for what in box.subjects() for one in box.beginning((what,))} == {CallState.FINAL}
+    assert {one.state for what in box.subjects() for one in box.statuses_with_prefix((what,))} == {CallState.FINAL}
 
 
 @pytest.mark.parametrize(("is_whole", "state"), [(True, CallState.INCLUDED), (False, CallState.FAILED)])
@@ -359,7 +359,7 @@ def test_a_number_that_something_else_used_moves_all_that_follow_and_they_stay_i
         chain.block()
         await settled(box)
         assert [type(one) for one in chain.events()] == [Opened, Headed]
-        assert {one.state for one in box.beginning(("s",))} == {CallState.INCLUDED}
+        assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.INCLUDED}
 
     tried(work)
 
@@ -372,13 +372,13 @@ def test_a_call_in_both_branches_is_on_the_chain_once_in_the_end() -> None:
         await settled(box)
         chain.move(fork)
         await settled(box)
-        assert [one.state for one in box.beginning(("s",))] == [CallState.SENT]
+        assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.SENT]
         chain.block()
         await settled(box)
         chain.block()
         await settled(box)
         assert [type(one) for one in chain.events()] == [Opened]
-        assert [one.state for one in box.beginning(("s",))] == [CallState.INCLUDED]
+        assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.INCLUDED]
 
     tried(work)
 
@@ -389,10 +389,10 @@ def test_what_its_contract_refuses_is_tried_again_and_then_given_up() -> None:
         for _ in range(TRIES + 3):
             chain.block()
             await settled(box)
-        assert [one.state for one in box.beginning(("s",))] == [CallState.FAILED]
+        assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FAILED]
         chain.finalise()
         await settled(box)
-        assert [one.state for one in box.beginning(("s",))] == [CallState.FAILED]
+        assert [one.state for one in box.statuses_with_prefix(("s",))] == [CallState.FAILED]
         assert (await chain.account_of(ME))[0] == TRIES
 
     tried(work)
@@ -432,7 +432,7 @@ def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -
             await settled(box)
             chain.block()
         await settled(box)
-        assert {one.state for one in box.beginning(("s",))} == {CallState.INCLUDED}
+        assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.INCLUDED}
         told = chain.events()
         assert [type(one) for one in (told[0], told[-1])] == [Opened, Closed]
         heads = [one.number for one in told[1:-1] if isinstance(one, Headed)]
@@ -440,7 +440,7 @@ def test_whatever_happens_all_is_there_in_the_end_once_and_in_order(seed: int) -
         assert [*dict.fromkeys(heads)] == [*range(5)]  # a head may be said twice, and the first counts
         chain.finalise()
         await settled(box)
-        assert {one.state for one in box.beginning(("s",))} == {CallState.FINAL}
+        assert {one.state for one in box.statuses_with_prefix(("s",))} == {CallState.FINAL}
 
     tried(work)
 
@@ -456,7 +456,7 @@ def test_who_saw_an_opening_wait_cannot_take_its_id() -> None:
         assert [one.owner for one in opened] == [address_of(OTHER), ME]
         assert [one.session == session_of() for one in opened] == [False, True]
         with pytest.raises(DuplicateTransactionError):
-            chain.mempool.take(*await _twice(chain))
+            chain.mempool.add(*await _twice(chain))
 
     tried(work)
 
@@ -482,10 +482,10 @@ async def test_the_final_calls_of_years_of_sessions_take_little_memory_and_keep_
     assert (box.subjects(), {*box.all_subjects()}) == ((sessions[1],), {*sessions})
     assert box.status((sessions[7], "commit", 2)) == CallStatus(CallState.FINAL, 9)
     assert not box.wants((sessions[7], "head", 11))
-    heads = [(one.state, one.block) for one in box.beginning((sessions[7], "head"))]
+    heads = [(one.state, one.block) for one in box.statuses_with_prefix((sessions[7], "head"))]
     assert heads == [(CallState.FINAL, 7), (CallState.FINAL, 17), (CallState.FINAL, 27), (CallState.FAILED, 37)]
-    await box.let_go((sessions[1], "hold"))
-    assert (box.subjects(), len(box.beginning((sessions[1],)))) == ((), len(calls))
+    await box.delete_finished((sessions[1], "hold"))
+    assert (box.subjects(), len(box.statuses_with_prefix((sessions[1],)))) == ((), len(calls))
 
 
 def deep_size(box: Outbox) -> int:

@@ -53,10 +53,10 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
     evm, whole = Evm(rows, LAW), Evm(MemoryRows(), LAW)
     head = grown(evm, 12)
     assert grown(whole, 12) == head
-    side = extended(evm, evm.numbered(11) or head, 20)  # a branch that is nobody's head, and is while it is copied
+    side = extended(evm, evm.canonical_hash(11) or head, 20)  # a branch that is nobody's head, and is while it is copied
     pruned, before, slot = Pruning(evm, rows), rows.size(), 21
     assert pruned.pause_s is None
-    assert pruned.wanted(FIRST, ACCOUNTS) == before
+    assert pruned.request(FIRST, ACCOUNTS) == before
     parent = side
     with subprocess.Popen([sys.executable, "-c", READER, str(tmp_path)], stdin=-1, stdout=-1) as reader:
         assert reader.stdin is not None
@@ -67,18 +67,18 @@ def test_blocks_go_on_beside_it_and_after_it_as_in_a_chain_that_keeps_all(rows: 
             if slot < 25:
                 parent, slot = extended(evm, parent, slot, calls=1), slot + 1
                 evm.follow(parent)
-        assert evm.numbered(1) is not None
+        assert evm.canonical_hash(1) is not None
         reader.stdin.close()
     pruned.work()
     assert pruned.pause_s is None
     assert rows.size() < before
     height = evm.header(evm.head).block_number
-    assert [evm.numbered(number) is not None for number in (1, FIRST - 1, FIRST, height)] == [False, False, True, True]
+    assert [evm.canonical_hash(number) is not None for number in (1, FIRST - 1, FIRST, height)] == [False, False, True, True]
     for number in range(ACCOUNTS, height + 1):
-        name = evm.numbered(number) or head
+        name = evm.canonical_hash(number) or head
         assert [*values(rows.get(name) or b"", name, rows.get)]  # none is missing
     for at in range(11, height + 1):
-        payload = evm.payload(evm.numbered(at) or head)
+        payload = evm.payload(evm.canonical_hash(at) or head)
         assert payload is not None
         whole.execute(*whole.attributes_of(payload), payload)
     again = Evm(rows, LAW)
@@ -109,7 +109,7 @@ def test_a_transaction_is_found_where_it_is_once_another_branch_that_had_it_is_f
         names.append(name)
     evm.follow(names[1])
     pruned = Pruning(evm, rows)
-    pruned.wanted(2, 2)
+    pruned.request(2, 2)
     while pruned.pause_s is not None:
         pruned.work()
     assert evm.payload(names[0]) is None
@@ -129,10 +129,10 @@ def test_whoever_was_given_lucid_before_the_window_stays_known(rows: LmdbRows) -
     for first in (height - 1, height):  # also when it is cut again
         pruned = Pruning(evm, rows)
         rows.commit([(pruning.SIZE, None)])
-        pruned.wanted(first, height)
+        pruned.request(first, height)
         while pruned.pause_s is not None:
             pruned.work()
-        assert evm.numbered(first - 1) is None
+        assert evm.canonical_hash(first - 1) is None
         assert named_in(evm, first, height)[0] == known == sorted([ME, address_of(SECRETS[3])])
 
 
@@ -145,10 +145,10 @@ def test_a_full_disk_leaves_all_as_it_is(rows: LmdbRows, monkeypatch: pytest.Mon
         raise OSError("no space left")
 
     monkeypatch.setattr(rows, "succeed_with", full)
-    pruned.wanted(3, 3)
+    pruned.request(3, 3)
     pruned.work()
     assert pruned.pause_s is None
-    assert evm.numbered(1) is not None
+    assert evm.canonical_hash(1) is not None
     monkeypatch.setattr("node.store.chainrows.has_room", lambda *_: False)
-    pruned.wanted(3, 3)
+    pruned.request(3, 3)
     assert pruned.pause_s is None

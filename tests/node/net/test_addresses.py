@@ -9,19 +9,19 @@ ME, SEED, OTHER = (NodeId(bytes([n]) * 32) for n in (1, 2, 3))
 
 def test_what_a_node_signed_comes_before_the_networks_file_and_that_before_hearsay() -> None:
     book = AddressBook(ME, {SEED: [b"file"]})
-    book.heard(SEED, [b"rumour", b"file"])
+    book.add_reported(SEED, [b"rumour", b"file"])
     assert book.locate(SEED) == (b"file", b"rumour")
-    book.signed(SEED, [b"signed"])
+    book.set_signed(SEED, [b"signed"])
     assert book.locate(SEED) == (b"signed", b"file", b"rumour")
-    book.signed(SEED, [])
+    book.set_signed(SEED, [])
     assert book.locate(SEED) == (b"file", b"rumour")
     assert book.locate(OTHER) == ()
 
 
 def test_nobody_tells_us_where_we_are() -> None:
     book = AddressBook(ME, {})
-    book.heard(ME, [b"elsewhere"])
-    book.own([b"here"])
+    book.add_reported(ME, [b"elsewhere"])
+    book.set_own([b"here"])
     assert book.locate(ME) == (b"here",)
 
 
@@ -30,7 +30,7 @@ def test_hearsay_is_bounded_and_the_newest_stays(said: list[tuple[int, list[byte
     book = AddressBook(ME, {}, heard_max=4)
     for number, where in said:
         node = NodeId(bytes([number + 10]) * 32)
-        book.heard(node, where)
+        book.add_reported(node, where)
         told = tuple(dict.fromkeys(where))[:ADDRESSES_MAX]
         assert book.locate(node)[: len(told)] == told
         assert sum(bool(book.locate(NodeId(bytes([n + 10]) * 32))) for n in range(10)) <= 4

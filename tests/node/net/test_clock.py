@@ -22,7 +22,7 @@ def test_the_present_is_the_wall_clock_at_the_start_plus_what_passed() -> None:
     watch = Watch()
     watch.pass_ms(1234)
     assert watch.clock.now() == watch.wall
-    assert watch.clock.stepped() == 0
+    assert watch.clock.detect_step() == 0
 
 
 def test_a_clock_that_was_set_is_told_once_and_crept_after() -> None:
@@ -30,17 +30,17 @@ def test_a_clock_that_was_set_is_told_once_and_crept_after() -> None:
         watch = Watch()
         watch.wall += delta
         before = watch.clock.now()
-        assert watch.clock.stepped() == delta
-        assert watch.clock.stepped() == 0
+        assert watch.clock.detect_step() == delta
+        assert watch.clock.detect_step() == 0
         watch.pass_ms(60_000)
         assert watch.clock.now() == before + 60_000 + (500 if delta > 0 else -500)
-        assert watch.clock.stepped() == 0
+        assert watch.clock.detect_step() == 0
 
 
 def test_after_its_slew_the_clock_agrees_again() -> None:
     watch = Watch()
     watch.wall += 2_000
-    assert watch.clock.stepped() == 2_000
+    assert watch.clock.detect_step() == 2_000
     watch.pass_ms(2_000 * SLEW)
     assert watch.clock.now() == watch.wall
 
@@ -56,7 +56,7 @@ def test_time_never_goes_back_and_small_steps_are_no_news(moves: list[tuple[int,
         assert last <= now <= last + passed + passed // SLEW + 1
         last = now
         if asked:
-            told = watch.clock.stepped()
+            told = watch.clock.detect_step()
             assert told == 0 or abs(told) >= STEP_MS
 
 
@@ -64,15 +64,15 @@ def test_what_peers_say_is_crept_after_and_the_last_word_counts() -> None:
     watch = Watch()
     for said in (9_000, 3_000):
         watch.clock.correct(said)
-    assert watch.clock.stepped() == 0
+    assert watch.clock.detect_step() == 0
     watch.pass_ms(60_000)
     assert watch.clock.now() == watch.wall + 500
-    assert watch.clock.stepped() == 0
+    assert watch.clock.detect_step() == 0
     watch.pass_ms(3_000 * SLEW)
     assert watch.clock.now() == watch.wall + 3_000
     watch.wall += HOUR
-    assert watch.clock.stepped() == HOUR
+    assert watch.clock.detect_step() == HOUR
     watch.clock.correct(-HOUR)
-    assert watch.clock.stepped() == 0
+    assert watch.clock.detect_step() == 0
     watch.pass_ms(60_000)
     assert watch.clock.now() == watch.wall - HOUR + 3_000 - 500

@@ -122,7 +122,7 @@ async def test_nothing_leaves_before_what_its_step_persists_is_durable(
     rig = Rig()
     assert await nursery.start(rig.host.run) == (b"here",)
     rig.store.gate = trio.Semaphore(0)
-    rig.host.tell([send("a"), Persist("logs", (1,), b"x"), Noted(Fact("b")), Drop(PEER, "c")])
+    rig.host.submit([send("a"), Persist("logs", (1,), b"x"), Noted(Fact("b")), Drop(PEER, "c")])
     await trio.testing.wait_all_tasks_blocked()
     assert rig.journal == []
     rig.store.gate.release()
@@ -137,17 +137,17 @@ async def test_steps_leave_in_their_order_and_those_that_wait_share_a_commit(
     rig = Rig()
     await nursery.start(rig.host.run)
     rig.store.gate = trio.Semaphore(0)
-    rig.host.tell([Persist("logs", (1,), b"x"), send("first")])
+    rig.host.submit([Persist("logs", (1,), b"x"), send("first")])
     await trio.testing.wait_all_tasks_blocked()
-    rig.host.tell([send("second")])
-    rig.host.tell([Persist("logs", (2,), b"x"), Persist("dht", (3,), b"x"), send("third")])
-    rig.host.tell([Persist("logs", (2,), None), send("fourth")])
+    rig.host.submit([send("second")])
+    rig.host.submit([Persist("logs", (2,), b"x"), Persist("dht", (3,), b"x"), send("third")])
+    rig.host.submit([Persist("logs", (2,), None), send("fourth")])
     rig.store.gate.release()
     rig.store.gate.release()
     await trio.testing.wait_all_tasks_blocked()
     assert rig.journal == ["durable 1", "send first", "durable 2 3", "send second", "send third", "send fourth"]
     assert await load(rig.store) == {("logs", (1,)): b"x", ("dht", (3,)): b"x"}
-    rig.host.tell([send("fifth")])
+    rig.host.submit([send("fifth")])
     assert rig.journal[-1] == "send fifth", "with nothing to persist and nothing waiting it leaves at once"
 
 
@@ -168,9 +168,9 @@ async def test_what_a_hearer_brings_on_comes_after_the_rest_of_the_step(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     rig = Rig()
-    rig.host.on_fact(Fact, lambda fact: rig.host.tell([send("reply")]) if fact.name == "ask" else None)
+    rig.host.on_fact(Fact, lambda fact: rig.host.submit([send("reply")]) if fact.name == "ask" else None)
     await nursery.start(rig.host.run)
-    rig.host.tell([Noted(Fact("ask")), send("rest")])
+    rig.host.submit([Noted(Fact("ask")), send("rest")])
     await trio.testing.wait_all_tasks_blocked()
     assert rig.journal == ["fact ask", "send rest", "send reply"]
 
@@ -180,10 +180,10 @@ async def test_who_asks_is_answered_when_it_is_durable_and_may_walk_away(
 ) -> None:
     rig = Rig()
     await nursery.start(rig.host.run)
-    assert await rig.host.ask([Finished(0, "now")]) == "now"
+    assert await rig.host.request([Finished(0, "now")]) == "now"
     rig.store.gate = trio.Semaphore(0)
     with trio.move_on_after(1) as scope:
-        await rig.host.ask([Persist("logs", (1,), b"x"), Finished(0, "late")])
+        await rig.host.request([Persist("logs", (1,), b"x"), Finished(0, "late")])
     assert scope.cancelled_caught
     rig.store.gate.release()
     await trio.testing.wait_all_tasks_blocked()
@@ -195,10 +195,10 @@ async def test_timers_fire_by_name_when_they_are_due_and_only_the_last_of_a_name
 ) -> None:
     rig = Rig([SetTimer(("a",), Millis(START + 700)), SetTimer(("b",), Millis(START + 800))])
     await nursery.start(rig.host.run)
-    rig.host.tell(
+    rig.host.submit(
         [SetTimer(("a",), Millis(START + 300)), SetTimer(("c",), Millis(START + 25_000)), CancelTimer(("b",))]
     )
-    rig.host.tell([SetTimer(("past",), Millis(5))])
+    rig.host.submit([SetTimer(("past",), Millis(5))])
     await trio.sleep(40)
     assert [(at, event.key) for at, event in rig.machine.log if isinstance(event, TimerFired)] == [
         (0, ("past",)),
@@ -229,14 +229,14 @@ async def test_events_reach_the_machine_only_while_it_runs(autojump_clock: trio.
     rig.host.deliver(event)
     assert [event for _, event in rig.machine.log] == [event]
     with pytest.raises(trio.ClosedResourceError):
-        await rig.host.ask([Finished(0, None)])
+        await rig.host.request([Finished(0, None)])
 
 
 async def test_what_was_decided_before_the_end_is_durable_after_it(autojump_clock: trio.testing.MockClock) -> None:
     rig = Rig()
     async with trio.open_nursery() as nursery:
         await nursery.start(rig.host.run)
-        rig.host.tell([Persist("logs", (1,), b"x")])
+        rig.host.submit([Persist("logs", (1,), b"x")])
         nursery.cancel_scope.cancel()
     assert rig.journal == ["durable 1"]
 
@@ -256,9 +256,9 @@ async def test_a_disk_or_a_machine_that_fails_ends_the_host_and_nothing_leaves(
             await nursery.start(rig.host.run)
             if isinstance(failure, OSError):
                 rig.store.fails = failure
-                rig.host.tell([Persist("logs", (1,), b"x"), send("never")])
+                rig.host.submit([Persist("logs", (1,), b"x"), send("never")])
             else:
-                rig.host.tell([SetTimer(("bad",), Millis(0))])
+                rig.host.submit([SetTimer(("bad",), Millis(0))])
     assert rig.journal == []
 
 
@@ -269,10 +269,10 @@ async def test_a_disk_that_never_answers_is_given_up_before_memory_is(
     rig = Rig()
     await nursery.start(rig.host.run)
     rig.store.gate = trio.Semaphore(0)
-    rig.host.tell([Persist("logs", (1,), b"x")])
+    rig.host.submit([Persist("logs", (1,), b"x")])
     await trio.testing.wait_all_tasks_blocked()
     with pytest.raises(WriteBacklogError):
         for _ in range(101):
-            rig.host.tell([send("more")])
+            rig.host.submit([send("more")])
     rig.store.gate = None
     nursery.cancel_scope.cancel()

@@ -61,7 +61,7 @@ async def test_what_goes_wrong_in_one_connection_ends_neither_the_others_nor_the
 def test_what_trio_says_of_descriptors_that_ran_out_is_told_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     said, now = io.StringIO(), [0.0]
     monkeypatch.setattr("time.monotonic", lambda: now[0])
-    ListenerLog(EventLog(out=said)).heed()
+    ListenerLog(EventLog(out=said)).install()
     speaker = logging.getLogger("trio.serve_listeners")
     try:
         for now[0] in (0.0, 0.1, 59.9, 60.0, 61.0):

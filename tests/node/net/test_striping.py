@@ -138,7 +138,7 @@ def test_every_byte_is_free_taken_or_there_and_none_is_lost(size: int, moves: li
             active.append(one)
 
     def double(_which: int, _count: int) -> None:
-        if (one := stripes.double()) is not None:
+        if (one := stripes.duplicate()) is not None:
             assert one.at % BLOCK == 0
             active.append(one)
 
@@ -151,7 +151,7 @@ def test_every_byte_is_free_taken_or_there_and_none_is_lost(size: int, moves: li
 
     def give(which: int, _count: int) -> None:
         if active:
-            stripes.give_back(active.pop(which % len(active)))
+            stripes.release(active.pop(which % len(active)))
 
     act = {"take": take, "double": double, "send": send, "give": give}
     for name, which, count in moves:

@@ -31,7 +31,7 @@ def fill(table: Table, me: NodeId, everybody: Sequence[tuple[int, NodeId]], rng:
         low = ((at >> bit) ^ 1) << bit
         part = everybody[bisect_left(everybody, (low, b"")) : bisect_left(everybody, (low + (1 << bit), b""))]
         for _, node in part if len(part) <= bucket else rng.sample(list(part), bucket):
-            table.seen(START, node)
+            table.on_response(START, node)
 
 
 def true_nearest(nodes: Sequence[NodeId], target: int, count: int) -> list[NodeId]:
@@ -64,9 +64,9 @@ def follow(
         if heap and heap[0][0] <= wake:
             now, _, node, closer = heapq.heappop(heap)
             if closer is None:
-                lookup.failed(node)
+                lookup.on_failure(node)
             else:
-                lookup.answered(node, closer)
+                lookup.on_response(node, closer)
         else:
             now = wake
         lookup.expire(Millis(now))

@@ -68,7 +68,7 @@ def member(town: Town, number: int | None = None, execution: StandIn | None = No
 def answer(town: Town, first: int, last: int) -> bytes:
     """Some of the founder's blocks, as an answer."""
     fresh = ConsensusParticipant(town.rules, town.village.genesis, BEGAN, None, {})
-    blocks = unpack(BlockAnswer, town.up[0].participant.answer(fresh.question())).blocks
+    blocks = unpack(BlockAnswer, town.up[0].participant.serve_blocks(fresh.block_locator())).blocks
     return pack(BlockAnswer(blocks[first:last]))
 
 
@@ -88,9 +88,9 @@ def test_every_wish_has_one_word_in_the_overlay(town: Town) -> None:
         "fetch": (FetchBlocks(A, b"x"), []),  # of nobody who is connected
     }
     for wish, expected in wishes.values():
-        assert me._done(town.now, [wish]) == expected
+        assert me._translate(town.now, [wish]) == expected
     everything = [wish for wish, _ in wishes.values()]
-    assert me._done(town.now, everything) == [one for _, out in wishes.values() for one in out]
+    assert me._translate(town.now, everything) == [one for _, out in wishes.values() for one in out]
     assert {*TOPICS} == {*map(str, Topic)}
 
 
@@ -133,7 +133,7 @@ def test_who_is_behind_asks_one_question_at_a_time_until_it_has_all(town: Town) 
     (question,) = me.on_peer_up(town.now, A)
     assert isinstance(question, Send)
     assert (question.peer, question.channel, question.exchange) == (A, Channel.BLOCKS, 1)
-    assert me._done(town.now, [FetchBlocks(A, b"more")]) == []
+    assert me._translate(town.now, [FetchBlocks(A, b"more")]) == []
     out = me.on_frame(town.now, A, answer(town, 0, 3), 1)
     assert asked(out) == [(A, 2)]  # they are new: it goes on
     out = me.on_frame(town.now, A, answer(town, 3, 99), 2)
@@ -167,7 +167,7 @@ def test_a_question_is_answered_and_one_that_is_none_is_noted(town: Town) -> Non
     me.on_peer_up(town.now, A)
     me.on_frame(town.now, A, answer(town, 0, 99), 1)
     fresh = member(town)
-    (reply,) = me.on_frame(town.now, B, fresh.participant.question(), -7)
+    (reply,) = me.on_frame(town.now, B, fresh.participant.block_locator(), -7)
     assert reply == Send(B, Channel.BLOCKS, answer(town, 0, 99), -7)
     (noted,) = me.on_frame(town.now, B, b"garbage", -8)
     assert isinstance(noted, Noted)
@@ -177,16 +177,16 @@ def test_a_question_is_answered_and_one_that_is_none_is_noted(town: Town) -> Non
 def test_in_place_of_a_stranger_one_connected_peer_after_the_other_is_asked(town: Town) -> None:
     me = member(town)
     me.on_peer_up(town.now, A)
-    assert asked(me._done(town.now, [FetchBlocks(C, b"x")])) == []  # a question is out
+    assert asked(me._translate(town.now, [FetchBlocks(C, b"x")])) == []  # a question is out
     me.on_failed(1)
     me.on_peer_up(town.now, B)
     me.on_failed(2)
     turns = []
     for exchange in (3, 4, 5):
-        turns += asked(me._done(town.now, [FetchBlocks(C, b"x"), FetchBlocks(C, b"x")]))
+        turns += asked(me._translate(town.now, [FetchBlocks(C, b"x"), FetchBlocks(C, b"x")]))
         me.on_failed(exchange)
     assert turns == [(A, 3), (B, 4), (A, 5)]
-    me._done(town.now, [FetchBlocks(C, b"x")])
+    me._translate(town.now, [FetchBlocks(C, b"x")])
     assert me.on_peer_lost(B) == []
     assert asked(me.on_peer_up(town.now, B)) == [(B, 7)]
     assert me.on_peer_lost(A) == me.on_peer_lost(B) == []
@@ -205,7 +205,7 @@ def test_where_a_peer_keeps_too_little_others_are_asked_and_the_owner_hears_once
     me.on_failed(2)
     assert asked(me.on_frame(town.now, A, late, 1)) == [(B, 3)]
     assert me.on_frame(town.now, B, late, 3) == [Noted(BeginsLater(B, header.slot))]
-    assert asked(me._done(town.now, [FetchBlocks(A, b"x")])) == [(A, 4)]
+    assert asked(me._translate(town.now, [FetchBlocks(A, b"x")])) == [(A, 4)]
     assert me.on_frame(town.now, A, late, 4) == []
     assert asked(me.on_peer_up(town.now, C)) == [(C, 5)]
     me.on_frame(town.now, C, answer(town, 0, 99), 5)

@@ -59,7 +59,7 @@ def part_of(
         seeds,
     )
     for node in [PEER, *OTHERS][:contacts]:
-        part.table.seen(START, node)
+        part.table.on_response(START, node)
     return part
 
 

@@ -29,7 +29,7 @@ def test_who_leaves_is_replaced_before_it_lets_go() -> None:
         if not owner_is_there:
             world.kill(OWNER)
         bound(world, leaver, 0)
-        assert world.sites[leaver].machine.inventory.untaken() == 0
+        assert world.sites[leaver].machine.inventory.count_unplaceable() == 0
         assert least(world, chunk, 6) == 3
         assert leaver not in world.holders(chunk)
         assert world.sites[leaver].disk == {}
@@ -75,7 +75,7 @@ def test_where_nobody_takes_it_a_replica_stays_unless_the_disk_is_full() -> None
     leaver = min(world.holders(chunk))
     bound(world, leaver, 0)
     assert least(world, chunk, 12) == 3
-    assert world.sites[leaver].machine.inventory.untaken() == 1, "and it is known that all have refused"
+    assert world.sites[leaver].machine.inventory.count_unplaceable() == 1, "and it is known that all have refused"
     bound(world, leaver, 0, at_once=True)
     world.run(1 / 12)
     assert len(world.holders(chunk)) == 2

@@ -162,7 +162,7 @@ def test_a_restarted_node_holds_the_same_and_knows_the_same_forks(entries: list[
     assert held(again) == held(logs)
     assert again.directory.root(NOW) == logs.directory.root(NOW)
     for log in LogName:
-        assert [again.forked(log, author) for author in IDS[:4]] == [logs.forked(log, author) for author in IDS[:4]]
+        assert [again.fork_proof(log, author) for author in IDS[:4]] == [logs.fork_proof(log, author) for author in IDS[:4]]
     assert len(stored) == sum(map(len, held(logs).values())) + len([1 for key in stored if key[0] == "fork"])
 
 
@@ -282,7 +282,7 @@ def test_a_fork_keeps_the_lower_hash_and_is_flagged_once_with_both_entries() -> 
     out = give_all(logs, [forks[1], forks[2], forks[0]])
     assert held(logs) == {(DIRECTORY, IDS[1]): [forks[0]]}
     assert facts(out, Forked) == [Forked(IDS[1], DIRECTORY, forks[1], forks[2])]
-    assert logs.forked(DIRECTORY, IDS[1]) == (forks[1], forks[2])
+    assert logs.fork_proof(DIRECTORY, IDS[1]) == (forks[1], forks[2])
     assert [one.key for one in out if isinstance(one, Persist)] == [
         ("entry", 1, IDS[1], 0),
         ("fork", 1, IDS[1]),
@@ -340,13 +340,13 @@ def test_authors_that_are_not_admitted_are_noted_once_and_remembered_within_boun
     data = entry(1, DIRECTORY, 0)
     assert logs.on_gossip(NOW, PEER, data) == ("ignore", [Noted(Unadmitted(PEER, IDS[1]))])
     assert logs.on_gossip(NOW, PEER, data) == ("ignore", [])
-    assert logs.declined(DIRECTORY, b"", None) == [digest(data)[:16]]
-    assert logs.declined(INDEX, b"", None) == []
+    assert logs.declined_marks(DIRECTORY, b"", None) == [digest(data)[:16]]
+    assert logs.declined_marks(INDEX, b"", None) == []
     for seq in range(20):
         logs.on_gossip(NOW, PEER, entry(2, DIRECTORY, seq))
-    assert len(logs.declined(DIRECTORY, b"", None)) == 4
+    assert len(logs.declined_marks(DIRECTORY, b"", None)) == 4
     allowed[IDS[2]] = None
-    assert logs.declined(DIRECTORY, b"", None) == []
+    assert logs.declined_marks(DIRECTORY, b"", None) == []
     assert logs.on_gossip(NOW, PEER, entry(2, DIRECTORY, 3))[0] == "accept"
     allowed.clear()
     assert logs.revise(NOW) == [Persist("logs", ("entry", 1, IDS[2], 0), None)]

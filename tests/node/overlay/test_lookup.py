@@ -144,18 +144,18 @@ def test_a_slow_peer_holds_nobody_up() -> None:
     nodes = near(0, 6)
     lookup = begun(nodes, LookupLimits(k=4, alpha=2, paths=1))
     assert lookup.due(T0) == nodes[:2]
-    lookup.answered(nodes[1], [])
+    lookup.on_response(nodes[1], [])
     assert lookup.due(T0) == [nodes[2]]  # no round waits for the first
-    lookup.answered(nodes[2], [])
+    lookup.on_response(nodes[2], [])
     assert lookup.due(T0) == [nodes[3]]
-    lookup.answered(nodes[3], [])
+    lookup.on_response(nodes[3], [])
     assert lookup.due(T0) == []
     assert lookup.wake() == 4_000
     lookup.expire(Millis(3_999))
     assert lookup.due(Millis(3_999)) == []
     lookup.expire(Millis(4_000))
     assert lookup.due(Millis(4_000)) == [nodes[4]]  # in its stead
-    lookup.answered(nodes[4], [])
+    lookup.on_response(nodes[4], [])
     assert lookup.due(Millis(4_000)) == []
     assert lookup.done
     assert lookup.nearest() == nodes[1:5]
@@ -165,11 +165,11 @@ def test_a_late_answer_still_counts() -> None:
     nodes = near(0, 3)
     lookup = begun(nodes[:2], LookupLimits(k=2, alpha=2, paths=1))
     lookup.due(T0)
-    lookup.answered(nodes[1], [])
+    lookup.on_response(nodes[1], [])
     lookup.expire(Millis(4_000))
     assert lookup.due(Millis(4_000)) == []  # fewer than k: it has twice the time
     assert not is_done(lookup)
-    lookup.answered(nodes[0], [nodes[2]])
+    lookup.on_response(nodes[0], [nodes[2]])
     assert lookup.due(Millis(7_000)) == []
     assert lookup.done
     assert lookup.nearest() == nodes[:2]
@@ -179,7 +179,7 @@ def test_fewer_than_k_are_put_up_with_when_the_missing_took_twice_as_long() -> N
     nodes = near(0, 2)
     lookup = begun(nodes)
     lookup.due(T0)
-    lookup.answered(nodes[1], [])
+    lookup.on_response(nodes[1], [])
     for at in (4_000, 8_000):
         assert not is_done(lookup)
         assert lookup.wake() == at
@@ -205,7 +205,7 @@ def test_an_answer_with_more_than_k_peers_names_nobody() -> None:
     nodes = near(0, 30)
     lookup = begun([nodes[29]])
     lookup.due(T0)
-    lookup.answered(nodes[29], nodes[:21])
+    lookup.on_response(nodes[29], nodes[:21])
     assert lookup.due(T0) == []
     assert lookup.nearest() == [nodes[29]]
 
@@ -214,11 +214,11 @@ def test_a_peer_that_names_itself_us_or_strangers_twice_gains_nothing() -> None:
     nodes = near(0, 3)
     lookup = begun([nodes[2]])
     lookup.due(T0)
-    lookup.answered(nodes[2], [nodes[2], ME, nodes[0], nodes[0]])
+    lookup.on_response(nodes[2], [nodes[2], ME, nodes[0], nodes[0]])
     assert lookup.due(T0) == [nodes[0]]
-    lookup.answered(nodes[1], nodes)  # was not asked
-    lookup.failed(nodes[1])
-    lookup.answered(nodes[2], nodes)  # has answered
+    lookup.on_response(nodes[1], nodes)  # was not asked
+    lookup.on_failure(nodes[1])
+    lookup.on_response(nodes[2], nodes)  # has answered
     assert lookup.due(T0) == []
 
 
@@ -226,12 +226,12 @@ def test_what_a_path_is_told_stays_on_it_and_nobody_is_asked_twice() -> None:
     nodes = near(0, 12)
     lookup = begun([nodes[10], nodes[11]], LookupLimits(k=3, alpha=2, paths=2))
     assert lookup.due(T0) == [nodes[11], nodes[10]]
-    lookup.answered(nodes[10], nodes[:3])  # a liar's three invented ones, nearer than all
-    lookup.answered(nodes[11], nodes[3:6])
+    lookup.on_response(nodes[10], nodes[:3])  # a liar's three invented ones, nearer than all
+    lookup.on_response(nodes[11], nodes[3:6])
     assert sorted(lookup.due(T0)) == sorted([nodes[0], nodes[3]])  # each path asks its own nearest
-    lookup.answered(nodes[3], [nodes[4], nodes[0]])
+    lookup.on_response(nodes[3], [nodes[4], nodes[0]])
     for node in [nodes[0], *nodes[1:3]]:
-        lookup.failed(node)
+        lookup.on_failure(node)
     assert nodes[0] not in lookup.due(T0)
 
 
@@ -239,20 +239,20 @@ def test_who_named_three_that_failed_is_believed_no_more() -> None:
     nodes = near(0, 20)
     lookup = begun([nodes[18], nodes[19]], LookupLimits(k=10, alpha=3, paths=1))
     lookup.due(T0)
-    lookup.answered(nodes[18], nodes[:8])
-    lookup.answered(nodes[19], nodes[7:10])
+    lookup.on_response(nodes[18], nodes[:8])
+    lookup.on_response(nodes[19], nodes[7:10])
     assert lookup.due(T0) == nodes[:3]
     for node in nodes[:2]:
-        lookup.failed(node)
+        lookup.on_failure(node)
     assert lookup.due(T0) == nodes[3:5]
-    lookup.failed(nodes[2])
+    lookup.on_failure(nodes[2])
     assert lookup.due(T0) == [nodes[7]]  # another named it too; 5 and 6 are passed over
-    lookup.failed(nodes[4])
+    lookup.on_failure(nodes[4])
     for node in (nodes[3], nodes[7]):
-        lookup.answered(node, [])
+        lookup.on_response(node, [])
     assert lookup.due(T0) == nodes[8:10]
     for node in nodes[8:10]:
-        lookup.answered(node, [])
+        lookup.on_response(node, [])
     assert lookup.due(T0) == []
     assert lookup.done
     assert lookup.nearest() == [nodes[3], *nodes[7:10], *nodes[18:]]
@@ -262,12 +262,12 @@ def test_who_named_as_many_that_answered_as_failed_is_still_believed() -> None:
     nodes = near(0, 9)
     lookup = begun([nodes[8]], LookupLimits(k=8, alpha=6, paths=1))
     lookup.due(T0)
-    lookup.answered(nodes[8], nodes[:7])
+    lookup.on_response(nodes[8], nodes[:7])
     assert lookup.due(T0) == nodes[:6]
     for node in nodes[:3]:
-        lookup.answered(node, [])
+        lookup.on_response(node, [])
     for node in nodes[3:6]:
-        lookup.failed(node)
+        lookup.on_failure(node)
     assert lookup.due(T0) == [nodes[6]]
 
 
@@ -275,9 +275,9 @@ def test_it_ends_at_once_when_the_node_that_was_looked_for_answers() -> None:
     nodes = near(0, 5)
     lookup = begun(nodes[1:], target=place(nodes[0]))
     lookup.due(T0)
-    lookup.answered(nodes[1], [nodes[0]])
+    lookup.on_response(nodes[1], [nodes[0]])
     assert lookup.due(T0) == [nodes[0]]
-    lookup.answered(nodes[0], nodes)
+    lookup.on_response(nodes[0], nodes)
     assert lookup.done
     assert lookup.due(T0) == []
     assert lookup.nearest()[0] == nodes[0]

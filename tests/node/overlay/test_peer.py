@@ -133,7 +133,7 @@ def test_who_is_shut_out_keeps_its_place_in_the_directory_and_in_the_table() -> 
     expiry = Millis(rig.now + 86_400_000)
     entry = LogEntry(bad, LogName.DIRECTORY, 0, 0, 0, 0, 0, Digest(bytes(32)), expiry, b"here I am")
     rig.peer.logs.on_gossip(rig.now, bad, seal_entry(entry, KEYS[4], NO_NETWORK))
-    rig.peer.dht.table.seen(rig.now, bad)
+    rig.peer.dht.table.on_response(rig.now, bad)
     rig.offend(bad)
     rig.peer.handle(rig.now, PeerLost(bad))
     assert len(rig.peer.logs.directory.chain(bad)) == 1

@@ -107,7 +107,7 @@ def test_a_row_tells_its_live_holders_without_being_restored() -> None:
         for one in site.machine._custodies.values():
             for holding in list(one.holders.values())[:1]:
                 holding.live = False
-            one.close_ring(site.node)
+            one.update_ring(site.node)
             row = one.persist().value
             assert row is not None
             assert live_holders(row) == len(one.ring)
@@ -890,13 +890,13 @@ def test_whoever_knows_a_receipts_era_and_the_one_before_judges_it_alike(
         assert len(whole._registries) <= ERAS_KEPT
     for each in (era, era - 1):
         part.enter(each, registries[each])
-    said = part.placed(deposit, receipt)
+    said = part.was_placed(deposit, receipt)
     first = (Register(NETWORK, limits), Register(NETWORK, limits))
     for register, each in zip(first, (era, era - 1), strict=True):
         register.enter(each, registries[each])
     assert said is any(node_id(holder) in register.ranks(deposit, receipt.j) for register in first)
-    assert whole.placed(deposit, receipt) in ({said} if era >= 6 else {said, None})
-    assert Register(NETWORK, limits).placed(deposit, receipt) is None
+    assert whole.was_placed(deposit, receipt) in ({said} if era >= 6 else {said, None})
+    assert Register(NETWORK, limits).was_placed(deposit, receipt) is None
 
 
 # Offers.

@@ -42,7 +42,7 @@ def everybody(table: Table) -> list[NodeId]:
 def full_table(limits: RoutingLimits = LIMITS) -> Table:
     table = Table(ME, limits)
     for node in FAR[: limits.bucket]:
-        assert table.seen(START, node) is None
+        assert table.on_response(START, node) is None
     return table
 
 
@@ -57,7 +57,7 @@ def test_closest_is_exactly_what_sorting_all_contacts_gives(seed: int, size: int
     table = Table(ME, LIMITS)
     nodes = nodes_of(random.Random(seed), size)
     for node in nodes:
-        table.seen(START, node)
+        table.on_response(START, node)
     contacts = [node for node in nodes if node in table]
     assert len(contacts) == len(table)
     for goal in (int.from_bytes(target, "big"), place(ME), place(nodes[0])):
@@ -71,7 +71,7 @@ def test_closest_agrees_with_the_heap_and_is_never_farther_than_the_walk_of_the_
     """Its walk is not exact, and may end before it has k (next test): what it names are contacts, none nearer than ours."""
     table = Table(ME, LIMITS)
     for node in nodes_of(random.Random(seed), size):
-        table.seen(START, node)
+        table.on_response(START, node)
     contacts = [place(node) for node in everybody(table)]
     goal = place(ME) ^ (int.from_bytes(random_bits, "big") >> (256 - far))
     ours = [place(node) ^ goal for node in table.closest(goal, 20)]
@@ -120,72 +120,72 @@ def test_one_bucket_keeps_and_replaces_as_that_of_the_kademlia_package_does(step
     for is_seen, choice in steps:
         node = FAR[choice]
         if is_seen:
-            table.seen(START, node)
+            table.on_response(START, node)
             theirs.add_node(Node(place(node).to_bytes(32, "big")))
         elif theirs.nodes:
             head = theirs.head()
             theirs.remove_node(head)
-            table.failed(next(node for node in FAR if place(node) == head.long_id))
+            table.on_failure(next(node for node in FAR if place(node) == head.long_id))
         assert {place(node) for node in everybody(table)} == {node.long_id for node in theirs.get_nodes()}
 
 
 def test_a_full_buckets_head_is_pinged_once_when_it_was_not_heard_of_for_long() -> None:
     table = full_table()
-    assert table.seen(START, FAR[20]) is None  # everybody is fresh
-    assert table.seen(LATER, FAR[0]) is None  # so that the second is the least recently seen
-    assert table.seen(LATER, FAR[21]) == FAR[1]
-    assert table.seen(LATER, FAR[22]) is None
+    assert table.on_response(START, FAR[20]) is None  # everybody is fresh
+    assert table.on_response(LATER, FAR[0]) is None  # so that the second is the least recently seen
+    assert table.on_response(LATER, FAR[21]) == FAR[1]
+    assert table.on_response(LATER, FAR[22]) is None
     assert FAR[21] not in table
 
 
 def test_a_head_that_answers_its_ping_stays_and_the_newcomer_waits() -> None:
     table = full_table()
-    head = table.seen(LATER, FAR[20])
+    head = table.on_response(LATER, FAR[20])
     assert head == FAR[0]
-    assert table.seen(LATER, head) is None
+    assert table.on_response(LATER, head) is None
     assert everybody(table) == sorted(FAR[:20], key=place)
-    assert table.seen(LATER, FAR[21]) == FAR[1]  # the next least recently seen
+    assert table.on_response(LATER, FAR[21]) == FAR[1]  # the next least recently seen
 
 
 def test_a_head_that_fails_makes_room_for_the_latest_newcomer() -> None:
     table = full_table()
-    assert table.seen(LATER, FAR[20]) == FAR[0]
-    table.seen(LATER, FAR[21])
-    table.failed(FAR[0])
+    assert table.on_response(LATER, FAR[20]) == FAR[0]
+    table.on_response(LATER, FAR[21])
+    table.on_failure(FAR[0])
     assert FAR[0] not in table
     assert FAR[21] in table
     assert FAR[20] not in table
-    table.failed(FAR[20])  # a spare that fails waits no more
+    table.on_failure(FAR[20])  # a spare that fails waits no more
     for _ in range(LIMITS.strikes):
-        table.failed(FAR[1])
+        table.on_failure(FAR[1])
     assert len(table) == 19
 
 
 def test_a_contact_that_nobody_pinged_is_forgotten_only_after_three_failures_in_a_row() -> None:
     table = full_table()
-    table.failed(FAR[5])
-    table.failed(FAR[5])
-    table.seen(START, FAR[5])
-    table.failed(FAR[5])
-    table.failed(FAR[5])
+    table.on_failure(FAR[5])
+    table.on_failure(FAR[5])
+    table.on_response(START, FAR[5])
+    table.on_failure(FAR[5])
+    table.on_failure(FAR[5])
     assert FAR[5] in table
-    table.failed(FAR[5])
+    table.on_failure(FAR[5])
     assert FAR[5] not in table
 
 
 def test_a_failure_that_nobody_is_to_blame_for_costs_no_place_and_lets_the_head_be_pinged_again() -> None:
     table = full_table()
-    assert table.seen(LATER, FAR[20]) == FAR[0]
+    assert table.on_response(LATER, FAR[20]) == FAR[0]
     for _ in range(10):
-        table.failed(FAR[0], is_blamed=False)
+        table.on_failure(FAR[0], is_blamed=False)
     assert FAR[0] in table
-    assert table.seen(LATER, FAR[21]) == FAR[0]
+    assert table.on_response(LATER, FAR[21]) == FAR[0]
 
 
 def test_an_empty_bucket_is_walked_no_more() -> None:
     table = Table(ME, RoutingLimits(strikes=1))
-    table.seen(START, FAR[0])
-    table.failed(FAR[0])
+    table.on_response(START, FAR[0])
+    table.on_failure(FAR[0])
     assert (everybody(table), table.stale(START)) == ([], [])
 
 
@@ -193,16 +193,16 @@ def test_one_introducer_fills_half_of_a_bucket_and_no_more() -> None:
     liar, other = FAR[100], FAR[101]
     table = Table(ME, LIMITS)
     for node in FAR[:30]:
-        table.seen(START, node, liar)
+        table.on_response(START, node, liar)
     assert everybody(table) == sorted(FAR[:10], key=place)
-    table.seen(START, FAR[10], other)  # met through another
-    table.seen(START, FAR[11])  # comes by itself
+    table.on_response(START, FAR[10], other)  # met through another
+    table.on_response(START, FAR[11])  # comes by itself
     assert {FAR[10], FAR[11]} <= set(everybody(table))
     for node in FAR[40:48]:
-        table.seen(START, node)
+        table.on_response(START, node)
     assert len(table) == 20
     for _ in range(LIMITS.strikes):
-        table.failed(FAR[40])
+        table.on_failure(FAR[40])
     assert len(table) == 19  # the spares all came through the liar
 
 
@@ -210,7 +210,7 @@ def test_a_flood_of_contacts_is_bounded() -> None:
     table = Table(ME, RoutingLimits(bucket=3, spare=2))
     strangers = nodes_of(random.Random(1), 5_000)
     for node in strangers:
-        table.seen(START, node)
+        table.on_response(START, node)
     assert len(table) <= 3 * 13  # 2¹³ > 5,000
     assert sum(len(bucket.spare) for bucket in table._buckets.values()) <= 2 * 13
     assert len(table._nodes) == len(table._heard) == len(table)
@@ -218,7 +218,7 @@ def test_a_flood_of_contacts_is_bounded() -> None:
 
 def test_we_are_never_a_contact_of_our_own() -> None:
     table = Table(ME, LIMITS)
-    assert table.seen(START, ME) is None
+    assert table.on_response(START, ME) is None
     assert not table.has_room(ME)
     assert len(table) == 0
 
@@ -227,7 +227,7 @@ def test_buckets_without_a_look_up_for_four_hours_are_stale_down_to_the_nearest_
     table = Table(ME, LIMITS)
     nodes = nodes_of(random.Random(2), 40)
     for node in nodes:
-        table.seen(START, node)
+        table.on_response(START, node)
     nearest = min((place(node) ^ place(ME)).bit_length() for node in nodes)
     assert table.stale(START) == list(range(256, nearest - 1, -1))
     table.touch(START, place(FAR[0]))
@@ -243,23 +243,23 @@ def test_a_contact_ground_close_to_us_does_not_make_refreshes_dear() -> None:
 
 @pytest.mark.parametrize("index", [256, 255, 250, 247])
 def test_a_made_up_node_lies_in_the_bucket_that_it_is_to_refresh(index: int) -> None:
-    found = Table(ME, LIMITS).somewhere(index, random.Random(3))
+    found = Table(ME, LIMITS).random_node_in(index, random.Random(3))
     assert found is not None
     assert (place(found) ^ place(ME)).bit_length() == index
-    assert found == Table(ME, LIMITS).somewhere(index, random.Random(3))
+    assert found == Table(ME, LIMITS).random_node_in(index, random.Random(3))
 
 
 def test_strangers_are_pinged_once_within_bounds_and_left_alone_when_silent() -> None:
     strangers = Strangers(Table(ME, LIMITS), RoutingLimits(pinged=2, silent=2))
     one, two, three, four = FAR[:4]
     assert [strangers.is_worth_a_ping(START, node) for node in (one, one, two, three)] == [True, False, True, False]
-    strangers.failed(START, one)
+    strangers.on_failure(START, one)
     assert not strangers.is_worth_a_ping(Millis(START + 599_999), one)
     assert strangers.is_worth_a_ping(START, three)
     for node in (two, three):
-        strangers.failed(START, node)
+        strangers.on_failure(START, node)
     assert strangers.is_worth_a_ping(START, one)  # two are remembered at most
-    strangers.answered(one)
+    strangers.on_response(one)
     assert strangers.is_worth_a_ping(START, four)
     assert strangers.is_worth_a_ping(Millis(START + 600_000), two)
 
@@ -269,6 +269,6 @@ def test_a_stranger_is_worth_a_ping_only_while_there_is_room_to_wait() -> None:
     table = full_table(limits)
     assert not table.has_room(FAR[0])
     assert table.has_room(FAR[2])
-    table.seen(START, FAR[2])
+    table.on_response(START, FAR[2])
     assert not table.has_room(FAR[2])
     assert not table.has_room(FAR[3])

@@ -33,9 +33,9 @@ def test_a_peer_that_in_no_stretch_breaks_9_promises_more_than_it_keeps_is_never
     for place, (kept, pause) in enumerate(promises):
         now = Millis(now + pause)
         if kept:
-            scores.kept(now, PEER)
+            scores.on_promise_kept(now, PEER)
         else:
-            scores.offended(now, PEER)
+            scores.on_offence(now, PEER)
         if worst_stretch([each for each, _ in promises[: place + 1]]) < 9:
             assert scores.ok(now, PEER, LIMITS.graylist)
 
@@ -47,7 +47,7 @@ def test_who_breaks_every_promise_is_graylisted_however_slowly(pause: int) -> No
     broken = 0
     while scores.ok(now, PEER, LIMITS.graylist) and broken < 40:
         now = Millis(now + pause)
-        scores.offended(now, PEER)
+        scores.on_offence(now, PEER)
         broken += 1
     assert 9 <= broken <= 12
 
@@ -68,10 +68,10 @@ def test_merit_never_hides_three_invalid_messages_and_leaving_never_helps(steps:
                 scores.enter(now, PEER)
                 assert scores.value(now, PEER) <= before
             case "invalid":
-                scores.invalid(now, PEER)
+                scores.on_invalid(now, PEER)
                 last.append(now)
             case "brought":
-                scores.brought(now, PEER)
+                scores.on_first_delivery(now, PEER)
             case _:
                 getattr(scores, step)(now, PEER)
         if sum(at + 300_000 >= now for at in last) >= 3:

@@ -52,7 +52,7 @@ WRONG = {
 def test_a_value_that_is_not_its_authors_own_of_that_name_does_not_count(key: bytes, data: bytes) -> None:
     values = Values(validators(NO_NETWORK, VERIFY), StoredLimits())
     assert JUDGE(key, data, NOW) is None
-    assert values.judge(NOW, key, data) is None
+    assert values.validate(NOW, key, data) is None
     assert len(values) == 0
 
 

@@ -102,7 +102,7 @@ class Observer(Citizen):
             shelf.rows[1] = shelf.rows[1]._replace(deposit_signature=bytes(64))
 
     def start(self, now: Millis) -> Sequence[Action]:
-        return [*super().start(now), *self.told(self.witnessing.start(now))]
+        return [*super().start(now), *self.to_actions(self.witnessing.start(now))]
 
     def handle(self, now: Millis, event: Event) -> Sequence[Action]:
         match event:
@@ -115,7 +115,7 @@ class Observer(Citizen):
                 question = told if isinstance(told, bytes) else write_witness(told)
                 return self._read(self.witnessing.on_frame(now, peer, question, exchange))
             case Failed(_, Channel.WITNESS, exchange):
-                return self.told(self.witnessing.on_failed(exchange))
+                return self.to_actions(self.witnessing.on_failed(exchange))
             case TimerFired(key) if key[0] == "witness":
                 return self._read(self.witnessing.on_timer(now, key))
             case _:
@@ -152,11 +152,11 @@ class Observer(Citizen):
         for one in out:
             if isinstance(one, Noted) and isinstance(one.fact, ReadSegments):
                 order = one.fact
-                done += self.told(
+                done += self.to_actions(
                     self.witnessing.on_read(SegmentsRead(order.ref, tuple(map(self._found, order.wants))))
                 )
             else:
-                done += self.told([one])
+                done += self.to_actions([one])
         return done
 
     def _found(self, want: Any) -> Any:
@@ -220,17 +220,17 @@ def test_a_row_that_is_damaged_is_as_none() -> None:
     emptied: Any = Shelf(society, 0, 1)
     emptied.rows = []
     again = Claims(society.law.network, emptied, kept)
-    assert (again.of(7), again.root(7), again.stated(6)) == (first.of(7), first.root(7), {2: bytes(72)})
-    assert again.wanted(7, tuple(row.root for row in shelf.rows)) == []  # they are gone
+    assert (again.of(7), again.root(7), again.get_statements(6)) == (first.of(7), first.root(7), {2: bytes(72)})
+    assert again.find_replicas(7, tuple(row.root for row in shelf.rows)) == []  # they are gone
     for row in rows:
         for damaged in (b"", (row.value or b"")[:-1], bytes(40)):
             other = Claims(society.law.network, shelf, kept | {(row.table, row.key): damaged})
-            assert (other.of(7) is None, dict(other.stated(6)) == {}) == (
+            assert (other.of(7) is None, dict(other.get_statements(6)) == {}) == (
                 row.table == "claims",
                 row.table == "statements",
             )
     swapped = Claims(society.law.network, shelf, {("statements", (5, 2)): rows[1].value or b""})
-    assert swapped.stated(5) == {}
+    assert swapped.get_statements(5) == {}
     assert again.forget(8) == [Persist("claims", (7,), None), Persist("statements", (6, 2), None)]
     assert again.of(7) is None
 
@@ -253,7 +253,7 @@ def test_a_node_that_starts_again_reports_and_shows_what_was_attested_before() -
     world, node = seen.world, seen.world.nodes[NODES - 1]
     before = node.machine
     assert isinstance(before, Observer)
-    stated, claim = dict(before.witnessing.claims.stated(2)), before.witnessing.claims.of(3)
+    stated, claim = dict(before.witnessing.claims.get_statements(2)), before.witnessing.claims.of(3)
     assert len(stated) == NODES - 1
     assert claim is not None
     world.stop_node(node.index, "to start again")
@@ -261,7 +261,7 @@ def test_a_node_that_starts_again_reports_and_shows_what_was_attested_before() -
     after = node.machine
     assert isinstance(after, Observer)
     assert after is not before
-    assert (after.witnessing.claims.stated(2), after.witnessing.claims.of(3)) == (stated, claim)
+    assert (after.witnessing.claims.get_statements(2), after.witnessing.claims.of(3)) == (stated, claim)
     after.shelf.rows.append(after.shelf._row(seen.society, NODES - 1, HELD, 0))
     world.run(world.now + int(1.3 * HOUR_MS))
     for hour in (2, 3):
@@ -379,9 +379,9 @@ def test_a_statement_counts_if_a_report_with_it_is_one_that_everybody_takes() ->
     assert judged(asker, place, more) == "a statement with an impossible uptime or about an unrequested claim"
     assert judged(asker, place, other) == judged(drawn[0], 0, said) == "a statement with an invalid witness signature"
     assert judged(asker, 0, said) == judged(asker, 8, said) == "a statement with the wrong witness index"
-    assert one.witnessing.claims.stated(hour) == {}
+    assert one.witnessing.claims.get_statements(hour) == {}
     assert judged(asker, place, said) is None
-    assert one.witnessing.claims.stated(hour) == {place: said}
+    assert one.witnessing.claims.get_statements(hour) == {place: said}
     one.witnessing.claims = Claims(society.law.network, one.shelf, {})
     assert judged(asker, place, said) == "a statement with an impossible uptime or about an unrequested claim"
 
@@ -389,7 +389,7 @@ def test_a_statement_counts_if_a_report_with_it_is_one_that_everybody_takes() ->
 def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour() -> None:
     one, now, hour = just_begun()
     me, (peer, other) = one.witnessing, one.society.ids[1:3]
-    (send,) = me._look(0, peer)
+    (send,) = me._check(0, peer)
     assert isinstance(send, Send)
     claim = write_witness(Claim(b"", ()))
     for node, answer in (
@@ -400,7 +400,7 @@ def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour
         assert rejection(me.on_frame(now, node, answer, send.exchange)) == "an unsolicited witness response"
     assert me.on_frame(now, peer, claim, send.exchange) == []
     assert rejection(me.on_frame(now, peer, claim, send.exchange)) == "an unsolicited witness response"
-    (late,) = me._look(1, peer)
+    (late,) = me._check(1, peer)
     assert isinstance(late, Send)
     me.on_timer(Millis(now + HOUR_MS), ("witness", "hour"))
     assert me._hour == hour + 1
@@ -412,14 +412,14 @@ def test_an_answer_is_of_the_kind_and_by_the_node_that_was_asked_and_of_its_hour
 def test_a_node_without_time_is_asked_once_more_and_then_told_what_was_seen() -> None:
     one, now, _ = just_begun()
     me, peer = one.witnessing, one.society.ids[1]
-    sends = [send for turn in (1, 2) for send in me._look(turn, peer)]
+    sends = [send for turn in (1, 2) for send in me._check(turn, peer)]
     first, last = (send.exchange for send in sends if isinstance(send, Send))
     assert me.on_frame(now, peer, write_witness(Next(Digest(b"n" * 32))), first) == []
     told = me.on_failed(last)
     assert [type(out.fact) for out in told if isinstance(out, Noted)] == [Witnessed]
     (stated,) = (read_witness(out.frame) for out in told if isinstance(out, Send))
     assert int.from_bytes(stated.statement[6:8], "big") == 333
-    assert me.on_failed(last) == me._look(2, peer) == []
+    assert me.on_failed(last) == me._check(2, peer) == []
 
 
 @settings(max_examples=examples(60), deadline=None)

@@ -72,7 +72,7 @@ class PayingNetwork:
             """Nobody waits."""
 
         control = Control(Path())
-        PausingCalls(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).offer(control)
+        PausingCalls(self.payouts, self.tron, self.faucet.outbox, {address_of(secret): secret}).register(control)
         return list((await control.calls["pause_payouts"](Request({"pause": pause}, None, tell)))["changed"])
 
     def signed(self, batch: PayrollBatch, *keys: bytes) -> BatchFile:
@@ -111,7 +111,7 @@ async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
         nursery.start_soon(outbox.run)
         faucet = Faucet(asked, outbox, box.faucet)
         usdt = await faucet.usdt()
-        await faucet.does(TrxTransfer(faucet.address, address_of(AUTHOR), 2_000 * TRX))
+        await faucet.execute(TrxTransfer(faucet.address, address_of(AUTHOR), 2_000 * TRX))
 
         async def tell(_said: str) -> None:
             """Nobody waits."""
@@ -119,9 +119,9 @@ async def paying(folder: Path) -> AsyncIterator[PayingNetwork]:
         first, second, third = map(address_of, SIGNERS)
         caps = routers.Caps(10_000 * USDT, 10_000 * USDT)
         wanted = PayoutsWanted(usdt, (first, second, third), address_of(COMPLIANCE), caps, 0)
-        payouts = await Founding(asked, outbox, NETWORK, AUTHOR, tell).found(box.genesis, wanted)
-        await faucet.does(TrxTransfer(faucet.address, payouts.treasury, 2_000 * TRX))
-        await faucet.pays(usdt, payouts.treasury, INCOME)
+        payouts = await Founding(asked, outbox, NETWORK, AUTHOR, tell).run(box.genesis, wanted)
+        await faucet.execute(TrxTransfer(faucet.address, payouts.treasury, 2_000 * TRX))
+        await faucet.pay(usdt, payouts.treasury, INCOME)
         yield PayingNetwork(box, asked, MemoryStore(), payouts, faucet)
         nursery.cancel_scope.cancel()
 

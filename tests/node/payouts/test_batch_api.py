@@ -51,11 +51,11 @@ async def test_a_batch_is_prepared_signed_and_sent_with_the_declared_results(tmp
             inbox = BatchInbox(tmp_path / "inbox", NETWORK, payouts, signers, lambda: Millis(time.time_ns() // 10**6))
             peer = await SocketRig(nursery).node(1, start=False)
             exchange = Passing(peer.id, keys, NETWORK, peer.swarm, inbox, list, signers, [], EventLog("error"))
-            exchange.offer(control)
-            Batches(NETWORK, builder, sender, signers).offer(control)
-            Approving(payouts, builder, exchange, signers, keys).offer(control)
-            PausingCalls(payouts, stage.tron, stage.faucet.outbox, {address_of(AUTHOR): AUTHOR}).offer(control)
-            TreasuryCalls(payouts, stage.tron, stage.faucet.outbox, signers).offer(control)
+            exchange.register(control)
+            Batches(NETWORK, builder, sender, signers).register(control)
+            Approving(payouts, builder, exchange, signers, keys).register(control)
+            PausingCalls(payouts, stage.tron, stage.faucet.outbox, {address_of(AUTHOR): AUTHOR}).register(control)
+            TreasuryCalls(payouts, stage.tron, stage.faucet.outbox, signers).register(control)
 
             assert (await call("payout_duties"))["account"] == signer.hex()
             assert signer.hex() in (await call("treasury_signers"))["present"]

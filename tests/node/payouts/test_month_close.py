@@ -131,11 +131,11 @@ def node_of(hall: Any, folder: Path, hour: int = 12) -> Closing:
 def later(hall: Hall, number: int) -> Any:
     """A node that began at the accounts after a payload, and has executed what came since."""
     rows = MemoryRows()
-    evm, name = Evm(rows, LAW), hall.evm.numbered(number)
+    evm, name = Evm(rows, LAW), hall.evm.canonical_hash(number)
     assert name is not None
     header = hall.evm.node(name) or b""
     adopt(rows, header, name, values(header, name, hall.evm.node))
-    while (name := hall.evm.numbered(number := number + 1)) is not None:
+    while (name := hall.evm.canonical_hash(number := number + 1)) is not None:
         payload = hall.evm.payload(name) or b""
         evm.execute(*evm.attributes_of(payload), payload)
         evm.follow(name)
@@ -278,10 +278,10 @@ async def test_blocks_stay_until_their_months_are_closed(tmp_path: Path) -> None
         months = Closing(hall, TERMS, CALENDAR, tmp_path, tron)
         kept = History(desk, TERMS, chain, months, [ME], Mock(), int, EventLog("error"))
     with patch.object(tron, "logs", side_effect=UnavailableError("TRON is away")):
-        await kept.cut()
+        await kept.prune()
     assert store.peek("chain", (key_of(0),)) is not None
     assert all(asked.args[1] == 0 for asked in chain.executor.ask.await_args_list), "nor does what they executed go"
-    await kept.cut()
+    await kept.prune()
     assert store.peek("chain", (key_of(0),)) is None
     chain.executor.ask.assert_awaited_with("prune", 6, 6)
     assert sorted(file.name for file in tmp_path.iterdir()) == ["1.payroll", "2.payroll"]
@@ -298,4 +298,4 @@ def test_balances_are_those_that_the_token_tells() -> None:
         asked = [calldata("LucidToken", "balanceOfAt", one, block) for one in accounts]
         told = engine.verbs["calls"](hall.head, PLACES["LucidToken"], asked)
         assert engine.verbs["balances"](hall.head, block, accounts) == told
-    assert Digest(hall.head) == hall.evm.numbered(height)
+    assert Digest(hall.head) == hall.evm.canonical_hash(height)

@@ -51,9 +51,9 @@ async def test_payments_are_made_once_whatever_happens_to_whoever_sends_them(tmp
 
         # Another node that knows nothing of it sends the same people another batch: the routers pay no id twice.
         again = stage.signed(replace(batch, made=batch.made + 1, to_router=0), *SIGNERS[1:])
-        await stage.preparing().check_news(stage.signed(batch))
+        await stage.preparing().check_unpaid(stage.signed(batch))
         with pytest.raises(CheckFailedError, match="20 of these payments were already made by another batch"):
-            await stage.preparing().check_news(again)
+            await stage.preparing().check_unpaid(again)
         async with sending(stage.tron, stage.store, stage.payouts, tmp_path / "other") as other:
             found = await other.send(again)
         assert {one.sent.state for one in found} == {OutcomeState.FAILED}
@@ -114,7 +114,7 @@ async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> No
             assert len(await stage.pause(AUTHOR, pause=True)) == 2
             found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
             assert {one.sent.state for one in found[1:]} == {OutcomeState.FAILED}
-            assert "is paused" in str(await stage.preparing().why(found[1].order))
+            assert "is paused" in str(await stage.preparing().explain_failure(found[1].order))
             assert len(await stage.pause(AUTHOR, pause=False)) == 2
             assert await stage.pause(AUTHOR, pause=False) == []
             found = await post.send(stage.signed(await stage.prepare(), *SIGNERS[1:]))
@@ -124,7 +124,7 @@ async def test_money_that_cannot_go_out_now_goes_out_later(tmp_path: Path) -> No
 
 async def the_routers_limits_are_kept_to(stage: PayingNetwork) -> None:
     """10,000 USDT at once and in a day, of which five people are due 2,000 each, less fees."""
-    await stage.faucet.pays(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
+    await stage.faucet.pay(stage.payouts.usdt, stage.payouts.treasury, 2 * INCOME)
     batch, later, too_large = await stage.preparing(Lists(20 * INCOME)).prepare(0, 300_000, {})
     assert ([one.account for one in batch.payments], later, too_large) == (PEOPLE[:5], 15, ())
     with pytest.raises(UnavailableError, match=r"fixed cap of 10,000\.00 USDT per payment"):
@@ -164,12 +164,12 @@ async def test_energy_that_is_lent_to_the_treasury_stands_for_the_trx_that_it_la
         with pytest.raises(UnavailableError, match="or lend it energy"):
             await stage.prepare(many)
         lender, stake = stage.faucet.address, 10_000_000 * TRX
-        await stage.faucet.does(FreezeTrx(lender, stake, Staked.ENERGY))
-        await stage.faucet.does(Delegate(lender, Staked.ENERGY, stake, stage.payouts.treasury))
+        await stage.faucet.execute(FreezeTrx(lender, stake, Staked.ENERGY))
+        await stage.faucet.execute(Delegate(lender, Staked.ENERGY, stake, stage.payouts.treasury))
         assert len((await stage.prepare(many)).payments) == 300
 
 
 async def test_a_signer_who_is_named_twice_is_refused_before_tron_is_asked_anything() -> None:
     wanted = PayoutsWanted(PEOPLE[0], (PEOPLE[1], PEOPLE[2], PEOPLE[1]), PEOPLE[3], Caps(1, 1), 0)
     with pytest.raises(UsageError, match="three different signers"):
-        await Founding(None, None, bytes(32), AUTHOR, None).found(bytes(32), wanted)
+        await Founding(None, None, bytes(32), AUTHOR, None).run(bytes(32), wanted)

@@ -54,8 +54,8 @@ class Shell:
         hall, self.tron = history(), Paid(*TRON.paid)
         node_of(hall, folder)
         closing = Closing(hall, PAYING, CALENDAR, folder / "payrolls", self.tron)  # type: ignore[arg-type]
-        Payrolls(closing, [ME, BOUGHT]).offer(control)
-        Earnings(hall, [ME, BOUGHT], lambda: Millis(ends(3)), MemoryStore()).offer(control)  # type: ignore[arg-type]
+        Payrolls(closing, [ME, BOUGHT]).register(control)
+        Earnings(hall, [ME, BOUGHT], lambda: Millis(ends(3)), MemoryStore()).register(control)  # type: ignore[arg-type]
         monkeypatch.setattr(Home, "check", lambda _: None)
         self.home, self.told = Home(folder), list[str]()
 

@@ -48,7 +48,7 @@ class Home:
 
     async def give(self, file: BatchFile) -> dict[NodeId, str | None]:
         kept = await self.inbox.take(file)
-        return dict(await self.passing._spread(kept))
+        return dict(await self.passing._distribute(kept))
 
     def has(self) -> list[BatchFile]:
         return [one.file for one in waiting(self.place)]
@@ -80,8 +80,8 @@ async def test_two_signatures_made_at_different_places_come_together_everywhere(
             nursery.start_soon(home.passing.run)
         for home, key in ((two, SIGNERS[1]), (three, SIGNERS[2])):  # at the same time, each without the other's
             await home.inbox.take(signed_by(key))
-        await two.passing._spread(waiting(two.place)[0])
-        await three.passing._spread(waiting(three.place)[0])
+        await two.passing._distribute(waiting(two.place)[0])
+        await three.passing._distribute(waiting(three.place)[0])
         whole = signed_by(*SIGNERS[1:])
         await until(lambda: all(home.has() == [whole] for home in (one, two, three)), "the same file in all homes")
         nursery.cancel_scope.cancel()

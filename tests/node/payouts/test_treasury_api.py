@@ -51,7 +51,7 @@ class Desk(NamedTuple):
         newest = await self.tron.newest()
         raw = draft(operation, newest.ref, newest.time, newest.time + 600_000)
         await self.outbox.put({(raw,): SignedTransaction(raw, (sign_digest(secret, txid(raw)),))})
-        (row,) = await self.outbox.over([(raw,)])
+        (row,) = await self.outbox.wait_all([(raw,)])
         assert row.state.name == "SOLID", row.reason
 
 
@@ -77,7 +77,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
         log = EventLog(level="error", out=StringIO())
         made = Desk(home, asked, TronOutbox(MemoryStore(), asked, log, look_s=0.05), voted)
         control = Control(home.path, log)
-        TreasuryCalls(PAYOUTS, asked, made.outbox, signers).offer(control)
+        TreasuryCalls(PAYOUTS, asked, made.outbox, signers).register(control)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(made.outbox.run)
             await nursery.start(control.serve)

@@ -187,7 +187,7 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
 
     async with bank(tmp_path / "box") as on, trio.open_nursery() as nursery:
         control = Control(home.path, EventLog(level="error"))
-        on.purse.offer(control)
+        on.purse.register(control)
         await nursery.start(control.serve)
         transfer = routers.call("transfer(address,uint256)", ME, 50 * USDT)
         await on.done(ContractCall(on.payouts.treasury, on.payouts.usdt, transfer))
@@ -224,7 +224,7 @@ async def test_the_commands_tell_what_it_costs_and_do_it_after_a_yes(tmp_path: P
 
 
 def names(on: Bank) -> list[str]:
-    return [str(key[1]) for key in on.outbox.beginning(("wallet",))]
+    return [str(key[1]) for key in on.outbox.with_prefix(("wallet",))]
 
 
 async def test_without_tron_each_call_says_what_is_missing() -> None:

@@ -86,13 +86,13 @@ class Scene:
     async def wanted_in_another_life(self) -> set[SessionId]:
         """The sessions that a start looks at one by one."""
         begun = self.begun()
-        await begun._take_stock()
+        await begun._find_unfinished()
         return begun._new
 
     async def look(self, slots: int = 0) -> list[tuple[Any, ...]]:
         """What is wanted after so many slots more, without the session."""
         self.clock.ms += slots * SLOT_MS
-        await self.anchoring._look(MADE.opening.session)
+        await self.anchoring._check(MADE.opening.session)
         return [key[1:] for key in self.outbox.orders]
 
 
@@ -182,7 +182,7 @@ def test_another_accounts_or_networks_sessions_are_left_alone() -> None:
         for scene in (Scene(address=Address(bytes(20))), Scene(network=b"\1" * 32)):
             await scene.ledger.opened(played()[0])
             assert await scene.look() == []
-            assert scene.anchoring.told() == {}
+            assert scene.anchoring.statuses() == {}
 
     trio.run(main)
 
@@ -205,8 +205,8 @@ def test_its_state_on_the_chain_follows_from_its_calls() -> None:
     assert [state(open=failed), state(open=final, close=failed)] == ["failed", "failed"]
     state(open=final, head=CallStatus(CallState.INCLUDED, 9))
     scene.outbox.at[b"of somebody else's", "hold", 0] = final
-    assert scene.anchoring.told() == {session.hex(): scene.anchoring.status(session)}
-    assert scene.anchoring.told()[session.hex()] == {
+    assert scene.anchoring.statuses() == {session.hex(): scene.anchoring.status(session)}
+    assert scene.anchoring.statuses()[session.hex()] == {
         "state": "opened",
         "opened": {"state": "final", "block": 5, "time": None},
         "heads": 1,
@@ -238,7 +238,7 @@ def test_what_a_former_account_opened_it_still_closes() -> None:
         assert [key[1] for key in former.orders] == ["open", "close"]
         session = MADE.opening.session
         former.at = {(session, "open", 0): CallStatus(CallState.FINAL, 5)}
-        assert scene.anchoring.told()[session.hex()]["state"] == "opened"
+        assert scene.anchoring.statuses()[session.hex()]["state"] == "opened"
 
     trio.run(main)
 

@@ -43,7 +43,7 @@ class Life:
 
     async def blocks(self, count: int = 1) -> None:
         for _ in range(count):
-            await self.anchoring._look(SESSION)
+            await self.anchoring._check(SESSION)
             self.hall.block()
             self.hall.finalise()
             await self.outbox.settle()
@@ -100,7 +100,7 @@ async def test_calls_that_were_refused_for_good_are_found_at_the_next_start(lost
     assert new.anchoring.status(SESSION)["state"] == "failed"
     again = Life(lost.hall, DAY_MS, new.store)
     await again.outbox.load()
-    await again.anchoring._take_stock()
+    await again.anchoring._find_unfinished()
     assert again.anchoring._new == {SESSION}
     await again.blocks()
     assert await again.knows() == await lost.knows()

@@ -59,8 +59,8 @@ def test_what_two_disks_say_adds_up_on_both_and_after_a_restart(edits: list[tupl
         for mine, theirs in ((0, 1), (1, 0)):
             heard = [*said[theirs], *said[theirs], KIND, b"", b"\x01other", *(body[:-1] for body in said[theirs])]
             rng.shuffle(heard)  # type: ignore[attr-defined]
-            assert await both[mine].take(heard) == len(said[theirs])
-            assert await both[mine].take(heard) == 0
+            assert await both[mine].merge(heard) == len(said[theirs])
+            assert await both[mine].merge(heard) == 0
         entries = await both[0].entries()
         assert entries == await both[1].entries()
         assert entries == await on(stores[0]).entries() == await on(stores[1]).entries()
@@ -81,7 +81,7 @@ def test_rubbish_and_strangers_bodies_change_no_row(junk: bytes, kind: bool) -> 
         assert theirs is not None
         (_, mine), *_ = before
         wrong = [KIND * kind + junk, theirs, mine[:9] + theirs[9:], mine[:-1], mine[:9] + junk]
-        assert await annotations.take(wrong) == 0
+        assert await annotations.merge(wrong) == 0
         assert (await rows(store), await annotations.entries()) == (before, known)
         assert await held_sessions(store) == set()
 
@@ -111,12 +111,12 @@ async def test_the_log_is_owed_what_was_said_here_until_it_has_it() -> None:
     assert await annotations.edit(lambda index: index.label(ONE, "a"))
     assert stirred.is_set()
     assert not await annotations.edit(lambda index: index.label(ONE, "a"))
-    (body,) = await annotations.owed()
-    assert await on(store).owed() == [body], "after a restart as well"
-    assert await on(other).take([body]) == 1
+    (body,) = await annotations.pending_bodies()
+    assert await on(store).pending_bodies() == [body], "after a restart as well"
+    assert await on(other).merge([body]) == 1
     assert await rows(other, OWED) == [], "what others said is theirs to send"
-    await annotations.paid(body)
-    assert await annotations.owed() == []
+    await annotations.mark_logged(body)
+    assert await annotations.pending_bodies() == []
     assert (await on(store).entries())[ONE].label == "a"
 
 
@@ -124,11 +124,11 @@ async def test_a_log_folds_into_one_body_beside_what_is_not_the_indexs() -> None
     annotations, other = on(MemoryStore()), on(MemoryStore())
     for number in range(20):
         await annotations.edit(lambda index, text=str(number): index.label(ONE, text))  # type: ignore[misc]
-    bodies: list[bytes] = [b"\x01pointer", *await annotations.owed(), KIND + b"of a key that is not ours"]
+    bodies: list[bytes] = [b"\x01pointer", *await annotations.pending_bodies(), KIND + b"of a key that is not ours"]
     folded = annotations.fold(bodies)
     assert [*folded[:2]] == [bodies[0], bodies[-1]]
     assert len(folded) == 3
-    assert await other.take(folded) == 1
+    assert await other.merge(folded) == 1
     assert await other.entries() == await annotations.entries()
     assert on(MemoryStore()).fold(bodies) == bodies, "who has merged nothing drops nothing"
 
@@ -142,7 +142,7 @@ async def test_many_bodies_are_kept_as_one() -> None:
     again = on(store)
     assert await again.entries() == await writer.entries()
     assert len(await rows(store)) == 1
-    assert await again.take(bodies) == 0, "they are known still"
+    assert await again.merge(bodies) == 0, "they are known still"
     assert await again.edit(lambda index: index.hold(ONE, NOW, ""))
     assert (await on(store).entries())[ONE].legal_hold
 

@@ -98,7 +98,7 @@ async def test_an_export_from_before_a_rotation_restores_its_sessions_and_says_w
             assert await exit_code_of_restore(again) == 1
         store = again.desk.store
         async with network.node(rotated, store=store) as with_newer_keys:
-            await until(lambda: not with_newer_keys.storage.restoration.reader.unreadable())
+            await until(lambda: not with_newer_keys.storage.restoration.reader.count_unreadable())
             assert (await with_newer_keys.annotations.entry(made.opening.session)).started == made.opening.started
 
 
@@ -206,7 +206,7 @@ async def test_a_dossier_larger_than_a_replica_comes_back_in_parts(tmp_path, mon
         async with network.node(secrets) as owner:
             await record(owner, made)
             await settled(owner, 1)
-            before, parts = await load_one(owner.desk.store, session), owner.replication.dossier_placements(session)
+            before, parts = await load_one(owner.desk.store, session), owner.replication.archive_placements(session)
             assert len(parts) > 3
             assert max(part.size for part in parts[1:]) <= 2000
         async with network.node(secrets) as again:

@@ -104,6 +104,6 @@ async def test_an_order_released_by_the_last_commit_is_let_go_and_left_to_the_sw
         nursery.cancel_scope.cancel()
     facts[Discard](Discard(ROOT, ROOT))
     await trio.testing.wait_all_tasks_blocked()
-    assert files.arrived(ROOT) == 4
+    assert files.partial_size(ROOT) == 4
     assert await custodian.sweep() == 1
-    assert files.arrived(ROOT) == 0
+    assert files.partial_size(ROOT) == 0

@@ -66,6 +66,6 @@ async def test_a_disk_that_nobody_fills_says_nothing(autojump_clock: MockClock) 
 
 def test_quota_and_disk_are_told_apart(tmp_path: Path) -> None:
     files = ChunkFiles(tmp_path / "chunks", quota_bytes=1000)
-    assert files.room() == (1000, "quota")
-    assert ChunkFiles(tmp_path / "chunks").room()[1] == "disk"
-    assert ChunkFiles(tmp_path / "chunks", reserve_bytes=1 << 60).room()[0] < 0
+    assert files.available_space() == (1000, "quota")
+    assert ChunkFiles(tmp_path / "chunks").available_space()[1] == "disk"
+    assert ChunkFiles(tmp_path / "chunks", reserve_bytes=1 << 60).available_space()[0] < 0

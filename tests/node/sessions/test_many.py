@@ -49,11 +49,11 @@ async def test_a_new_record_has_nothing_old_read(tmp_path: Path) -> None:
     async with network.node(owner, store=store) as daemon:
         first, second = small("first"), small("second")
         await record(daemon, first)
-        await until(lambda: all(daemon.replication.drawn(chunk.file) for chunk in first.chunks))
+        await until(lambda: all(daemon.replication.seeded_placement(chunk.file) for chunk in first.chunks))
         await daemon.storage.review.totals()
         store.old = old  # it has looked at all of them, once
         await record(daemon, second)
-        await until(lambda: all(daemon.replication.drawn(chunk.file) for chunk in second.chunks))
+        await until(lambda: all(daemon.replication.seeded_placement(chunk.file) for chunk in second.chunks))
         await daemon.storage.review.totals()
         assert store.read == set()
         every = await daemon.sessions.progress()

@@ -100,7 +100,7 @@ async def record(daemon: Daemon, made: Made) -> None:
     assert isinstance(store, MemoryStore)
     with recording(folder_of(daemon.desk.home, made.opening.session)):
         await keep(store, made)
-    daemon.sessions.sealed(made.opening.session)
+    daemon.sessions.notify_sealed(made.opening.session)
 
 
 class Frozen:
@@ -123,7 +123,7 @@ def copies(daemon: Daemon, files: list[Digest]) -> int:
 
 async def fetched(daemon: Daemon, session: SessionId) -> int:
     progress = RestoreProgress()
-    await daemon.storage.restoration.chunks(session, progress)
+    await daemon.storage.restoration.restore_chunks(session, progress)
     assert progress.chunks_missing == 0, progress.reason
     return progress.chunks
 
@@ -197,8 +197,8 @@ async def agree(first: Daemon, second: Daemon) -> None:
         while (
             not (known := await first.annotations.entries())
             or known != await second.annotations.entries()
-            or await first.annotations.owed()
-            or await second.annotations.owed()
+            or await first.annotations.pending_bodies()
+            or await second.annotations.pending_bodies()
         ):
             await trio.sleep(0.05)
 
@@ -214,7 +214,7 @@ async def test_what_two_devices_said_apart_is_the_same_on_both_after_they_met(tm
     disks = MemoryStore(), MemoryStore()
     desk, laptop = [Annotations(disk, MemoryChunks(), owner) for disk in disks]
     await desk.edit(lambda index: index.hold(ONE, AT, "old"))
-    assert await laptop.take(await desk.owed()) == 1
+    assert await laptop.merge(await desk.pending_bodies()) == 1
     await desk.edit(lambda index: index.label(ONE, "by the desk"), lambda index: index.release(ONE))
     await laptop.edit(
         lambda index: index.label(ONE, "by the laptop"),
@@ -255,18 +255,18 @@ async def test_what_nobody_took_in_time_is_placed_anew_and_its_dossier_filed_ane
     file, session = made.chunks[0].file, made.opening.session
     async with network.node(network.server) as alone:
         await record(alone, made)
-        await until(lambda: alone.replication.drawn(file) is not None)
-        first = alone.replication.drawn(file)
+        await until(lambda: alone.replication.seeded_placement(file) is not None)
+        first = alone.replication.seeded_placement(file)
         assert first is not None
         await alone.desk.store.commit([Put(DOSSIERS, (session,), b"")])
 
         def anew() -> bool:
-            alone.replication._hear(Untimely(file))
+            alone.replication._on_untimely(Untimely(file))
             return alone.replication.placement(file) != first
 
         await until(anew)
-        await until(lambda: alone.replication.drawn(file) is not None)
-        later = alone.replication.drawn(file)
+        await until(lambda: alone.replication.seeded_placement(file) is not None)
+        later = alone.replication.seeded_placement(file)
         assert later is not None
         assert (later.opened > first.opened, later.roots) == (True, first.roots)
         assert later.seed == alone.lots.seed_at(later.opened + REVEALED)

@@ -38,7 +38,7 @@ from tests.pipeline.sessions import Made, small
 @asynccontextmanager
 async def daemon(home: Path, store: Store, told: list[SessionId]) -> AsyncIterator[None]:
     control = Control(home)
-    Keeping(store, told.append).offer(control)
+    Keeping(store, told.append).register(control)
     async with trio.open_nursery() as nursery:
         await nursery.start(control.serve)
         yield

@@ -83,7 +83,7 @@ class Scene:
         """What was placed, once it is that slot."""
         self.slot = slot
         for chunk in [*self.replication._undrawn]:
-            await self.replication._draw(chunk)
+            await self.replication._assign_seed(chunk)
         return [(one.opened, one.seed) for one in self.told]
 
     @property
@@ -105,13 +105,13 @@ async def placed(scene: Scene, patience: int = PATIENCE_SLOTS) -> None:
 async def test_a_chunk_is_placed_by_the_slot_of_its_commitment_once_the_seed_after_it_is_settled(scene: Scene) -> None:
     await placed(scene)
     assert scene.rooted == [SESSION]  # so that it can be committed to
-    assert (scene.placement.is_drawn, scene.replication.drawn(CHUNK), len(scene.placement.roots)) == (False, None, 3)
+    assert (scene.placement.has_seed, scene.replication.seeded_placement(CHUNK), len(scene.placement.roots)) == (False, None, 3)
     scene.commit(NOW + 2)
     assert await scene.draw(NOW + 4) == []
     scene.commit(NOW + 2, named(55))
     assert await scene.draw(NOW + 2 + REVEALED) == []  # it may still become another block
     assert await scene.draw(NOW + 3 + REVEALED) == [(NOW + 2, named(55))]
-    assert scene.replication.drawn(CHUNK) == scene.placement
+    assert scene.replication.seeded_placement(CHUNK) == scene.placement
     assert await scene.draw(NOW + 30) == [(NOW + 2, named(55))]
 
 
@@ -159,13 +159,13 @@ async def test_what_nobody_took_is_drawn_anew_and_its_old_commitment_draws_nothi
     await scene.draw(NOW + 9)
     scene.slot = NOW + 99
     await scene.replication._reopen(CHUNK)
-    assert not scene.placement.is_drawn
+    assert not scene.placement.has_seed
     assert (await scene.draw(NOW + 100 + REVEALED))[1:] == [(NOW + 99, named(NOW + 99 + REVEALED))]
     await scene.replication._reopen(Digest(named(1)))
     scene.chunks.path(CHUNK).unlink()
     scene.slot += 50
     await scene.replication._reopen(CHUNK)
-    assert scene.placement.is_drawn, "it may be held after all"
+    assert scene.placement.has_seed, "it may be held after all"
 
 
 async def test_a_file_that_is_not_here_is_not_placed(scene: Scene) -> None:

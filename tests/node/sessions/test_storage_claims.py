@@ -105,15 +105,15 @@ async def test_what_is_held_is_said_in_one_call_for_each_replica_and_once(scene:
     scene.hold(1, 0)
     scene.hold(2, 2)
     scene.hold(3, 0)
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     wanted = {
         (SESSION, HOLD, 1 * REPLICAS): hold_chunks(SESSION, 1, 0b101, 0),
         (SESSION, HOLD, 2 * REPLICAS + 2): hold_chunks(SESSION, 2, 1, 2),
     }
     assert scene.orders == wanted
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     scene.hold(0, 0)
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {**wanted, (SESSION, HOLD, 0): hold_chunks(SESSION, 0, 1, 0)}
 
 
@@ -121,7 +121,7 @@ async def test_chunks_that_are_far_apart_take_two_calls(scene: Scene) -> None:
     scene.chunks = tuple(chunk(number) for number in range(SPAN + 2))
     for number in (1, SPAN, SPAN + 1):
         scene.hold(number, 1)
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert [*scene.orders] == [(SESSION, HOLD, 1 * REPLICAS + 1), (SESSION, HOLD, (SPAN + 1) * REPLICAS + 1)]
     assert scene.orders[SESSION, HOLD, 4] == hold_chunks(SESSION, 1, 1 | 1 << (SPAN - 1), 1)
 
@@ -143,7 +143,7 @@ async def test_nothing_is_said_of_what_would_not_count_or_is_not_what_was_commit
 ) -> None:
     scene.chunks = (of,)
     scene.hold(0, 0)
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {}
 
 
@@ -154,14 +154,14 @@ async def test_a_holder_that_passed_our_challenge_is_shown_once_and_only_while_n
     name = scene.chunks[0].chunk
     scene.theirs[name, OTHER] = 2
     scene.hear(Challenged(name, 2, OTHER, passed=False))
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {}
     scene.hear(Challenged(name, 2, OTHER, passed=True))
     scene.passed = 1
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {}
     scene.passed = 0
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {(SESSION, PROBE, 0): show_replica(SESSION, 0, 2, ACCOUNTS[OTHER])}
 
 
@@ -175,7 +175,7 @@ async def test_only_holders_that_both_count_show_each_other(
     if knows_replica:
         scene.theirs[name, OTHER] = 0
     scene.hear(Challenged(name, 0, OTHER, passed=True))
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert not any(key[1] == PROBE for key in scene.orders)
 
 
@@ -184,7 +184,7 @@ async def test_two_nodes_of_one_entity_do_not_show_each_other(scene: Scene) -> N
     scene.hold(0, 1)
     scene.theirs[scene.chunks[0].chunk, OTHER] = 0
     scene.hear(Challenged(scene.chunks[0].chunk, 0, OTHER, passed=True))
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {}
 
 
@@ -192,9 +192,9 @@ async def test_who_is_not_registered_or_has_another_account_says_nothing(scene: 
     scene.chunks = (chunk(0),)
     scene.hold(0, 0)
     scene.members[0] = scene.members[0]._replace(address=Address(b"\x77" * 20))
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     scene.members = scene.members[1:]
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {}
 
 
@@ -204,20 +204,20 @@ async def test_who_left_the_registry_is_not_shown(scene: Scene) -> None:
     scene.theirs[scene.chunks[0].chunk, OTHER] = 0
     scene.hear(Challenged(scene.chunks[0].chunk, 0, OTHER, passed=True))
     scene.members = [one for one in scene.members if one.node != OTHER]
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.orders == {}
 
 
 async def test_sessions_that_are_followed_no_more_are_let_go_of(scene: Scene) -> None:
     scene.chunks = (chunk(0),)
     scene.hold(0, 0)
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.gone == []
     scene.is_followed = False
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.gone == [(SESSION, HOLD), (SESSION, PROBE)]
     scene.mine = {}
     scene.hear(Challenged(named(100), 0, OTHER, passed=True))
-    await scene.vouching.look()
+    await scene.vouching.queue_claims()
     assert scene.vouching._shown == {}
     assert scene.vouching._said == {}

@@ -40,7 +40,7 @@ class Owner:
         path.mkdir(exist_ok=True)
         (path / "keys").write_text("\n".join(KEYS))
         settings = {"store_chunks_to": str(destination), "store_chunks_keys_file": str(path / "keys")}
-        self.home.choose({**settings, "store_chunks_here_gb": 0})
+        self.home.write_settings({**settings, "store_chunks_here_gb": 0})
         self.restart()
 
     def restart(self) -> None:
@@ -59,7 +59,7 @@ class Owner:
         trio.run(self.store.commit, [summary.row()])
 
     def once(self) -> int:
-        return trio.run(self.moving.once)
+        return trio.run(self.moving.run_once)
 
     def move_as_7bd35fb(self, digest: Digest, folder: Path) -> None:
         key = blake3(SEED, derive_key_context="lucid/chunks elsewhere/v1").digest()
@@ -128,7 +128,7 @@ def test_a_chunk_stays_here_until_the_bucket_returns_it(intercept: Any, s3: Fake
     digest, s3.intercept = owner.record(1), intercept
     with pytest.raises(ChunksUnavailableError):
         owner.once()
-    assert (owner.chunks.path(digest).read_bytes(), owner.chunks.moved(digest)) == (content(1), None)
+    assert (owner.chunks.path(digest).read_bytes(), owner.chunks.offload_note(digest)) == (content(1), None)
     s3.intercept = lambda _request: None
     owner.restart()
     assert (owner.once(), owner.chunks.is_local(digest), owner.chunks.read(digest)) == (1, False, content(1))
@@ -171,7 +171,7 @@ def test_a_garbled_read_is_repeated_and_only_a_consistent_one_is_damage(s3: Fake
     del s3.objects[name]
     assert [damage.reason for damage in owner.chunks.scrub()] == ["its object is gone"]
     with pytest.raises(FileNotFoundError):
-        owner.chunks.opened(digest)
+        owner.chunks.open_chunk_file(digest)
 
 
 @pytest.mark.parametrize("method", ["DELETE", "GET"])
@@ -228,7 +228,7 @@ def test_a_disk_that_is_unmounted_during_a_round_takes_no_chunk_with_it(
     monkeypatch.setattr(FolderPlace, "put", unmounting)
     with pytest.raises(ChunksUnavailableError, match="mount its disk"):
         owner.once()
-    assert (owner.chunks.is_local(second), owner.chunks.moved(second)) == (True, None)
+    assert (owner.chunks.is_local(second), owner.chunks.offload_note(second)) == (True, None)
 
 
 def test_the_object_its_folders_and_the_note_are_synced_before_the_chunk_is_deleted(
@@ -368,7 +368,7 @@ def test_a_chunk_that_was_deleted_restored_and_moved_again_keeps_its_object(disk
 
 def test_a_lost_destination_is_replaced_only_on_request(recorded: str, typed: Typed, home: Path, disk: Path) -> None:
     assert typed("store", "claim-chunks")[0] == 2
-    Home(home).choose({"store_chunks_to": str(disk), "store_chunks_here_gb": 0})
+    Home(home).write_settings({"store_chunks_to": str(disk), "store_chunks_here_gb": 0})
     count = trio.run(moved, Home(home))
     unmount(disk)
     code, _, said = typed("store", "claim-chunks")

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.component
 async def moved(home: Home) -> int:
     """Have everything moved that may be."""
     async with open_store(home) as store:
-        return await ChunkMoving(home, bytes(32), store, chunks_of(home)).once()
+        return await ChunkMoving(home, bytes(32), store, chunks_of(home)).run_once()
 
 
 def test_a_recording_that_went_to_a_bucket_is_used_as_before(
@@ -38,10 +38,10 @@ def test_a_recording_that_went_to_a_bucket_is_used_as_before(
     keys.write_text("\n".join(KEYS))
     with seaweedfs(tmp_path / "weed", volumes=2) as (port, _):
         url = f"http://127.0.0.1:{port}/bucket"
-        made.choose({"store_chunks_to": url, "store_chunks_keys_file": str(keys), "store_chunks_here_gb": 0})
+        made.write_settings({"store_chunks_to": url, "store_chunks_keys_file": str(keys), "store_chunks_here_gb": 0})
         assert trio.run(moved, made) >= 3
         chunks = chunks_of(made)
-        gone = set(chunks.noted())
+        gone = set(chunks.offloaded_digests())
         assert not any(chunks.path(one).exists() for one in gone)
         assert set(chunks.digests()) == files
         assert typed("verify", recorded)[1]["complete"]
@@ -61,7 +61,7 @@ def test_a_recording_that_went_to_a_bucket_is_used_as_before(
 
 def test_while_the_place_is_away_nothing_is_at_fault(recorded: str, typed: Typed, home: Path, tmp_path: Path) -> None:
     made, place = Home(home), tmp_path / "disk"
-    made.choose({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
+    made.write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
     with pytest.raises(ChunksUnavailableError, match="there is no directory"):
         trio.run(moved, made)
     place.mkdir()
@@ -89,7 +89,7 @@ def test_what_the_place_has_lost_comes_back_from_a_backup_and_goes_there_again(
     place, copies, new = tmp_path / "disk", tmp_path / "copies", Home(tmp_path / "new")
     place.mkdir()
     copies.mkdir()
-    Home(home).choose({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
+    Home(home).write_settings({"store_chunks_to": str(place), "store_chunks_here_gb": 0})
     count = trio.run(moved, Home(home))
     typed("keys", "export", "--out", tmp_path / "keys", "--export-passphrase-file", passphrase)
     assert typed("backup", "--to", copies, "--chunks")[0] == 0

@@ -32,7 +32,7 @@ def released() -> tuple[bytes, NetworkTerms]:
 
 def test_what_is_required_of_a_session_holds_or_not(released: tuple[bytes, NetworkTerms]) -> None:
     bundle, network = released
-    signer = str(verified(memoryview(bundle), NOBODY).facts()["signer"])
+    signer = str(verified(memoryview(bundle), NOBODY).to_json()["signer"])
     for known, named, good in (
         (network, signer, {None, "signer", "chunks", "witnessed", "final"}),
         (network, "00" * 32, {None, "chunks", "witnessed", "final"}),

@@ -293,7 +293,7 @@ async def test_its_owner_looks_on_from_a_keyframe_on_and_nobody_is_told() -> Non
             shown.set()
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(stage.desk.look_on, send)
+            nursery.start_soon(stage.desk.serve_owner, send)
             await trio.testing.wait_all_tasks_blocked()
             stage.shows(1)
             second = stage.shows(2, key=True)
@@ -303,7 +303,7 @@ async def test_its_owner_looks_on_from_a_keyframe_on_and_nobody_is_told() -> Non
                 bytes(sent)
                 == DeskMessage(Said.EPOCH, EPOCH).pack() + DeskMessage(Said.FRAME, b"\0\0\0\2" + second).pack()
             )
-            assert (stage.trail, stage.desk.facts()["guests"], stage.participants) == ([], [], [])
+            assert (stage.trail, stage.desk.to_json()["guests"], stage.participants) == ([], [], [])
             nursery.cancel_scope.cancel()
 
 
@@ -355,7 +355,7 @@ async def test_a_slow_line_has_fewer_frames_taken_and_one_that_is_silent_slows_n
     at_once: None, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with a_desktop() as stage, trio.open_nursery() as nursery:
-        nursery.start_soon(stage.desk.steer)
+        nursery.start_soon(stage.desk.monitor_guests)
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
         took = 0.1
@@ -386,7 +386,7 @@ async def test_a_page_that_scrolls_is_seen_at_its_pace_from_the_first_second(
 ) -> None:
     """Over 150 kB a second, with a keyframe of 170 kB every 12 s that holds up the frames of 5 kB behind it."""
     async with a_desktop() as stage, trio.open_nursery() as nursery:
-        nursery.start_soon(stage.desk.steer)
+        nursery.start_soon(stage.desk.monitor_guests)
         guest = stage.comes(KEYS[0])
         await guest.enters(stage.desk.invite(1_000)[0])
         chance, shown, came = random.Random(7), list[float](), trio.open_memory_channel[tuple[float, bytes]](1000)
@@ -426,7 +426,7 @@ def test_lag_is_the_way_to_the_screen_and_back() -> None:
             nursery.start_soon(guest.serve)
             guest.offer(EPOCH, 1, b"frame", is_key=True)
             await trio.sleep(0.3)
-            guest.shown(1)
+            guest.acknowledge(1)
             nursery.cancel_scope.cancel()
         assert guest.lag_ms == 300
 

@@ -31,7 +31,7 @@ def place(home: Home, session: str) -> Path:
 async def test_each_shared_desktop_answers_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(desktop_api, "ANSWER_S", 0.2)
     home, daemon = Home(tmp_path), Control(tmp_path)
-    desktop_api.SharedDesks(home).offer(daemon)
+    desktop_api.SharedDesks(home).register(daemon)
 
     def one(session: str, since: int) -> Control:
         async def tell(_request: Request) -> Mapping[str, Any]:
@@ -86,9 +86,9 @@ async def test_a_real_desktop_is_described_as_declared(tmp_path: Path) -> None:
         await guest.enters(stage.desk.invite(1_000)[0])
         stage.desk.invite(1_000)
         await guest.says(Said.ASK, b"mouse")
-        while not owner.orders.facts()["asks"]:
+        while not owner.orders.to_json()["asks"]:
             await guest.hears(Said.RIGHTS)
-        desktop = json.loads(json.dumps(owner.orders.facts(), default=bytes.hex))
+        desktop = json.loads(json.dumps(owner.orders.to_json(), default=bytes.hex))
         assert all(desktop[name] for name in ("guests", "asks", "invitations"))
         assert_declared("desks", {"desks": [{**desktop, "answers": True}]})
         assert_declared("desk", await owner.does(do="invite"))

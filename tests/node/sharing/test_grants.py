@@ -44,26 +44,26 @@ EVERYTHING = ["t", "m", "b", "p"]
 async def test_a_pause_suspends_every_right_until_a_picture_is_recorded_again(autojump_clock):
     async with a_desktop() as stage:
         guest = await working_guest(stage)
-        stage.desk.recording(is_paused=True, missing="")
+        stage.desk.set_recording_state(is_paused=True, missing="")
         facts = json.loads(await guest.hears(Said.RIGHTS))
         assert (facts["allowed"], facts["paused"], "paused" in facts["missing"]) == ([], True, True)
         assert await acts(stage, guest) == []
         assert "paused" in stage.desk.refusal(KEYS[0].public, "upload")
-        stage.desk.recording(is_paused=False, missing="the recording is starting again")
+        stage.desk.set_recording_state(is_paused=False, missing="the recording is starting again")
         assert await acts(stage, guest) == ["m"]
-        stage.desk.recording(is_paused=False, missing="")
+        stage.desk.set_recording_state(is_paused=False, missing="")
         assert await acts(stage, guest) == EVERYTHING
 
 
 async def test_input_waits_for_a_short_gap_and_only_wakes_the_screen_in_a_long_one(autojump_clock):
     async with a_desktop() as stage:
         guest = await working_guest(stage)
-        stage.desk.recording(is_paused=False, missing="busy")
+        stage.desk.set_recording_state(is_paused=False, missing="busy")
         assert await acts(stage, guest) == []
-        stage.desk.recording(is_paused=False, missing="")
+        stage.desk.set_recording_state(is_paused=False, missing="")
         await wait_all_tasks_blocked()
         assert [one[0] for one in stage.noted.done] == EVERYTHING
-        stage.desk.recording(is_paused=False, missing="the screen is black")
+        stage.desk.set_recording_state(is_paused=False, missing="the screen is black")
         assert await acts(stage, guest, GAP_PATIENCE_S + 1) == ["m"]
 
 
@@ -109,7 +109,7 @@ async def test_a_display_name_is_one_short_line_without_quotes_or_controls(autoj
         guest = await working_guest(stage)
         await guest.says(Said.HELLO, "Zoë".encode())
         await wait_all_tasks_blocked()
-        assert (stage.desk.facts()["guests"][0]["name"], stage.trail[-1][0]) == ("Zoë", "name")
+        assert (stage.desk.to_json()["guests"][0]["name"], stage.trail[-1][0]) == ("Zoë", "name")
 
 
 async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in_the_manifest(autojump_clock):
@@ -130,7 +130,7 @@ async def test_a_guest_whose_visit_ends_while_reading_the_policy_is_not_named_in
 async def test_keys_after_a_paste_wait_for_it_and_guests_learn_of_the_owners_priority(autojump_clock):
     async with a_desktop() as stage, trio.open_nursery() as nursery:
         guest = await working_guest(stage)
-        nursery.start_soon(stage.desk.steer)
+        nursery.start_soon(stage.desk.monitor_guests)
         for event in (["k", "v", "c"], ["t", "a"]):
             await guest.says(Said.INPUT, [event])
         await wait_all_tasks_blocked()

@@ -53,7 +53,7 @@ class Owner:
 
     def __init__(self, stage: Stage, folder: Path) -> None:
         self.said, self.offered, self.recorder = list[str](), list[Any](), Recorder()
-        permission = Permission(stage.desk.refusal, stage.desk.refused, lambda _name, _length: "")
+        permission = Permission(stage.desk.refusal, stage.desk.wait_until_refused, lambda _name, _length: "")
         files = SharedFiles(folder / "files", permission, lambda *_a, **_b: None, lambda _files: None)
         self.orders = DeskOrders(
             stage.desk, cast(Door, self), files, self.recorder, lambda role: role.name, self.said.append
@@ -63,31 +63,31 @@ class Owner:
         self.offered.append((guest, role, days))
 
     async def does(self, **args: Any) -> Any:
-        return await self.orders.obey(sent(args))
+        return await self.orders.execute(sent(args))
 
 
 async def test_a_guest_asks_and_the_owner_allows_denies_and_sends_him_away(tmp_path: Path) -> None:
     async with a_desktop() as stage:
         owner, guest, node = Owner(stage, tmp_path), stage.comes(KEYS[0]), KEYS[0].public
         secret, expires = stage.desk.invite(1_000)
-        assert owner.orders.facts()["invitations"] == [{"watches": False, "expires": expires}]
+        assert owner.orders.to_json()["invitations"] == [{"watches": False, "expires": expires}]
         await guest.enters(secret)
         for right in (b"mouse", b"keyboard", b"mouse", b"everything"):
             await guest.says(Said.ASK, right)
         while len(stage.trail) < 4:
             await guest.hears(Said.RIGHTS)
-        facts = owner.orders.facts()
+        facts = owner.orders.to_json()
         assert [(one["node"], one["right"]) for one in facts["asks"]] == [(node, "mouse"), (node, "keyboard")]
         assert (facts["session"], facts["allowed"], facts["invitations"]) == (OPENING.session, [], [])
         await owner.does(do="allow", rights=["mouse"], once=True)
         await owner.does(do="deny", rights=["keyboard"])
-        facts = owner.orders.facts()
+        facts = owner.orders.to_json()
         assert (facts["asks"], facts["allowed"], facts["once"]) == ([], ["mouse"], ["mouse"])
         await owner.does(do="again", node=node.hex()[:6], days=90)
         assert owner.offered == [(node, Role.CLIENT, 90)]
         await owner.does(do="end", node=node.hex())
         assert b"ended your visit" in await guest.hears(Said.NO)
-        assert owner.orders.facts()["guests"] == []
+        assert owner.orders.to_json()["guests"] == []
         told = [(kind, fields.get("right")) for kind, fields in stage.trail]
         asked = [("ask", "mouse"), ("ask", "keyboard"), ("ask", "mouse")]
         assert told == [

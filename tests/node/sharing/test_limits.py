@@ -117,7 +117,7 @@ async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
         under(stage, replace(FREE, visit_s=60))
         secret, _ = stage.desk.invite(1_000)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(stage.desk.keep_time)
+            nursery.start_soon(stage.desk.enforce_time_limits)
             guest = stage.comes(KEYS[0])
             await enters(guest, secret, stage)
             stage.now += 59_999
@@ -132,15 +132,15 @@ async def test_a_visit_ends_when_its_time_is_over_also_for_who_comes_again(
 async def test_another_application_at_the_front_ends_the_session_once_somebody_is_there() -> None:
     async with a_desktop() as stage:
         broken = under(stage, replace(FREE, applications=("firefox",), ends=True))
-        stage.desk.notice(focus("Firefox"))
+        stage.desk.process_audit(focus("Firefox"))
         guest = stage.comes(KEYS[0])
         await enters(guest, stage.desk.invite(1_000)[0], stage)
         assert not broken
-        stage.desk.notice(focus("firefox") + focus("Chat"))
+        stage.desk.process_audit(focus("firefox") + focus("Chat"))
         assert broken == ["Chat came to the front, which the session's policy does not allow"]
         broken = under(stage, replace(FREE, applications=("firefox",)))  # where it is only covered
         await enters(stage.comes(KEYS[1]), stage.desk.invite(1_000)[0], stage)
-        stage.desk.notice(focus("Chat"))
+        stage.desk.process_audit(focus("Chat"))
         assert not broken
 
 

@@ -33,7 +33,7 @@ class Model:
 
     def resize(self):
         self.epoch, self.key_is_due = self.epoch + 1, True
-        self.pacer.new_epoch()
+        self.pacer.new_segment()
 
     def run(self, seconds):
         for _ in range(round(seconds / TICK_S)):

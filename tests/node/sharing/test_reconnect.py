@@ -104,7 +104,7 @@ async def test_both_sign_and_keep_the_same_and_the_guest_gets_into_a_later_sessi
     assert (of.session, of.policy, of.until) == (EARLIER.session, EARLIER.policy, 1_000 + 30 * DAY_MS)
     assert of.is_signed(of.host, guests.host)
     assert of.is_signed(of.guest, guests.guest)
-    assert first.agreements.kept(Millis(0)) == [replace(guests, key=b"")]
+    assert first.agreements.list_valid(Millis(0)) == [replace(guests, key=b"")]
     later = Hosting(tmp_path, LATER)
     assert await later.lets_in(of) == INVITATION
     assert later.roles == [Role.OBSERVER]
@@ -125,7 +125,7 @@ async def test_nobody_else_gets_in_and_everybody_hears_why(tmp_path: Path) -> No
     later.now = of.until + 1
     assert "ended on 1970-01-31" in await refused(lambda: later.lets_in(of))
     later.now = 1_000
-    (kept,) = later.agreements.kept(Millis(0))
+    (kept,) = later.agreements.list_valid(Millis(0))
     later.agreements.end(kept)
     assert "has ended this agreement" in await refused(lambda: later.lets_in(of))
     assert (later.trail, later.roles) == ([], [])
@@ -155,7 +155,7 @@ async def test_a_guest_agrees_only_when_asked_and_once_and_signs_nothing_that_th
     assert "has not offered you" in await refused(unasked)
     hosting.door._sign = partial(signed, STRANGER)
     assert "has not signed" in await refused(hosting.agrees, UnavailableError)
-    assert len(hosting.agreements.kept(Millis(0))) == 1
+    assert len(hosting.agreements.list_valid(Millis(0))) == 1
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b"[" * 1000, b"\xff" * 96])
@@ -179,11 +179,11 @@ async def test_no_agreement_ends_early_however_many_there_are_and_a_damaged_one_
     *earlier, last = [replace(one, agreement=replace(one.agreement, until=Millis(until))) for until in range(1_200)]
     for other in earlier:
         (tmp_path / "agreements" / other.agreement.name.hex()).write_bytes(pack(other))
-    agreements.keep(last, Millis(5))
-    assert [kept.agreement.until for kept in agreements.kept(Millis(0))] == [*range(6, 1_200)]
+    agreements.save(last, Millis(5))
+    assert [kept.agreement.until for kept in agreements.list_valid(Millis(0))] == [*range(6, 1_200)]
     for path in (tmp_path / "agreements").iterdir():
         path.write_bytes(b"damaged")
-    assert agreements.kept(Millis(0)) == []
+    assert agreements.list_valid(Millis(0)) == []
 
 
 async def test_by_an_agreement_one_comes_to_two_sessions_a_day_and_to_the_same_as_often_as_one_likes(

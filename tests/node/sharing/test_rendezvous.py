@@ -58,7 +58,7 @@ class Node:
 
     async def begin(self, nursery: trio.Nursery) -> bytes:
         (address,) = await nursery.start(self.host.run)
-        self.book.own([address])
+        self.book.set_own([address])
         return address
 
 
@@ -88,7 +88,7 @@ async def test_a_guest_gets_to_a_host_that_has_moved_since_it_invited_him(
         host, guest = Node(2, meeting, tmp_path, knows), Node(3, meeting, tmp_path, knows)
         for one in (host, guest):
             await one.begin(nursery)
-            await one.host.ask(Bootstrap((seed.me,)))
+            await one.host.request(Bootstrap((seed.me,)))
         await greet(host.home, nursery)
         where = {"node": host.me.hex(), "session": SESSION.hex(), "addresses": [b"elsewhere".hex()]}
         asked = request(**where)

@@ -44,7 +44,7 @@ class Carried:
     def __init__(self, stage: Stage, folder: Path, nursery: trio.Nursery) -> None:
         self.stage, self._nursery = stage, nursery
         desk = stage.desk
-        self.files = SharedFiles(folder, Permission(desk.refusal, desk.refused), desk._audit, self.paste)
+        self.files = SharedFiles(folder, Permission(desk.refusal, desk.wait_until_refused), desk._audit, self.paste)
         desk.streams |= {Said.OFFER: self.files.receive, Said.FETCH: self.files.send}
         self.told = list[dict[str, Any]]()
         self.pasted = list[dict[str, bytes]]()
@@ -216,7 +216,7 @@ async def test_pictures_and_files_get_into_the_clipboard_and_pictures_out_of_it(
             picture,
             "".join(f"{uri}\r\n" for uri in uris),
         ]
-        one.files.copied(picture)
+        one.files.set_copied_image(picture)
         assert await one.asks(f"GET files/picture.png?as={as_picture}") != picture
         one.stage.desk.allow(COPY)
         one.breaks_after = 200
@@ -254,10 +254,10 @@ def test_a_file_fills_a_line_and_has_little_wait_before_it(trip_s: float, rate: 
         more = [uneven_s * random.Random(turn).random() for turn in range(500)]  # another delay every 200 ms
         while (now := trio.current_time()) < 60:
             while come and come[0][0] <= now:
-                pace.came(come.popleft()[1])
-            while pace.under_way < pace.room:
+                pace.acknowledge(come.popleft()[1])
+            while pace.in_flight < pace.room:
                 end += PIECE_BYTES
-                pace.went(end)
+                pace.record_sent(end)
                 free_at = max(free_at, now) + PIECE_BYTES / rate
                 waits.append(free_at - now)
                 last = max(last, free_at + trip_s + more[int(5 * free_at)])

@@ -66,7 +66,7 @@ class Line:
                 content = page.recv(int.from_bytes(head[1:], "big"), socket.MSG_WAITALL)
                 if head[0] == Said.INPUT:
                     self.actions += json.loads(content)
-                    self._hands.play(json.loads(content), lambda _right: True)
+                    self._hands.inject(json.loads(content), lambda _right: True)
                 elif head[0] in {Said.PASTE, Said.ASK}:
                     (self.pasted if head[0] == Said.PASTE else self.asked).append(content.decode())
         return {}

@@ -33,9 +33,9 @@ def test_what_was_shown_is_signed_for_in_runs_without_a_hole(count: int, data: s
     taken, run, made = film(count), ShownFrames(SESSION), list[SeenFrames | None]()
     shown = [n for n in range(1, count + 1) if data.draw(st.integers(0, 4))]
     for number in range(1, count + 1):
-        run.came(number, taken[number - 1])
+        run.record_received(number, taken[number - 1])
         if number in shown:
-            made.append(run.shown(number))
+            made.append(run.record_shown(number))
     made.append(run.end())
     found = [one for one in made if one is not None]
     assert sum(one.frames for one in found) == len(shown)
@@ -48,8 +48,8 @@ def test_what_was_shown_is_signed_for_in_runs_without_a_hole(count: int, data: s
 def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for() -> None:
     taken, run = film(5), ShownFrames(SESSION)
     for number, one in enumerate(taken, 1):
-        run.came(number, one)
-        assert run.shown(number) is None
+        run.record_received(number, one)
+        assert run.record_shown(number) is None
     seen = run.end()
     assert seen is not None
     assert (seen.first, seen.last, seen.frames) == (40, 200, 5)
@@ -64,8 +64,8 @@ def test_other_bytes_another_key_and_a_missing_frame_are_not_what_was_signed_for
 @pytest.mark.parametrize("size", [1, 7, 1000])
 def test_receipts_are_read_from_a_trail_in_any_portions(size: int) -> None:
     run = ShownFrames(SESSION)
-    run.came(1, film(1)[0])
-    run.shown(1)
+    run.record_received(1, film(1)[0])
+    run.record_shown(1)
     seen = run.end()
     assert seen is not None
     receipt = signed(seen)
@@ -80,8 +80,8 @@ def test_receipts_are_read_from_a_trail_in_any_portions(size: int) -> None:
 def test_a_receipt_of_this_version_is_read_for_ever() -> None:
     run = ShownFrames(SESSION)
     for number, one in enumerate(film(2), 1):
-        run.came(number, one)
-        run.shown(number)
+        run.record_received(number, one)
+        run.record_shown(number)
     seen = run.end()
     assert seen is not None
     assert seen.digest.hex() == "09b25c55ed32dbd958acf3086cd6dc269bcbe2c240651368058efa86580e4083"

@@ -53,7 +53,7 @@ class Desktop:
     allowed: set[str] = field(default_factory=lambda: {"keyboard", "mouse"})
 
     async def play(self, *actions: Any) -> None:
-        await trio.to_thread.run_sync(self.hands.play, actions, self.allowed.__contains__)
+        await trio.to_thread.run_sync(self.hands.inject, actions, self.allowed.__contains__)
 
     async def received(self, *actions: Any) -> list[Received]:
         """Return everything that has arrived once these actions have."""
@@ -164,7 +164,7 @@ async def test_a_busy_browser_on_the_desktop_reads_every_character(kind: str, tm
         hands, keyboard, text = Hands(window.display), Keyboard(window.display), TEXTS["de"] + RARE + TEXTS["ru"]
         await keyboard.set(Setting("fr,ru", 1, caps_lock=True))
         with stopped(int(await window.xdotool("getactivewindow", "getwindowpid"))):
-            await trio.to_thread.run_sync(hands.play, [["t", text + "END"]], lambda _right: True)
+            await trio.to_thread.run_sync(hands.inject, [["t", text + "END"]], lambda _right: True)
             assert hands.keys_are_waiting
             await trio.sleep(1.5)  # time in which a spare key could be given away too early
         await window.until("document.activeElement.value.endsWith('END')")
@@ -189,7 +189,7 @@ async def test_keys_for_a_program_that_never_reads_are_reported_as_lost(
 async def test_a_text_ends_at_the_letter_at_which_the_owner_says_no(tmp_path: Path) -> None:
     async with desktop(tmp_path) as owner:
         asked = count(1)
-        owner.hands.play([["t", "abcde"], ["t", "ζ"], *CLICK], lambda _right: next(asked) <= 3)
+        owner.hands.inject([["t", "abcde"], ["t", "ζ"], *CLICK], lambda _right: next(asked) <= 3)
         assert names_of(await owner.received()) == ["a", "b", "c"]
         assert text_of(await owner.received(["t", "δ" * 1_000])) == "δ" * 1_000, "a long text is typed whole"
 

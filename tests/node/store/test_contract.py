@@ -41,7 +41,7 @@ async def lmdb(path: Path) -> AsyncIterator[Store]:
 
 @asynccontextmanager
 async def memory(path: Path) -> AsyncIterator[Store]:
-    store = MemoryStore.restored(path) if path.exists() else MemoryStore()
+    store = MemoryStore.from_backup(path) if path.exists() else MemoryStore()
     yield store
     await store.aclose()
 

@@ -31,7 +31,7 @@ class Small(MemoryStore):
 async def made(folder: Path, said: list[str] | None) -> tuple[Small, PatientStore]:
     store = Small(folder / "ballast")
     on_full = None if said is None else said.append
-    patient = await PatientStore.patient(store, folder / "redo", folder / "ballast", on_full)
+    patient = await PatientStore.open_with_ballast(store, folder / "redo", folder / "ballast", on_full)
     store.is_small = True
     return store, patient
 
@@ -62,7 +62,7 @@ async def test_it_opens_on_a_full_disk(tmp_path: Path) -> None:
     (tmp_path / "ballast").write_bytes(b"")
     store = Small(tmp_path / "ballast")
     store.is_small = True
-    await PatientStore.patient(store, tmp_path / "redo", tmp_path / "ballast")
+    await PatientStore.open_with_ballast(store, tmp_path / "redo", tmp_path / "ballast")
     assert store.peek("redo", ()) is not None
 
 

@@ -61,28 +61,28 @@ def test_devices_agree_whatever_order_bodies_come_in_however_often(data: st.Data
         hears: bool = data.draw(st.booleans())
         if bodies and hears:
             other = data.draw(st.sampled_from(devices))
-            assert index.take(other.whole() if data.draw(st.booleans()) else data.draw(st.sampled_from(bodies)))
+            assert index.merge(other.whole() if data.draw(st.booleans()) else data.draw(st.sampled_from(bodies)))
         elif (body := data.draw(EDITS)(index)) is not None:
             bodies.append(body)
     readers = [*devices, device(7)]
     for index in readers:
         for body in [*data.draw(st.permutations(bodies)), *bodies[:2]]:
-            index.take(body)
+            index.merge(body)
     known = [(index.entries(), index.waiting) for index in readers]
     assert known[1:] == known[:-1]
     assert known[0][1] == 0
     late = device(8)
-    assert late.take(devices[0].whole())
+    assert late.merge(devices[0].whole())
     assert late.entries() == devices[0].entries()
     if (body := data.draw(EDITS)(late)) is not None:  # who knows the whole alone builds on it, and is understood
-        assert devices[0].take(body)
+        assert devices[0].merge(body)
         assert (devices[0].entries(), devices[0].waiting) == (late.entries(), 0)
 
 
 def join(*wholes: bytes) -> Index:
     index = device(9)
     for whole in wholes:
-        assert index.take(whole)
+        assert index.merge(whole)
     return index
 
 
@@ -110,7 +110,7 @@ def test_one_device_knows_what_it_said(edits: list[Edit]) -> None:
         if body is None:
             assert writer.entries() == before
         else:
-            reader.take(body)
+            reader.merge(body)
         assert reader.entries() == writer.entries()
 
 
@@ -134,12 +134,12 @@ def test_a_hold_outlives_a_release_that_did_not_know_of_it() -> None:
     first, second = device(0), device(1)
     old = first.hold(ONE, NOW, "old")
     assert old is not None
-    second.take(old)
+    second.merge(old)
     release, new = second.release(ONE), first.hold(ONE, NOW, "new")
     assert release is not None
     assert new is not None
-    first.take(release)
-    second.take(new)
+    first.merge(release)
+    second.merge(new)
     assert first.entries() == second.entries() == {ONE: IndexEntry(ONE, holds=(Remark(NOW, "new"),))}
 
 
@@ -148,8 +148,8 @@ def test_concurrent_first_words_about_a_session_are_all_kept() -> None:
     bodies = [first.label(ONE, "label"), second.note(ONE, NOW, "note"), second.start(ONE, NOW)]
     for body in bodies:
         assert body is not None
-        first.take(body)
-        second.take(body)
+        first.merge(body)
+        second.merge(body)
     assert first.entries() == second.entries() == {ONE: IndexEntry(ONE, "label", NOW, None, (Remark(NOW, "note"),))}
 
 
@@ -159,7 +159,7 @@ def test_a_body_waits_for_what_it_builds_on() -> None:
     bodies = [writer.label(ONE, "a"), writer.label(ONE, "b"), writer.label(TWO, "c")]
     for body, waiting in ((bodies[1], 1), (bodies[2], 2), (bodies[0], 0)):
         assert body is not None
-        assert reader.take(body)
+        assert reader.merge(body)
         assert reader.waiting == waiting
     assert reader.entries() == writer.entries() == {ONE: IndexEntry(ONE, "b"), TWO: IndexEntry(TWO, "c")}
 
@@ -180,7 +180,7 @@ def test_a_changed_or_cut_body_never_reaches_pycrdt(at: int, change: int, cut: b
     index = device(1)
     index._doc = None  # type: ignore[assignment] # whatever reached it would raise AttributeError
     try:
-        assert not index.take(bytes(body))
+        assert not index.merge(bytes(body))
         assert at < 9  # another kind, or the name of another key
     except MalformedError:
         pass
@@ -191,11 +191,11 @@ def test_a_strangers_body_is_refused(junk: bytes) -> None:
     index, body = device(1), body_of_length()
     theirs = device(0, (b"x" * 32,)).label(ONE, "theirs")
     assert theirs is not None
-    assert not index.take(theirs), "sealed under a key that is not ours"
+    assert not index.merge(theirs), "sealed under a key that is not ours"
     with pytest.raises(MalformedError):
-        index.take(body[:9] + theirs[9:])  # under the name of one of ours
+        index.merge(body[:9] + theirs[9:])  # under the name of one of ours
     with pytest.raises(MalformedError):
-        index.take(body[:9] + junk)
+        index.merge(body[:9] + junk)
     assert index.entries() == {}
 
 
@@ -205,10 +205,10 @@ def test_a_sealed_body_says_nothing_in_the_clear_and_opens_after_a_rotation() ->
     assert old.find(b"secret") < 0
     assert old.find(ONE.hex().encode()) < 0
     rotated = device(1, MASTERS)
-    assert rotated.take(old)
+    assert rotated.merge(old)
     new = rotated.label(TWO, "later")
     assert new is not None
-    assert not device(2, MASTERS[:1]).take(new), "who copied the keys before the rotation reads nothing of it"
+    assert not device(2, MASTERS[:1]).merge(new), "who copied the keys before the rotation reads nothing of it"
     assert rotated.entries().keys() == {ONE, TWO}
 
 
@@ -269,7 +269,7 @@ def test_bodies_of_the_first_release_open_and_add_up() -> None:
     masters = [bytes.fromhex(master) for master in stored["masters"]]
     bodies = [bytes.fromhex(body) for body in stored["bodies"]]
     index = Index(masters)
-    assert all(map(index.take, bodies))
+    assert all(map(index.merge, bodies))
     assert json.loads(json.dumps(told(index))) == stored["entries"]
     assert {device.node.hex(): device.name for device in index.devices()} == stored["devices"]
 

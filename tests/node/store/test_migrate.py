@@ -111,10 +111,10 @@ async def test_live_records_are_not_dropped_by_any_spelling_or_home(url: str, ho
                 await store_location.drop(home, spelling, "", force=force)
     with pytest.raises(UsageError, match="may still use them"):
         await store_location.drop(other, url, "")
-    home.choose({"store_at": ""})
+    home.write_settings({"store_at": ""})
     with pytest.raises(UsageError, match="bring them back first"):
         await store_location.drop(home, url, "", force=True)
-    home.choose({"store_at": url})
+    home.write_settings({"store_at": url})
     assert await kept(home) == ROWS
     shutil.rmtree(home.store)
     with pytest.raises(UsageError, match="bring them back first"):

@@ -123,7 +123,7 @@ async def test_a_copy_that_is_behind_lost_or_anothers_is_mended_or_refused(
     other.create()
     async with open_store(other) as store:
         await store.commit([Put("sessions", (0,), b"own")])
-    other.choose({"store_at": url})
+    other.write_settings({"store_at": url})
     with pytest.raises(OtherWriterError, match="lucid-node store adopt"):
         await kept(other)
     async with open_store(home) as store:

@@ -23,7 +23,7 @@ def put(files: ReplicaFiles, data: bytes = DATA, name: Digest = ROOT) -> tuple[D
 def test_a_replica_comes_in_pieces_and_over_interruptions(tmp_path: Path) -> None:
     files = ReplicaFiles(tmp_path / "replicas")
     assert files.names() == []
-    while (at := files.arrived(ROOT)) < len(DATA):
+    while (at := files.partial_size(ROOT)) < len(DATA):
         files.append(ROOT, at, DATA[at : at + 30_000])
         files = ReplicaFiles(tmp_path / "replicas")  # the process died
         assert not files.has(ROOT)
@@ -32,7 +32,7 @@ def test_a_replica_comes_in_pieces_and_over_interruptions(tmp_path: Path) -> Non
     assert files.size(ROOT) == len(DATA)
     assert files.read(ROOT, 10_000, 20_000) == DATA[10_000:30_000]
     assert files.names() == [ROOT]
-    assert files.arrived(ROOT) == 0
+    assert files.partial_size(ROOT) == 0
 
 
 def test_what_is_not_the_replica_of_its_name_is_told_and_gone(tmp_path: Path) -> None:
@@ -40,7 +40,7 @@ def test_what_is_not_the_replica_of_its_name_is_told_and_gone(tmp_path: Path) ->
     wrong = b"\0" + DATA[1:]
     assert put(files, wrong) == (segment_root(wrong), len(DATA))
     assert not files.has(ROOT)
-    assert files.arrived(ROOT) == 0
+    assert files.partial_size(ROOT) == 0
     with pytest.raises(KeyError):
         files.read(ROOT, 0, 1)
 

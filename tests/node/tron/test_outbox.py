@@ -158,7 +158,7 @@ async def test_beside_one_that_may_still_count_there_is_no_other() -> None:
     for _ in range(LAG + 1):
         ledger.mine()
     assert await box.settle() == 0
-    (done,) = await box.over([key])
+    (done,) = await box.wait_all([key])
     assert (done.state, done.fee, done.block) == (OutcomeState.SOLID, 100, 1)
     with pytest.raises(AlreadySentError, match="SOLID"):
         await (await started(store, ledger)).put({key: other})
@@ -176,7 +176,7 @@ async def test_one_that_expired_unsent_is_followed_by_another_and_remembered() -
     assert box.status(key).state is OutcomeState.EXPIRED
     await box.put({key: transfer(9)})
     assert box.status(key).earlier == (txid(first.raw),)
-    assert list(box.beginning((b"x",))) == [key]
+    assert list(box.with_prefix((b"x",))) == [key]
 
 
 async def test_what_nobody_signed_is_not_sent() -> None:
@@ -201,7 +201,7 @@ async def test_it_keeps_at_it_by_itself(autojump_clock: Any) -> None:
 
         nursery.start_soon(blocks)
         with trio.fail_after(PATIENCE_S):
-            assert [one.state for one in await box.over([(b"x",)])] == [OutcomeState.SOLID]
+            assert [one.state for one in await box.wait_all([(b"x",)])] == [OutcomeState.SOLID]
         nursery.cancel_scope.cancel()
 
 

@@ -70,7 +70,7 @@ async def test_what_is_lost_forked_or_lied_about_is_seen_and_mended(tmp_path: Pa
             assert await outbox.settle() == 1
             await box.mine(3)
             assert await outbox.settle() == 0
-            (done,) = await outbox.over([(b"x",)])
+            (done,) = await outbox.wait_all([(b"x",)])
             assert (done.state, done.fee) == (OutcomeState.SOLID, 1_100_000)
             assert (await asked.account(PAYEE)).sun == 5_000_000
             pid = asked.worker.pid if asked.worker else 0

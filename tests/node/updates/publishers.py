@@ -50,7 +50,7 @@ class Publishers:
             role: [KEYS[name] for name in KEYS if name.startswith(role[0]) and len(name) == 2]
             for role in ("root", "targets")
         }
-        self.folder.begin(people, KEYS["online"])
+        self.folder.create(people, KEYS["online"])
         assert self.sign("r1", "r3", *USUAL) == {}
         self.root = (self.folder.path / "metadata" / "1.root.json").read_bytes()
 

@@ -45,7 +45,7 @@ class Judging:
     def restart(self) -> None:
         self.ran.append(self._versions.running)
 
-    def trouble(self, version: str) -> str:
+    def check_health(self, version: str) -> str:
         assert version == self._versions.running == self.ran[-1]
         return f"{version} crashed" if version in self.bad else ""
 
@@ -127,7 +127,7 @@ def test_killed_before_any_step_a_switch_leaves_a_version_that_runs_and_comes_to
             assert versions.state().bad == tuple(bad)
         versions.point(versions.current, "3")
         versions.point(versions.proven, "3")
-        versions.keep(kept)
+        versions.store_state(kept)
     assert killed > 10
     assert versions.running == ends
 
@@ -168,7 +168,7 @@ def node(tmp_path: Path, by: Publishers) -> Updating:
     versions = Versions(tmp_path / "opt")
     versions.path.mkdir()
     versions.root.write_bytes(by.root)
-    versions.keep(replace(versions.state(), source=str(by.folder.path)))
+    versions.store_state(replace(versions.state(), source=str(by.folder.path)))
     return Updating(home, versions, ProgramAlone(versions), None, lambda: NODE)
 
 
@@ -178,7 +178,7 @@ def test_a_release_under_which_the_line_was_down_is_tried_on_three_days(by, node
     assert node.run(NOW)
     by.release("1.1")
     cut_off = Judging(node.versions)
-    cut_off.trouble = lambda version: OFFLINE if version == "1.1" else ""
+    cut_off.check_health = lambda version: OFFLINE if version == "1.1" else ""
     for half_day in range(2 * days):
         assert not replace(node, node=cut_off).run(NOW + half_day * PAUSE_MS // 2)
     assert cut_off.ran == ["1.1", "1.0"] * days
@@ -281,7 +281,7 @@ def test_a_state_that_is_damaged_twice_names_the_cause_and_keeps_the_way_back(by
 
 
 def test_two_updates_at_once_are_one(node: Updating) -> None:
-    with node.versions.held(), pytest.raises(UnavailableError, match="an update is in progress"), node.versions.held():
+    with node.versions.lock(), pytest.raises(UnavailableError, match="an update is in progress"), node.versions.lock():
         pass
 
 

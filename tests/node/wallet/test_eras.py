@@ -49,9 +49,9 @@ def test_an_export_brings_back_the_keys_of_its_era_and_of_all_later_ones_and_non
     assert restored.keys_of(later.signing.public) == later
     assert restored.keys_of(mine.new_keys(8).signing.public) == mine.new_keys(8)
     assert restored.keys_of(past.signing.public) is None
-    assert mine.brings_back(exported)
-    assert not mine.brings_back(None)
-    assert not mine.brings_back(replace(exported, seed=bytes(32)))
+    assert mine.is_restorable_from(exported)
+    assert not mine.is_restorable_from(None)
+    assert not mine.is_restorable_from(replace(exported, seed=bytes(32)))
 
 
 def test_keys_that_sign_nothing_any_more_are_erased_and_those_that_are_named_are_not(tmp_path: Path) -> None:

@@ -94,8 +94,8 @@ def test_a_login_ends_with_its_account_even_if_the_name_is_given_again(accounts:
 
 
 def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, clock: Clock) -> None:
-    used, late = accounts.link("observer"), accounts.link("operator")
-    login = accounts.follow(used)
+    used, late = accounts.create_link("observer"), accounts.create_link("operator")
+    login = accounts.redeem_link(used)
     who = accounts.visitor(login)
     assert who is not None
     assert who.scopes == {Scope.READ_SESSIONS}
@@ -104,7 +104,7 @@ def test_a_link_opens_once_and_for_a_quarter_of_an_hour(accounts: Accounts, cloc
     clock.now += LINK_S
     for link in (used, late, "", "../logins/x"):
         with pytest.raises(CheckFailedError, match="was already used"):
-            accounts.follow(link)
+            accounts.redeem_link(link)
     accounts.sign_out(login)
     assert accounts.visitor(login) is None
 
@@ -136,6 +136,6 @@ def test_a_link_to_a_proof_opens_its_own_session_for_a_week(tmp_path: Path) -> N
     early, last, late = (Accounts(tmp_path, lambda at=at: at) for at in (0, 7 * 86_400 - 1, 7 * 86_400))
     link = early.link_proof("ab")
     early.unlink_proof("cd")
-    assert (last.linked_proof(link), last.visitor(link), last.program(link)) == ("ab", None, None)
+    assert (last.session_of_link(link), last.visitor(link), last.program(link)) == ("ab", None, None)
     with pytest.raises(CheckFailedError, match="over a week old"):
-        late.linked_proof(link)
+        late.session_of_link(link)

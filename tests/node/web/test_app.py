@@ -114,7 +114,7 @@ def bearer(accounts: Accounts, *scopes: Scope) -> dict[str, str]:
 
 async def signed_in(client: httpx.AsyncClient, accounts: Accounts, role: str = "operator") -> str:
     """Sign the client in by a link; what its forms bring."""
-    secret = accounts.link(role)
+    secret = accounts.create_link(role)
     assert (await client.get(f"/link/{secret}")).status_code == 200
     assert (await client.post(f"/link/{secret}")).status_code == 303
     return csrf_of(await client.get("/"))
@@ -332,7 +332,7 @@ async def test_the_description_lists_each_call_with_what_it_takes(tmp_path: Path
 async def events(changes: Changes, last: str, count: int) -> list[tuple[str, str, Any]]:
     """The next events after one, as id, kind and facts."""
     found = list[tuple[str, str, Any]]()
-    told = changes.told(last, lambda: True)
+    told = changes.stream(last, lambda: True)
     with trio.fail_after(PATIENCE_S):
         while len(found) < count:
             if (event := re.fullmatch(r"id: (.+)\nevent: (.+)\ndata: (.+)\n\n", await anext(told))) is not None:
@@ -369,7 +369,7 @@ async def test_watching_takes_a_tenth_of_the_daemons_time_at_the_most(autojump_c
     changes = Changes(ask)  # type: ignore[arg-type]
 
     async def watch() -> None:
-        async for _ in changes.told("", lambda: True):
+        async for _ in changes.stream("", lambda: True):
             pass
 
     with trio.move_on_after(200):

@@ -22,12 +22,12 @@ async def test_the_page_tells_where_to_what_the_copies_hold_and_what_is_wrong(tm
     async with served(home.path) as (client, accounts, node):
         csrf = await signed_in(client, accounts)
         assert "config.toml" in (await client.get("/backups")).text
-        home.choose({"backup_to": place.title})
+        home.write_settings({"backup_to": place.title})
         assert "this node was never backed up" in (await client.get("/backups")).text
 
         known = KnownCopies(home, place)
         for at, sessions in ((5, 1111), (9, 2222)):
-            known.keep(f"a/copies/{at:016x}", HomeCopy(Millis(at), sessions, 3, 4, ()))
+            known.save_snapshot(f"a/copies/{at:016x}", HomeCopy(Millis(at), sessions, 3, 4, ()))
         account = BackupAccount(made=Millis(9), place=place.title, trouble="the disk is full")
         keep_account(home, account)
         page = (await client.get("/backups")).text

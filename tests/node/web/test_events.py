@@ -37,7 +37,7 @@ async def received(changes: Changes, last: str, seconds: float) -> tuple[dict[st
     """Watch for a while; return the last state of each session that came, and the last id."""
     states, lines = dict[str, str](), list[str]()
     with trio.move_on_after(seconds):
-        async for event in changes.told(last, lambda: True):
+        async for event in changes.stream(last, lambda: True):
             lines += event.splitlines()
     for line in lines:
         if line.startswith("id: "):

@@ -64,10 +64,10 @@ async def node(home: Home, stage: PayingNetwork) -> AsyncIterator[BatchInbox]:
     inbox = BatchInbox(home.inbox, NETWORK, payouts, signers, lambda: Millis(time.time_ns() // 1_000_000))
     async with sending(stage.tron, stage.store, payouts, home.payrolls) as post, trio.open_nursery() as nursery:
         preparing = stage.preparing(LISTS)
-        Batches(NETWORK, preparing, post, signers).offer(control)
+        Batches(NETWORK, preparing, post, signers).register(control)
         passing = SimpleNamespace(keep=lambda file: kept(inbox, file))
-        Approving(payouts, preparing, passing, signers, {address_of(key): key}).offer(control)  # type: ignore[arg-type]
-        TronPurse(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).offer(control)
+        Approving(payouts, preparing, passing, signers, {address_of(key): key}).register(control)  # type: ignore[arg-type]
+        TronPurse(stage.tron, stage.faucet.outbox, payouts, {address_of(key): key}).register(control)
         control.add("explain", told)
         control.add("payroll", told)
         await nursery.start(control.serve)
@@ -118,7 +118,7 @@ async def test_a_signer_approves_and_pays_on_the_page_with_a_new_code_each_time(
             (each,) = {await stage.has(one) for one in PAID}
             assert each > 0
 
-            await stage.faucet.does(TrxTransfer(stage.faucet.address, PAID[0], 100 * TRX))
+            await stage.faucet.execute(TrxTransfer(stage.faucet.address, PAID[0], 100 * TRX))
             await tab.show(f"{page.address}payouts")
             await tab.send("/payouts/withdraw", to=written(ELSEWHERE), amount="12.5")
             await tab.says("Withdraw 12.50 USDT?")

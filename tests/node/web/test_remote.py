@@ -81,7 +81,7 @@ async def test_a_program_hears_of_a_guest_who_asks_and_of_nothing_else_that_it_d
         changes = Changes(Asking(Home(tmp_path)), look_s=0.01)
         quiet = [DESK | {"asks": [], "guests": [GUEST | line]} for line in ({}, {"signed": 99}, {"ms": 340})]
         node.coming = iter([[one] for one in (*quiet, DESK)])  # a line changes all the time
-        watching = changes.told("now", lambda: True, frozenset({"desk"}))
+        watching = changes.stream("now", lambda: True, frozenset({"desk"}))
         assert (await anext(watching)).startswith("retry")
         with trio.fail_after(PATIENCE_S):
             told = await anext(watching)

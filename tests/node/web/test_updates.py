@@ -28,7 +28,7 @@ async def test_the_page_says_how_it_stands_and_an_update_takes_a_new_code(
         versions.path.mkdir()
         versions.point(versions.current, "1.0")
         back = Switch(Millis(5), "1.0", "1.0", ("1.1",), "the node <ended>")
-        versions.keep(replace(versions.state(), source="/srv", newest="1.2", turn=Millis(9), history=(back,)))
+        versions.store_state(replace(versions.state(), source="/srv", newest="1.2", turn=Millis(9), history=(back,)))
         page = (await client.get("/updates")).text
         assert all(text in page for text in ("1.2 is available", "the node &lt;ended&gt;", "1.1"))
         assert (await client.post("/updates", data={"csrf": csrf, "do": "now", "code": "000000"})).status_code == 403
